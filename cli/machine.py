@@ -39,6 +39,17 @@ def share_heaps() -> None:
         mallopt(_M_MMAP_THRESHOLD, 1 << 20)
 
 
+def wake_threads_gently() -> None:
+    """Lets this thread, and those that it starts, keep their cores when they wake another one (SCHED_BATCH).
+
+    By default the thread that wakes up takes the core at once, finds that the other one has the interpreter's lock, and
+    sleeps again. The node's share of the processors stays the same, and so does a policy that the operator has chosen.
+    """
+    with suppress(OSError):  # a sandbox may forbid it
+        if os.sched_getscheduler(0) == os.SCHED_OTHER:
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
 def allow_many_files() -> None:
     """Raises the limit of open files and sockets as far as this user may: most systems start with 1,024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

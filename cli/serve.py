@@ -26,6 +26,7 @@ from cli.machine import (
     memory_bytes,
     share_heaps,
     waiting_tasks,
+    wake_threads_gently,
 )
 from cli.team import OnlyProcess
 from cluster.access.resolve import Holder
@@ -60,6 +61,7 @@ async def serve(
     os.umask(0o077)  # small objects lie in the index in the clear
     hold_standard_streams()
     share_heaps()
+    wake_threads_gently()
     allow_many_files()
     options = options if options is not None else StartOptions()
     process, as_json = process or OnlyProcess(), config.log_format == "json"

@@ -1,11 +1,13 @@
-"""Runs blocking work in the threads that trio.to_thread.run_sync uses, too, for about half the cost.
+"""Hands blocking work to threads, and their results back to the event loop.
 
-`run_sync` names the thread before each job and after it. Each time the thread gives up the interpreter's lock, and
-waits until the other threads let it go on.
+`run_in_thread` uses the threads of trio.to_thread.run_sync, for about half the cost. `run_sync` names the thread before
+each job and after it. Each time the thread gives up the interpreter's lock, and waits until it gets it back.
 """
 
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 import attrs
@@ -13,6 +15,41 @@ import outcome
 import trio
 
 _T = TypeVar("_T")
+
+
+class LoopCalls:
+    """Makes calls on the Trio thread, in order. Those that wait together share one wake-up, which is a system call."""
+
+    def __init__(self) -> None:
+        self._token = trio.lowlevel.current_trio_token()
+        self._calls: deque[tuple[Callable[..., None], tuple[object, ...]]] = deque()
+        self._is_woken = False
+
+    def soon(self, call: Callable[..., None], *arguments: object) -> None:
+        """Calls back when the tasks that are ready now have run. For any thread. `call` must not raise."""
+        self._calls.append((call, arguments))
+        if not self._is_woken:
+            self._is_woken = True
+            with suppress(trio.RunFinishedError):  # then nobody waits
+                self._token.run_sync_soon(self._call_all)
+
+    def _call_all(self) -> None:
+        self._is_woken = False  # first: a call that comes from now on wakes the loop again
+        for _ in range(len(self._calls)):
+            call, arguments = self._calls.popleft()
+            call(*arguments)
+
+
+_loop_calls: trio.lowlevel.RunVar[LoopCalls] = trio.lowlevel.RunVar("loop_calls")
+
+
+def loop_calls() -> LoopCalls:
+    """Returns the LoopCalls of the running event loop. For the Trio thread."""
+    try:
+        return _loop_calls.get()
+    except LookupError:
+        _loop_calls.set(LoopCalls())
+        return _loop_calls.get()
 
 
 @attrs.define(eq=False)
@@ -32,16 +69,11 @@ async def run_in_thread(
     """
     await trio.lowlevel.checkpoint_if_cancelled()
     waiting = _Waiting(trio.lowlevel.current_task())
-    token = trio.lowlevel.current_trio_token()
 
     def finish(result: outcome.Outcome[_T]) -> None:
         limiter.release_on_behalf_of(waiting)
         if waiting.task is not None:
             trio.lowlevel.reschedule(waiting.task, result)
-
-    def deliver(result: outcome.Outcome[_T]) -> None:
-        with suppress(trio.RunFinishedError):  # then nobody waits
-            token.run_sync_soon(finish, result)
 
     def abort(_: object) -> trio.lowlevel.Abort:
         if not abandon_on_cancel:
@@ -49,9 +81,12 @@ async def run_in_thread(
         waiting.task = None
         return trio.lowlevel.Abort.SUCCEEDED
 
-    await limiter.acquire_on_behalf_of(waiting)
+    try:  # without another turn of the loop: the task is about to wait anyway
+        limiter.acquire_on_behalf_of_nowait(waiting)
+    except trio.WouldBlock:
+        await limiter.acquire_on_behalf_of(waiting)
     try:
-        trio.lowlevel.start_thread_soon(work, deliver)
+        trio.lowlevel.start_thread_soon(work, partial(loop_calls().soon, finish))
     except BaseException:
         limiter.release_on_behalf_of(waiting)
         raise

@@ -5,14 +5,13 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias
 
-import trio
-
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import Index
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import RunningCalls
+from cluster.threads import loop_calls
 
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
 
@@ -24,7 +23,7 @@ class WriterThread:
         self, apply: Callable[[Batch], None], running: RunningCalls, on_error: OnError
     ) -> None:
         self._apply, self._running, self._on_error = apply, running, on_error
-        self._token = trio.lowlevel.current_trio_token()
+        self._loop = loop_calls()
         self._handed: queue.SimpleQueue[tuple[Batch, OnCommitted] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
             target=self._work, name="storectl-index-writer", daemon=True
@@ -47,10 +46,7 @@ class WriterThread:
                 self._on_error(caught)
             finally:
                 self._running.end(number)
-            try:
-                self._token.run_sync_soon(on_committed, batch, error)
-            except trio.RunFinishedError:
-                return
+            self._loop.soon(on_committed, batch, error)
 
     def stop(self) -> None:
         """End the thread after its present batch; never blocks."""
@@ -68,7 +64,7 @@ class ReaderThread:
         self, open_index: Callable[[], Index], running: RunningCalls, on_error: OnError
     ) -> None:
         self._open_index, self._running, self._on_error = open_index, running, on_error
-        self._token = trio.lowlevel.current_trio_token()
+        self._loop = loop_calls()
         self._handed: queue.SimpleQueue[tuple[list[Read], Deliver] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
             target=self._work, name="storectl-index-reader", daemon=True
@@ -96,10 +92,7 @@ class ReaderThread:
                     self._on_error(error)
                 finally:
                     self._running.end(number)
-            try:
-                self._token.run_sync_soon(deliver, results)
-            except trio.RunFinishedError:
-                break
+            self._loop.soon(deliver, results)
         if index is not None:
             index.close()
 

@@ -29,7 +29,6 @@ from cluster.drives.index.group_commit import ROLLBACK, GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
-from cluster.drives.index.tick_end import call_at_tick_end
 from cluster.drives.local.cached_shard import CachedShardFile
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
@@ -55,6 +54,7 @@ from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.runtime import Runtime
 from cluster.supervision import TaskFailed
+from cluster.threads import loop_calls
 
 _SLOW_SECONDS = 0.2  # more for each call of a drive that pretends to be slow
 
@@ -87,10 +87,7 @@ class LocalDrive:
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
         self.health = DriveHealth(member.drive, folder.root, runtime.emit)
         self._forgiven: Collection[DataId] = ()
-
-        def soon(call: Callable[[], None]) -> None:
-            call_at_tick_end(partial(self._run_callback, call))
-
+        soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(folder.apply, threads.running, self._report_bug)
         self._reader = ReaderThread(folder.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
