@@ -242,7 +242,7 @@ class Core:
                 "membership": self.membership.run,
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
-                "repair": self.repair.run,
+                "repair": partial(self.repair.run, self.agreement.wait_changed),
                 "full sets": self.full_sets.run,
                 "orders for upkeep": self.upkeep.run,
                 "spread of layouts": self._spread_layouts,

@@ -68,6 +68,9 @@ async def run_together(*jobs: Callable[[], Awaitable[None]]) -> None:
 
     Its error is raised as itself, not wrapped in a group.
     """
+    if len(jobs) == 1:
+        await jobs[0]()
+        return
     try:
         async with trio.open_nursery() as nursery:
             for job in jobs:

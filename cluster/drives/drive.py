@@ -122,18 +122,28 @@ class Stage(Protocol):
         ...
 
 
-class CachedShard(Protocol):
-    """A shard that may lie in this machine's memory. For worker threads: only opening its file may wait for a disk."""
+class LocalShard(Protocol):
+    """A shard file on this node, which the caller reads in a thread of its own."""
 
-    def read_blocks(self, first: int, into: Sequence[memoryview]) -> bool:
-        """Read blocks first, first+1, … into these buffers, and check their CRCs.
+    def read_cached(self, first: int, into: Sequence[memoryview]) -> bool:
+        """Read blocks first, first+1, … from the page cache into these buffers, and check their CRCs.
 
-        False: Drive.read_blocks has to read them, and the buffers may hold anything.
+        Only opening the file may wait for a disk. False: Drive.read_blocks has to read them, and the buffers may hold
+        anything.
         """
         ...
 
-    def read_digests(self, stripes: int) -> bytes | None:
-        """Read the concatenated stripe digests; None: Drive.read_digests has to read them."""
+    def read_cached_digests(self, stripes: int) -> bytes | None:
+        """Read the concatenated stripe digests in the same way; None: Drive.read_digests has to read them."""
+        ...
+
+    def read_uncached(
+        self, first: int, lengths: Sequence[int], room: memoryview
+    ) -> Sequence[memoryview] | None:
+        """Read and check blocks past the page cache; None: Drive.read_blocks has to read them.
+
+        They lie in `room` then, which must begin at a page, and have `room_for_pages` bytes.
+        """
         ...
 
 
@@ -186,8 +196,8 @@ class Drive(Protocol):
         """Read the concatenated 16-byte stripe digests of a shard. Raises like read_blocks."""
         ...
 
-    def find_cached(self, header: ShardHeader) -> CachedShard | None:
-        """Give access to a shard's file in the page cache, without I/O; None: the drive has no such files."""
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
+        """Give access to a shard's file, without I/O; None: the drive has no such files."""
         ...
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:

@@ -23,7 +23,7 @@ class SucceedingDrive:
         self.submit = drive.submit
         self.open_stage = drive.open_stage
         self.report_bad_shard = drive.report_bad_shard
-        self.find_cached = drive.find_cached
+        self.find_local = drive.find_local
 
     @property
     def drive_id(self) -> DriveId:

@@ -20,6 +20,7 @@ from cluster.register.anti_entropy import (
     RowAt,
     RowPage,
 )
+from cluster.register.messages import Done
 
 
 @attrs.frozen
@@ -28,6 +29,14 @@ class FilledRows:
 
     brought: int = 0
     left: int = 0
+
+
+@attrs.frozen
+class DeliveredHints:
+    """The result for a page of hints of each peer."""
+
+    lacked: int = 0
+    dropped: int = 0  # because the drive has their rows
 
 
 async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
@@ -50,8 +59,8 @@ async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
 
 async def deliver_hints(
     copier: Copier, drive: Drive, peers: Sequence[Drive], cursors: dict[DriveId, RowKey]
-) -> int:
-    """Tells a drive which rows it missed, by one page of hints of each peer. Returns how many it lacked.
+) -> DeliveredHints:
+    """Tells a drive which rows it missed, by one page of hints of each peer.
 
     The drive adds these to its missing rows, and the peers drop hints on rows that it has. `cursors` says where to go
     on with each peer, for this drive; after the last page it starts again. The hints of n - Qw + 1 peers name every row
@@ -62,8 +71,9 @@ async def deliver_hints(
         (i for i, one in enumerate(members.drives) if one.drive_id == drive.drive_id), None
     )
     if position is None:
-        return 0
-    epoch, lacked, places = members.epoch, 0, len(members.drives)
+        return DeliveredHints()
+    epoch, places = members.epoch, len(members.drives)
+    lacked = dropped = 0
     limit, (start, stop) = copier.settings.rows, span_of(copier.set_id)
     afters = [cursors.get(peer.drive_id, start) for peer in peers]
     # Most cursors stand at the start: their peers share one message object, which is sent to a node once.
@@ -77,13 +87,14 @@ async def deliver_hints(
             continue
         has = await _held_by(copier, drive, page.rows, epoch)
         if has is None:
-            return lacked  # the drive does not answer
+            break  # the drive does not answer
         lacked += len(page.rows) - len(has)
         if has:
             drop = DropHints(position=position, places=places, rows=has, epoch=epoch)
-            await copier.ask(peer, drop)
+            if isinstance(await copier.ask(peer, drop), Done):
+                dropped += len(has)
         cursors[peer.drive_id] = page.next or start
-    return lacked
+    return DeliveredHints(lacked, dropped)
 
 
 async def _held_by(

@@ -25,7 +25,7 @@ from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.healing.turns import Turns
 from cluster.ids import DataId, NodeId, RowKey
 from cluster.layout.document import ErasureSet, Layout
-from cluster.objects.rebuild import rebuild_shards
+from cluster.objects.rebuild import Rebuilder
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import (
@@ -127,11 +127,12 @@ class ShardRepair:
         )  # owed by drives that accepted a state which may never be chosen
         self._left: set[DataId] = set()  # some bodies that lacked shards in the last round
         self._lacking: set[DataId] = set()  # the same of this round
-        self._turns = Turns(ClientsFirst(lambda: store.requests), self._switch)
+        turns = Turns(ClientsFirst(lambda: store.requests), self._switch)
+        self._rebuilder = Rebuilder(store.context, turns.take)
         self.count = RepairCount()
 
-    async def run(self) -> None:
-        """Runs until cancelled."""
+    async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
+        """Runs until cancelled. A round begins early when the layout changes: a drive may have got a place."""
         while True:
             begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
             self._unnamed.clear()
@@ -144,8 +145,10 @@ class ShardRepair:
                 before == (self.count.shards, self.count.dropped),
             )
             # A long list of which nothing can be repaired now must not keep the node busy.
-            rest = max(self._settings.repair_seconds, 10 * spent if is_idle else 0.0)
-            await trio.sleep(rest * (0.75 + self._runtime.rng.random() / 2))
+            period = self._settings.repair_seconds
+            rest = max(period, 10 * spent) if is_idle else max(0.0, period - spent)
+            with trio.move_on_after(rest * (0.75 + self._runtime.rng.random() / 2)):
+                await wait_for_layout()
 
     async def repair_all(self) -> None:
         """Goes through the debt of this node's drives once, set by set."""
@@ -307,9 +310,7 @@ class ShardRepair:
         debt, lost = body.debt, self.count.lost
         home = set_id if debt.home is None else debt.home
         try:
-            done = await rebuild_shards(
-                self._context, debt.owner, home, part, body.lacking, self._turns.take
-            )
+            done = await self._rebuilder.rebuild(debt.owner, home, part, body.lacking)
         except ClusterError as error:
             if debt.data_id not in lost and len(lost) < _LOST_KEPT:
                 lost[debt.data_id] = debt.owner

@@ -152,20 +152,21 @@ class Healing:
 
         It serves all drives at once, so that their questions to a node share one call.
         """
-        brought = 0
+        has_more = False
 
         async def work(place: tuple[int, Drive]) -> bool:
-            nonlocal brought
+            nonlocal has_more
             set_id, drive = place
             copier = Copier(self._table, set_id, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
-            await deliver_hints(copier, drive, self._peers(set_id, drive), cursors)
-            brought += (await fill_missing_rows(copier, drive)).brought
+            hints = await deliver_hints(copier, drive, self._peers(set_id, drive), cursors)
+            rows = await fill_missing_rows(copier, drive)
+            has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
             return True
 
         voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
         await for_each(voting, self._settings.at_once, work)
-        return 0.0 if brought else None
+        return 0.0 if has_more else None
 
     async def _walk_rows(self) -> float | None:
         """Goes on with the walk over the rows of each drive.

@@ -35,9 +35,11 @@ class Turns:
         While clients are active, the turn ends with a rest.
         """
         await self._switch.wait_running()
-        begin_at = max(self._free_at, trio.current_time())
+        now = trio.current_time()
+        begin_at = max(self._free_at, now)
         self._free_at = begin_at + moved / self._switch.speed
-        await trio.sleep_until(begin_at)
+        if begin_at > now:
+            await trio.sleep_until(begin_at)
         async with AsyncExitStack() as stack:
             if self._clients_first.is_active(trio.current_time()):
                 await stack.enter_async_context(self._small if size <= _SMALL else self._large)

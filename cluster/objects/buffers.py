@@ -11,6 +11,8 @@ from contextlib import suppress
 import attrs
 import trio
 
+from cluster.objects.settings import SMALL_WORK
+
 _HUGE_PAGE = 2 * 1024 * 1024
 
 _Offer = tuple[
@@ -170,11 +172,12 @@ class BufferPool:
 
 
 def _make_buffer(size: int) -> memoryview:
-    """Makes a buffer. A large one gets its memory when it is filled, in pages of 2 MiB where the system has them.
+    """Makes a buffer. One of many whole pages begins at a page, as reads past the page cache need it.
 
-    With usual pages the system takes longer to find the memory than to fill it.
+    A large one gets its memory when it is filled, in pages of 2 MiB where the system has them: with usual pages the
+    system takes longer to find the memory than to fill it.
     """
-    if size < _HUGE_PAGE:
+    if size <= SMALL_WORK or (size < _HUGE_PAGE and size % mmap.PAGESIZE):
         return memoryview(bytearray(size))
     memory = mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS)
     with suppress(OSError):

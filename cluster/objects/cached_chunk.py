@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import attrs
 import trio
 
-from cluster.drives.drive import CachedShard, Drive
+from cluster.drives.drive import Drive, LocalShard
 from cluster.erasure.shard_format import digest_root, stripe_digest
 from cluster.ids import RowKey
 from cluster.objects.chunk_read import Piece
@@ -43,27 +43,24 @@ async def read_cached_chunk(
         context.buffers.recycle(filling.buffer)
         return None
     times.try_double()
-    if (
-        filling.has_begun
-    ):  # then the thread may write into the buffer at any time, so nobody else may get it
+    # The thread may write into the buffer at any time, even if it has not begun yet: nobody else may get that.
+    if filling.has_begun:
         times.note_stalled(drives[filling.position].drive_id, trio.current_time())
-    else:  # there was no thread for it
-        context.buffers.recycle(filling.buffer)
     return None
 
 
 def _find_shards(
     context: StoreContext, drives: Sequence[Drive], owner: RowKey, piece: Piece
-) -> list[CachedShard]:
+) -> list[LocalShard]:
     """Finds the data shards, up to the first one that has to be read in another way."""
-    part, times, shards = piece.part, context.read_times, list[CachedShard]()
+    part, times, shards = piece.part, context.read_times, list[LocalShard]()
     if piece.held_bytes <= SMALL_WORK:  # these are rows of the index
         return shards
     now = trio.current_time()
     for position, drive in enumerate(drives):
         if times.has_stalled(drive.drive_id, now) or not part.staged >> position & 1:
             break
-        shard = drive.find_cached(piece.shard(owner, position))
+        shard = drive.find_local(piece.shard(owner, position))
         if shard is None:
             break
         shards.append(shard)
@@ -75,7 +72,7 @@ class _Filling:
     """The work of the thread."""
 
     _piece: Piece
-    _shards: Sequence[CachedShard]
+    _shards: Sequence[LocalShard]
     buffer: memoryview
     digests: bytes | None
     has_begun: bool = False
@@ -93,10 +90,10 @@ class _Filling:
                 at += length
         for position, shard in enumerate(self._shards):
             self.position = position
-            if not shard.read_blocks(piece.run.start, blocks[position]):
+            if not shard.read_cached(piece.run.start, blocks[position]):
                 return False
         if self.digests is None and not piece.is_whole:
-            found = self._shards[0].read_digests(shape.stripes)
+            found = self._shards[0].read_cached_digests(shape.stripes)
             if found is None or digest_root(found) != piece.part.digest_root:
                 return False
             self.digests = found

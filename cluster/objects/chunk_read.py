@@ -5,7 +5,7 @@ it; a read that stalls is joined in any case.
 """
 
 import math
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from itertools import combinations, islice
 from operator import itemgetter
@@ -119,6 +119,20 @@ class ChunkRead:
         ranked.sort(key=itemgetter(0, 1))
         return [p for _, _, p in ranked]
 
+    async def read_in_turn(self) -> None:
+        """Reads the first k shards one after the other, before `run`: that takes longer, and needs no task for each."""
+        with trio.move_on_after(self._context.settings.stall_seconds):
+            for _ in range(self._piece.part.k):
+                self._left.append(self._left.pop(0))  # if it stalls, `run` asks it last
+                await self._read(self._left[-1])
+                self._left.pop()
+
+    async def read_digests(self) -> bytes:
+        """Reads only the digests of all stripes of the part, of which the piece is not all. Raises UnavailableError."""
+        await self._gather(0)
+        assert self._digests is not None
+        return self._digests
+
     async def run(self, digests: bytes | None) -> tuple[Plain, bytes]:
         """Reads and verifies the plaintext; also returns the digests of all stripes of the part.
 
@@ -157,7 +171,7 @@ class ChunkRead:
 
         Raises UnavailableError.
         """
-        settings, needed = self._context.settings, self._piece.part.k
+        settings, needed = self._context.settings, min(wanted, self._piece.part.k)
         now = trio.current_time()
         give_up, hedge_at = now + settings.stage_seconds, now + self._times.delay
         try:
@@ -277,20 +291,10 @@ class ChunkRead:
         self._changed.set()
 
     def _assemble(self, chosen: list[int]) -> Plain | None:
-        piece, part = self._piece, self._piece.part
-        codec = codec_for(part.k, part.m, part.codec)
-        stripes: Plain = []
-        found: list[bytes] = []
-        for index, stripe in enumerate(piece.run):
-            start, stop = piece.shape.stripe_range(stripe)
-            blocks = {position: self._got[position][index] for position in chosen}
-            plain = _cut(codec.decode(blocks, self._lengths[index]), stop - start)
-            found.append(_digest(plain))
-            stripes.append(plain)
-        digests = b"".join(found)
-        if not piece.is_right(digests, self._digests):
+        stripes, digests = assemble(self._piece, {p: self._got[p] for p in chosen})
+        if not self._piece.is_right(digests, self._digests):
             return None
-        if piece.is_whole:
+        if self._piece.is_whole:
             self._digests = digests
         return stripes
 
@@ -306,6 +310,20 @@ class ChunkRead:
                 p for p, data in zip(others, rebuilt, strict=True) if data != self._got[p][index]
             }
         return sorted(wrong)
+
+
+def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[Plain, bytes]:
+    """Makes the plaintext from the blocks of k positions, and its digests, which the caller has to check."""
+    part = piece.part
+    codec = codec_for(part.k, part.m, part.codec)
+    stripes: Plain = []
+    found: list[bytes] = []
+    for stripe, blocks in zip(piece.run, zip(*shards.values(), strict=True), strict=True):
+        start, stop = piece.shape.stripe_range(stripe)
+        data = codec.decode(dict(zip(shards, blocks, strict=True)), len(blocks[0]))
+        stripes.append(_cut(data, stop - start))
+        found.append(_digest(stripes[-1]))
+    return stripes, b"".join(found)
 
 
 def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:

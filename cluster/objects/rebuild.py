@@ -1,24 +1,36 @@
-"""Computes lost shards of a body from any k others, and writes them to the drives that should hold them."""
+"""Computes lost shards of a body from any k others, and writes them to the drives that should hold them.
 
-from collections.abc import Callable, Collection, Sequence
-from contextlib import AbstractAsyncContextManager
+Where this node has k shard files, one thread reads them, checks them and computes the lost blocks. It reads past the
+page cache, which keeps what clients read. Everything else is left to ChunkRead, at twice the cost: shards that are on
+other nodes, rows of an index, missing, damaged or late.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from typing import TypeAlias
 
 import attrs
+import trio
 
-from cluster.drives.drive import Blob, Drive, DriveError, Stage
+from cluster.drives.drive import Blob, Drive, DriveError, LocalShard, Stage
+from cluster.drives.local.file_threads import THREADS, FileThreads
+from cluster.drives.local.shard_files import room_for_pages
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import RowKey
-from cluster.objects.chunk_read import ChunkRead, Piece, Plain
+from cluster.objects.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.context import StoreContext
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 from cluster.supervision import run_together
 
 _READ_BACK = 64  # blocks at a time
+_KEPT_BYTES = 256 * 1024  # of a shard's end wait for `close`: that spares a call of the drive
+_Rebuilt: TypeAlias = tuple[
+    list[list[Blob]], bytes
+]  # blocks of each lost shard; the part's digests
 TakeTurn: TypeAlias = Callable[[int, float], AbstractAsyncContextManager[None]]
 
 
@@ -30,58 +42,123 @@ class _LostShard:
     header: ShardHeader
     stage: Stage
     lengths: list[int] = attrs.field(factory=list)
+    last: Sequence[Blob] = ()  # blocks that are written when the stage is closed
     error: DriveError | None = None
 
 
-async def rebuild_shards(
-    context: StoreContext,
-    owner: RowKey,
-    home: int,
-    part: Part,
-    positions: Collection[int],
-    take_turn: TakeTurn,
-) -> frozenset[int]:
-    """Writes the shards of a part at these positions, from one read of k others. Returns those that are complete.
+class Rebuilder:
+    """Rebuilds shards for one node."""
 
-    `owner` and `home` name the register of the part's key. `take_turn` surrounds each piece of the work: it gets the
-    bytes of the piece, and how many of them each drive reads or writes. Raises UnavailableError or CorruptError where
-    fewer than k shards can be read.
-    """
-    lost = _open_stages(context, owner, home, part, positions)
-    shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
-    digests: bytes | None = None
-    try:
-        for run in shape.chunks_for(0, part.size) if lost and part.size else ():
-            piece = Piece(part, shape, run, 0, part.size)
-            async with take_turn(piece.held_bytes, piece.held_bytes / part.k):
-                digests = await _rebuild_chunk(context, owner, piece, lost, digests)
-        async with take_turn(0, 0):  # it mostly waits for the disk
-            await run_together(*(partial(_close, shard, digests or b"") for shard in lost))
-    finally:
-        for shard in lost:
-            shard.stage.abort()
-    return frozenset(shard.header.position for shard in lost if shard.error is None)
+    def __init__(self, context: StoreContext, take_turn: TakeTurn) -> None:
+        """`take_turn` surrounds each piece of work: it gets its bytes, and how many each drive reads or writes."""
+        self._context, self._take_turn = context, take_turn
+        self._threads = FileThreads()  # not those of clients: a hung disk may keep them for ever
+
+    async def rebuild(
+        self, owner: RowKey, home: int, part: Part, positions: Collection[int]
+    ) -> frozenset[int]:
+        """Writes the shards of a part at these positions, from one read of k others. Returns those that are complete.
+
+        `owner` and `home` name the register of the part's key. Raises UnavailableError or CorruptError where fewer than
+        k shards can be read.
+        """
+        context = self._context
+        lost = _open_stages(context, owner, home, part, positions)
+        shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
+        digests: bytes | None = None
+        try:
+            for run in shape.chunks_for(0, part.size) if lost and part.size else ():
+                piece = Piece(part, shape, run, 0, part.size)
+                async with self._take_turn(piece.held_bytes, piece.held_bytes / part.k):
+                    await context.buffers.reserve(piece.held_bytes)
+                    try:
+                        digests = await self._rebuild_chunk(owner, piece, lost, digests)
+                    finally:
+                        context.buffers.unreserve(piece.held_bytes)
+            async with self._take_turn(0, 0):  # it mostly waits for the disk
+                await run_together(*(partial(_close, shard, digests or b"") for shard in lost))
+        finally:
+            for shard in lost:
+                shard.stage.abort()
+        return frozenset(shard.header.position for shard in lost if shard.error is None)
+
+    async def _rebuild_chunk(
+        self, owner: RowKey, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None
+    ) -> bytes:
+        """Writes the blocks of one chunk. Returns the digests of all stripes of the part."""
+        context, positions = self._context, [shard.header.position for shard in lost]
+        rebuilt = await self._compute_locally(owner, piece, positions, digests)
+        blocks, digests = rebuilt or await _compute(context, owner, piece, positions, digests)
+        write = partial(_write, is_last=piece.run.stop == piece.shape.stripes)
+        await run_together(*(partial(write, *item) for item in zip(lost, blocks, strict=True)))
+        return digests
+
+    async def _compute_locally(
+        self, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
+    ) -> _Rebuilt | None:
+        """None: ChunkRead has to read the chunk."""
+        context, part = self._context, piece.part
+        if piece.held_bytes <= SMALL_WORK or self._threads.running.count >= THREADS:
+            return None
+        shards = _find_local_shards(context, owner, piece, lost)
+        if len(shards) < part.k:
+            return None
+        if digests is None and not piece.is_whole:
+            digests = await ChunkRead(context, owner, piece, lost).read_digests()
+        room = context.buffers.take_buffer(part.k * room_for_pages([part.block] * len(piece.run)))
+        work = partial(_read_and_code, piece, shards, room, lost, digests)
+        with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
+            rebuilt = await self._threads.run(work)
+            context.buffers.recycle(room)  # only now: a thread that is late may still write there
+            return rebuilt
+        return None
 
 
-async def _rebuild_chunk(
-    context: StoreContext,
-    owner: RowKey,
+def _find_local_shards(
+    context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int]
+) -> dict[int, LocalShard]:
+    """Finds up to k shards on this node, by position."""
+    shards, now = dict[int, LocalShard](), trio.current_time()
+    for position, drive in enumerate(context.drives_of(piece.part.set_id)):
+        is_wanted = len(shards) < piece.part.k and position not in lost
+        if is_wanted and not context.read_times.is_slow(drive.drive_id, now):
+            shard = drive.find_local(piece.shard(owner, position))
+            if shard is not None:
+                shards[position] = shard
+    return shards
+
+
+def _read_and_code(
     piece: Piece,
-    lost: Sequence[_LostShard],
+    shards: Mapping[int, LocalShard],
+    room: memoryview,
+    lost: Sequence[int],
     digests: bytes | None,
-) -> bytes:
-    """Writes the blocks of one chunk. Returns the digests of all stripes of the part."""
-    positions = [shard.header.position for shard in lost]
-    await context.buffers.reserve(piece.held_bytes)
-    try:
-        plain, digests = await ChunkRead(context, owner, piece, positions).run(digests)
-        code = partial(_code, piece.part, plain, positions)
-        small = piece.held_bytes <= SMALL_WORK or max(positions) < piece.part.k
-        blocks = code() if small else await context.runtime.offload(code)
-        await run_together(*(partial(_write, *item) for item in zip(lost, blocks, strict=True)))
-    finally:
-        context.buffers.unreserve(piece.held_bytes)
-    return digests
+) -> _Rebuilt | None:
+    """Does the work of the thread. The result is computed, and does not lie in `room`. None: something is wrong."""
+    lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+    size, got = room_for_pages(lengths), dict[int, Sequence[memoryview]]()
+    for position, shard in shards.items():
+        blocks = shard.read_uncached(piece.run.start, lengths, room[:size])
+        if blocks is None:
+            return None
+        got[position], room = blocks, room[size:]
+    plain, found = assemble(piece, got)
+    if not piece.is_right(found, digests):
+        return None
+    return _code(piece.part, plain, lost), digests or found
+
+
+async def _compute(
+    context: StoreContext, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
+) -> _Rebuilt:
+    read, is_small = ChunkRead(context, owner, piece, lost), piece.held_bytes <= SMALL_WORK
+    if is_small:  # many of them are under way together
+        await read.read_in_turn()
+    plain, digests = await read.run(digests)
+    code = partial(_code, piece.part, plain, lost)
+    is_quick = is_small or max(lost) < piece.part.k
+    return code() if is_quick else await context.runtime.offload(code), digests
 
 
 def _open_stages(
@@ -120,11 +197,13 @@ def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]
     return blocks
 
 
-async def _write(shard: _LostShard, blocks: Sequence[Blob]) -> None:
-    if shard.error is None:
+async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) -> None:
+    shard.lengths += map(len, blocks)
+    if is_last and sum(map(len, blocks)) <= _KEPT_BYTES:
+        shard.last = blocks
+    elif shard.error is None:
         try:
             await shard.stage.write(blocks)
-            shard.lengths += map(len, blocks)
         except DriveError as error:
             shard.error = error
 
@@ -133,7 +212,7 @@ async def _close(shard: _LostShard, digests: bytes) -> None:
     """Makes the shard durable, and reads it back: a block that is wrong on the disk becomes heal debt again."""
     if shard.error is None:
         try:
-            await shard.stage.close(digests)
+            await shard.stage.close(digests, shard.last)
             if not shard.drive.cost:  # bytes from another node would cost as much as the repair
                 for first in range(0, len(shard.lengths), _READ_BACK):
                     lengths = shard.lengths[first : first + _READ_BACK]

@@ -94,17 +94,17 @@ async def test_peers_tell_what_was_missed_until_the_drive_has_it(autojump_clock)
                 await w.put(b"%d" % number)
                 await trio.sleep(1)
         peers, cursors = w.drives[:3], {}
-        assert await deliver_hints(w.copier, w.drives[0], peers, {}) == 0
+        assert (await deliver_hints(w.copier, w.drives[0], peers, {})).lacked == 0
         lacked = []
         for _ in range(3):
-            lacked.append(await deliver_hints(w.copier, w.drives[3], peers[:1], cursors))
+            lacked.append((await deliver_hints(w.copier, w.drives[3], peers[:1], cursors)).lacked)
             await fill_missing_rows(w.copier, w.drives[3])
         assert lacked == [2, 2, 1]
         for number in range(5):
             assert (await w.held(3, b"%d" % number)) == await w.held(0, b"%d" % number)
         # Now that it has them, they are forgotten, peer by peer.
         for _ in range(4):
-            assert await deliver_hints(w.copier, w.drives[3], peers, cursors) == 0
+            assert (await deliver_hints(w.copier, w.drives[3], peers, cursors)).lacked == 0
         await trio.sleep(1)
         assert [drive.disk.index.hints for drive in peers] == [{}, {}, {}]
 
@@ -117,11 +117,11 @@ async def test_hints_are_passed_set_by_set(autojump_clock):
             await trio.sleep(1)
         system = attrs.evolve(w.copier, set_id=SYSTEM)
         for drive in (w.drives[3], w.drives[0]):
-            assert await deliver_hints(system, drive, w.drives[1:3], {}) == 0
+            assert (await deliver_hints(system, drive, w.drives[1:3], {})).lacked == 0
         await trio.sleep(1)
         hints = [drive.disk.index.hints for drive in w.drives[1:3]]
         assert [list(one) for one in hints] == [[w.ref().row]] * 2
-        assert await deliver_hints(w.copier, w.drives[3], w.drives[1:3], {}) == 2
+        assert (await deliver_hints(w.copier, w.drives[3], w.drives[1:3], {})).lacked == 2
 
 
 async def test_a_hint_about_something_newer_is_not_dropped(autojump_clock):
@@ -218,7 +218,7 @@ async def test_a_hint_about_a_row_that_a_crash_left_undecided_is_soon_of_use_aga
             await trio.sleep(2)  # until the others keep hints
         ballot = await accepted_by(w, 0, 1, 2)
         w.drives[0].crash()
-        assert await deliver_hints(w.copier, w.drives[3], [w.drives[0]], {}) == 0
+        assert (await deliver_hints(w.copier, w.drives[3], [w.drives[0]], {})).lacked == 0
         await trio.sleep(2 * UNDECIDED_SECONDS)
         assert await fill_missing_rows(w.copier, w.drives[0]) == FilledRows(brought=1)
         await deliver_hints(w.copier, w.drives[3], [w.drives[0]], {})

@@ -8,12 +8,12 @@ import trio
 
 from cluster.drives.drive import (
     Blob,
-    CachedShard,
     Drive,
     DriveError,
     DriveFullError,
     DriveState,
     DriveStatus,
+    LocalShard,
     Stage,
 )
 from cluster.erasure.shard_format import ShardHeader
@@ -116,8 +116,8 @@ class FaultyDrive:
         await self.reading()
         return await self.inner.read_digests(header, stripes)
 
-    def find_cached(self, header: ShardHeader) -> CachedShard | None:
-        return self.inner.find_cached(header) if self.mode == "fine" else None
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
+        return self.inner.find_local(header) if self.mode == "fine" else None
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         await self.reading()

@@ -137,7 +137,31 @@ async def test_a_hung_disk_delays_one_read_and_is_avoided_by_the_next(
                     assert await read_all(cached.local.store, cached.bucket, b"key") == data
             running = cached.drives[1].inner._threads.running
             assert running.count == 1
-            assert running.oldest(0.0)[1] == "a read of a cached file"
+            assert running.oldest(0.0)[1] == "a read of a file"
             assert len(opened) == 1
         finally:
             let_go.set()
+
+
+async def test_a_thread_that_begins_too_late_writes_into_no_buffer_of_another_reader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    late = []
+
+    async def begin_late(_: object, work: object) -> None:
+        late.append(work)
+        await trio.sleep_forever()
+
+    async with open_cached(tmp_path, cached_seconds=0.2) as cached:
+        store, first, second = cached.local.store, noise(MI, 1), noise(MI, 2)
+        await store.put(cached.bucket, b"first", put_request(first))
+        await store.put(cached.bucket, b"second", put_request(second))
+        with monkeypatch.context() as patch:
+            patch.setattr(type(cached.local.runtime), "offload_io", begin_late)
+            assert await read_all(store, cached.bucket, b"first") == first
+        found = await store.get(cached.bucket, b"second")
+        async with contextlib.aclosing(await found.open(0, MI)) as reader:
+            checked = await reader.next()
+            for work in late:
+                work()
+            assert b"".join(checked) == second

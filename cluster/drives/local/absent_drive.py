@@ -64,7 +64,7 @@ class AbsentDrive:
         """See Drive."""
         raise DriveError(self._status.reason)
 
-    def find_cached(self, header: ShardHeader) -> None:
+    def find_local(self, header: ShardHeader) -> None:
         """See Drive."""
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:

@@ -29,7 +29,6 @@ from cluster.drives.index.group_commit import ROLLBACK, GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
-from cluster.drives.local.cached_shard import CachedShardFile
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.folder import NO_ROOM, DriveFolder
@@ -37,6 +36,7 @@ from cluster.drives.local.format import NodeDrive
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.garbage import GarbageCollector
 from cluster.drives.local.health import DriveHealth
+from cluster.drives.local.local_shard import LocalShardFile
 from cluster.drives.local.reconciler import Reconciler
 from cluster.drives.local.scrubber import Scrubber
 from cluster.drives.local.settings import DriveSettings
@@ -271,12 +271,12 @@ class LocalDrive:
         self._check_answering()
         return await self._shards.read_digests(header, stripes)
 
-    def find_cached(self, header: ShardHeader) -> CachedShardFile | None:
+    def find_local(self, header: ShardHeader) -> LocalShardFile | None:
         """See Drive."""
         if self.state not in ANSWERING:
             return None
         self._shards.reads += 1
-        return CachedShardFile(self.root, self._cluster, header, self._threads.running)
+        return LocalShardFile(self.root, self._cluster, header, self._files, self._threads.running)
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""

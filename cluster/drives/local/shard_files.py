@@ -15,7 +15,7 @@ import attrs
 
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.whole_pages import WholePages
+from cluster.drives.local.whole_pages import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (
     CRC_BYTES,
     DIGEST_BYTES,
@@ -171,7 +171,43 @@ def fill_blocks(
         got = files.read(fd, buffers, block_offset(first, header.block))
     finally:
         files.close(fd)
-    if got != sum(map(len, buffers)):
+    _check_blocks(path, header, first, buffers, got)
+
+
+def room_for_pages(lengths: Sequence[int]) -> int:
+    """Bytes of the whole pages that hold such blocks, wherever in their file they begin."""
+    return ((sum(lengths) + CRC_BYTES * len(lengths)) // DISK_PAGE + 2) * DISK_PAGE
+
+
+def read_past_cache(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    lengths: Sequence[int],
+    room: memoryview,
+    files: FileOps,
+) -> list[memoryview]:
+    """See LocalShard.read_uncached. Raises ShardCorruptError, OSError."""
+    path = shard_path(root, header.data_id, header.position)
+    page, before = divmod(block_offset(first, header.block), DISK_PAGE)
+    fd = files.open_past_cache(path)
+    try:
+        got = files.read(fd, [room], page * DISK_PAGE)
+    finally:
+        files.close(fd)
+    buffers, at = list[memoryview](), before
+    for length in lengths:
+        buffers += (room[at : at + length], room[at + length : at + length + CRC_BYTES])
+        at += length + CRC_BYTES
+    _check_blocks(path, header, first, buffers, got - before)
+    return buffers[::2]
+
+
+def _check_blocks(
+    path: Path, header: ShardHeader, first: int, buffers: Sequence[memoryview], got: int
+) -> None:
+    """`buffers`: blocks and their CRCs in turn, of which `got` bytes were read."""
+    if got < sum(map(len, buffers)):
         raise ShardCorruptError(f"{path.name}: shorter than its record says")
     for number, (block, crc) in enumerate(zip(buffers[::2], buffers[1::2], strict=True), first):
         if block_crc(header.data_id, header.position, number, block) != crc:

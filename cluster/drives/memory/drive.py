@@ -333,7 +333,7 @@ class MemoryDrive:
         self.report_bad_shard(header, reason)
         return ShardCorruptError(reason)
 
-    def find_cached(self, header: ShardHeader) -> None:
+    def find_local(self, header: ShardHeader) -> None:
         """See Drive."""
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:

@@ -91,7 +91,7 @@ class RemoteDrive:
         request = rpc.ReadDigests(self._drive_id, rpc.pack_shard(header), stripes)
         return (await self._ask(request, rpc.Digests)).digests
 
-    def find_cached(self, header: ShardHeader) -> None:
+    def find_local(self, header: ShardHeader) -> None:
         """See Drive."""
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:

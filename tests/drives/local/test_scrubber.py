@@ -277,7 +277,7 @@ async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_
         await drive.read_blocks(header(1), 0, [BLOCK])
         assert rest() == 3
         assert rest() == 0
-        drive.find_cached(header(1))  # clients are served from memory
+        drive.find_local(header(1))  # clients are served from memory
         assert rest() == 3
         await stage(drive, header(2), SMALL)
         assert rest() >= 3
@@ -291,6 +291,6 @@ async def test_the_drives_of_a_node_rest_one_after_the_other(tmp_path):
         begun = trio.current_time()
         async with trio.open_nursery() as nursery:
             for drive in (first, second):
-                drive.find_cached(header(1))
+                drive.find_local(header(1))
                 nursery.start_soon(drive._scrubber._rest, 1, begun - 0.05)
         assert trio.current_time() - begun >= 0.3
