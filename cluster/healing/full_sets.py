@@ -1,7 +1,7 @@
 """Moves bodies out of full sets, so that these keep room for records.
 
 New bodies go to another set where the home set of their key is full (objects.set_choice). Older ones follow them, until
-the set takes bodies again. Objects whose parts are named in a list of their own stay.
+the set takes bodies again. Objects that lie in their records stay.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,10 +18,11 @@ from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.ids import NodeId, RowKey
 from cluster.layout.document import ErasureSet, Layout
 from cluster.layout.quorum import durable_shards
-from cluster.objects.moving import move_part
+from cluster.objects.moving import Mover
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.keys import is_part
+from cluster.register.records import Part
 
 # A set gets bodies of others while it has that share of its space free, above its reserve. What a set gains here is
 # much less: so no body moves to and fro.
@@ -99,7 +100,7 @@ class FullSets:
 
         async def move(row: RowAt) -> bool:
             if self.moved_bytes < end and not is_part(row.row):
-                await self._move_bodies(row.row, set_id)
+                await self._move_bodies(row.row, set_id, end)
             return True
 
         while self.moved_bytes < end:
@@ -116,22 +117,28 @@ class FullSets:
                 return
             self._places[set_id] = page.next
 
-    async def _move_bodies(self, row: RowKey, set_id: int) -> None:
-        """Moves the bodies of one record to other sets. Raises ClusterError."""
-        begun, moved = trio.current_time(), 0.0
-        ref = healing_ref(row, set_id)
-        for version in (await self._context.table.read(ref)).state.versions:
-            for part in version.parts:
-                await self._switch.wait_running()
-                if part.set_id == set_id and await move_part(
-                    self._context, ref, version, part, self._settings.limits.max_put_ms
-                ):
-                    self.moved_bytes += part.size
-                    moved += part.size / part.k
-        now = trio.current_time()
-        worked = now - begun
-        least = moved / self._switch.speed  # each drive has read or written so much
-        await trio.sleep(max(self._clients_first.rest(worked, now), least - worked))
+    async def _move_bodies(self, row: RowKey, set_id: int, end: float) -> None:
+        """Moves the bodies of one record to other sets, until `moved_bytes` reaches `end`. Raises ClusterError."""
+        begun, ref = trio.current_time(), healing_ref(row, set_id)
+
+        async def rest(moved: float) -> None:
+            nonlocal begun
+            now = trio.current_time()
+            worked, least = now - begun, moved / self._switch.speed
+            await trio.sleep(max(self._clients_first.rest(worked, now), least - worked))
+            await self._switch.wait_running()
+            begun = trio.current_time()
+
+        async def go_on(part: Part) -> bool:
+            self.moved_bytes += part.size
+            await rest(part.size / part.k)  # each drive has read or written so much
+            return self.moved_bytes < end
+
+        state = (await self._context.table.read(ref)).state
+        await rest(0)
+        mover = Mover(self._context, ref, self._settings.limits.max_put_ms)
+        for version in state.versions:
+            await mover.move(version, go_on)
 
 
 async def _measure(drives: Sequence[Drive]) -> list[DriveUsage]:

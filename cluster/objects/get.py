@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 
 import attrs
 import trio
@@ -120,26 +121,29 @@ class StoredObject:
             raise
         return reader
 
-    async def _require_current(self) -> None:
-        """Raises SupersededError if the version is gone, which explains why its bytes could not be read."""
+    async def _require_current(self) -> Version:
+        """Reads the version again. Raises SupersededError if it is gone, which explains why a read has failed."""
         try:
             state = (await self._context.table.read(self._ref)).state
         except StaleBucketError:
             # The bucket may still exist: another get of the version finds that out.
             raise SupersededError("the bucket was fenced while the version was read") from None
-        if not any(version.stamp == self.version.stamp for version in state.versions):
-            raise SupersededError("the version was replaced or deleted while it was read")
+        for version in state.versions:
+            if version.stamp == self.version.stamp:
+                return version
+        raise SupersededError("the version was replaced or deleted while it was read")
 
     async def _body(self) -> bytes:
-        body = self.version.body
-        assert body is not None
-        data = self._bodies.get(body.id)
-        if data is None:
-            data = await self._context.table.read_body(self._ref, body)
-        if data is None:
-            await self._require_current()
-            raise UnavailableError("no drive that answers has the record's body")
-        return data
+        body, tried = self.version.body, None
+        while body is not None and body != tried:
+            data = self._bodies.get(body.id)
+            if data is None:
+                data = await self._context.table.read_body(self._ref, body)
+            if data is not None:
+                return data
+            # A version gets another part list when parts move.
+            tried, body = body, (await self._require_current()).body
+        raise UnavailableError("no drive that answers has the record's body")
 
 
 class ReadyBytes:
@@ -310,10 +314,19 @@ class PartsReader:
     async def _find_copy(self, part: Part) -> Part | None:
         """Finds the same bytes under another data id: the part may have moved to another set during a long download."""
         state = (await self._context.table.read(self._ref)).state
-        content = part.digest_root, part.size, part.k, part.block
+        content = part.number, part.digest_root, part.size, part.k, part.block
         for version in state.versions:
-            for found in version.parts:
-                same = (found.digest_root, found.size, found.k, found.block) == content
+            parts: Sequence[Part] = ()
+            with suppress(SupersededError, UnavailableError):  # another version may have the copy
+                parts = await StoredObject(self._context, self._ref, version, {}).parts()
+            for found in parts:
+                same = (
+                    found.number,
+                    found.digest_root,
+                    found.size,
+                    found.k,
+                    found.block,
+                ) == content
                 if same and found.data_id != part.data_id:
                     return found
         return None

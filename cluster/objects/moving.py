@@ -1,44 +1,97 @@
 """Moves data of an object to another set: its shards are written there, and the record then names the copy."""
 
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import aclosing
 
 from msgspec.structs import replace
 
 from cluster.erasure.geometry import Geometry
-from cluster.ids import data_id_hlc
+from cluster.errors import UnavailableError
+from cluster.ids import DataId, data_id_hlc
+from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
 from cluster.objects.chunk_read import Piece
 from cluster.objects.context import StoreContext
-from cluster.objects.get import PartsReader
+from cluster.objects.get import PartsReader, StoredObject
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.put import without_replaced
 from cluster.objects.sharded_put import store_shards
 from cluster.objects.source import ObjectSource
-from cluster.register.mutations import MovePart
-from cluster.register.records import Part, Version
+from cluster.register.mutations import MoveListedParts, MovePart
+from cluster.register.records import BodyRef, Part, Version, make_part_list
+
+_LISTED_AT_ONCE = 16  # copies for which a long part list is written anew
 
 
-async def move_part(
-    context: StoreContext, ref: RegisterRef, version: Version, part: Part, max_put_ms: int
-) -> bool:
-    """Copies a part to a set that takes bodies, and reads the copy back before the record names it.
+class Mover:
+    """Moves parts of the versions of one register, whose home set takes no bodies now.
 
-    `ref`: the register that has the version; its home set takes no bodies now. The drives remove the old shards after
-    their grace. False: the version has changed meanwhile, and the copy is garbage. Raises ClusterError.
+    Each copy is read back before the record names it. The drives remove the old shards after their grace.
     """
-    begun = context.layout()
-    copy = await _copy(context, ref, part)
-    await _read_back(context, ref, copy)
-    until_ms = data_id_hlc(copy.data_id) + max_put_ms
-    move = MovePart(stamp=version.stamp, old=part.data_id, copy=copy, until_ms=until_ms)
 
-    def revise() -> MovePart | None:
-        layout = context.layout()
-        if layout is begun:
-            return None
-        return replace(move, copy=without_replaced(copy, begun, layout))
+    def __init__(self, context: StoreContext, ref: RegisterRef, max_put_ms: int) -> None:
+        self._context, self._ref, self._max_put_ms = context, ref, max_put_ms
 
-    return (await context.table.commit(ref, move, revise=revise)).wrote
+    async def move(self, version: Version, go_on: Callable[[Part], Awaitable[bool]]) -> None:
+        """Moves the parts that lie in the home set, until the version changes. Raises ClusterError.
+
+        `go_on` is called after each copy. False: no further part is copied.
+        """
+        context, ref = self._context, self._ref
+        parts = await StoredObject(context, ref, version, {}).parts()
+        left = [part for part in reversed(parts) if part.set_id == ref.set_id]
+        at_once = 1 if version.body is None else _LISTED_AT_ONCE
+        while left:
+            begun, copies = context.layout(), dict[DataId, Part]()
+            while left and len(copies) < at_once:
+                part = left.pop()
+                copies[part.data_id] = await _copy(context, ref, part)
+                await _read_back(context, ref, copies[part.data_id])
+                if not await go_on(part):
+                    left.clear()
+            if version.body is None:
+                is_moved = await self._commit_part(version, *copies.popitem(), begun)
+            else:
+                context.clock.advance_past(version.stamp)
+                intro = context.clock.tick()
+                copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
+                parts = tuple(copies.get(part.data_id, part) for part in parts)
+                body = await self._commit_list(version, parts, copies.values(), begun)
+                is_moved, version = body is not None, replace(version, body=body)
+            if not is_moved:
+                return  # the copies are garbage
+
+    async def _commit_part(self, version: Version, old: DataId, copy: Part, begun: Layout) -> bool:
+        move = MovePart(stamp=version.stamp, old=old, copy=copy, until_ms=self._until_ms([copy]))
+
+        def revise() -> MovePart | None:
+            layout = self._context.layout()
+            if layout is begun:
+                return None
+            return replace(move, copy=without_replaced(copy, begun, layout))
+
+        return (await self._context.table.commit(self._ref, move, revise=revise)).wrote
+
+    async def _commit_list(
+        self, version: Version, parts: tuple[Part, ...], copies: Collection[Part], begun: Layout
+    ) -> BodyRef | None:
+        """Returns the version's new list; None: the version has changed meanwhile."""
+        assert version.body is not None
+        new, bodies = make_part_list(parts)
+        move = MoveListedParts(
+            stamp=version.stamp, old=version.body, new=new, until_ms=self._until_ms(copies)
+        )
+
+        def revise() -> None:
+            layout = self._context.layout()
+            if any(without_replaced(copy, begun, layout) != copy for copy in copies):
+                raise UnavailableError("drives were replaced while parts were copied to them")
+
+        done = await self._context.table.commit(self._ref, move, bodies=bodies, revise=revise)
+        return new if done.wrote else None
+
+    def _until_ms(self, copies: Collection[Part]) -> int:
+        return min(data_id_hlc(copy.data_id) for copy in copies) + self._max_put_ms
 
 
 async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:

@@ -5,7 +5,6 @@ from functools import partial
 
 import attrs
 import trio
-import xxhash
 
 from cluster.clock import BALLOT_ZERO
 from cluster.errors import NotFoundError
@@ -38,12 +37,11 @@ from cluster.register.mutations import (
 from cluster.register.records import (
     PARTS_IN_RECORD,
     BodyId,
-    BodyRef,
     KeyState,
     Part,
     Upload,
     Version,
-    encode_parts,
+    make_part_list,
 )
 
 MAX_NUMBER = 10_000
@@ -166,13 +164,7 @@ async def complete_upload(
 def _make_version(
     context: StoreContext, upload_id: UploadId, parts: tuple[Part, ...], seal: Seal
 ) -> tuple[Version, dict[BodyId, bytes]]:
-    body: BodyRef | None = None
-    bodies: dict[BodyId, bytes] = {}
-    if len(parts) > PARTS_IN_RECORD:
-        data = encode_parts(parts)
-        digest = xxhash.xxh3_128_digest(data)
-        body = BodyRef(id=BodyId(digest), size=len(data), digest=digest, count=len(parts))
-        bodies[body.id] = data
+    body, bodies = make_part_list(parts) if len(parts) > PARTS_IN_RECORD else (None, {})
     version = Version(
         version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0,
         size=sum(part.size for part in parts), validator=seal.validator,

@@ -12,7 +12,15 @@ from msgspec.structs import replace
 
 from cluster.clock import Ballot
 from cluster.ids import DataId, UploadId
-from cluster.register.records import CompletedUpload, KeyState, Part, Upload, Version, encode_state
+from cluster.register.records import (
+    BodyRef,
+    CompletedUpload,
+    KeyState,
+    Part,
+    Upload,
+    Version,
+    encode_state,
+)
 from cluster.register.spill import (
     DONE_KEPT,
     CloseSpill,
@@ -144,6 +152,18 @@ class MovePart(_Data, frozen=True):
     until_ms: int
 
 
+class MoveListedParts(_Data, frozen=True):
+    """The same for a long part list: `new` is the list `old`, with copies in the place of some parts.
+
+    The intro of these copies must be above the stamp.
+    """
+
+    stamp: Ballot
+    old: BodyRef
+    new: BodyRef
+    until_ms: int
+
+
 class OpenUpload(_Data, frozen=True):
     """Add an open upload; its `created` is set to the ballot."""
 
@@ -169,6 +189,7 @@ Mutation: TypeAlias = (
     | DeleteVersion
     | SetAttributes
     | MovePart
+    | MoveListedParts
     | OpenUpload
     | AbortUpload
     | CompleteUpload
@@ -209,7 +230,7 @@ def check_place(mutation: Mutation | None, base: KeyState) -> Refused | None:
     match mutation:
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
-        case SetAttributes(stamp=stamp) | MovePart(stamp=stamp):
+        case SetAttributes(stamp=stamp) | MovePart(stamp=stamp) | MoveListedParts(stamp=stamp):
             is_here = may_change(stamp, base)
         case _:
             return None
@@ -294,8 +315,8 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
                 replace(v, attributes=attributes) if v.stamp == stamp else v for v in base.versions
             )
             return replace(base, versions=tuple(versions))
-        case MovePart():
-            return _move_part(mutation, base, ballot)
+        case MovePart() | MoveListedParts():
+            return _move(mutation, base, ballot)
         case OpenUpload(upload=upload):
             opened = replace(upload, created=ballot)
             return replace(base, uploads=(*base.uploads, opened))
@@ -309,16 +330,19 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return apply_spill(mutation, base, ballot) or Unchanged()
 
 
-def _move_part(move: MovePart, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:
+def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:
     if ballot.hlc > move.until_ms:
         return Unchanged()
-    copy = replace(move.copy, intro=ballot)
-    versions = tuple(
-        replace(v, parts=tuple(copy if part.data_id == move.old else part for part in v.parts))
-        if v.stamp == move.stamp
-        else v
-        for v in base.versions
-    )
+
+    def moved(version: Version) -> Version:
+        if isinstance(move, MoveListedParts):
+            return replace(version, body=move.new) if version.body == move.old else version
+        copy = replace(move.copy, intro=ballot)
+        return replace(
+            version, parts=tuple(copy if p.data_id == move.old else p for p in version.parts)
+        )
+
+    versions = tuple(moved(v) if v.stamp == move.stamp else v for v in base.versions)
     return Unchanged() if versions == base.versions else replace(base, versions=versions)
 
 

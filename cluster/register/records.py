@@ -9,6 +9,7 @@ import functools
 from typing import NewType
 
 import msgspec
+import xxhash
 
 from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.ids import DataId, OpId, RowKey, UploadId
@@ -213,6 +214,14 @@ def decode_outline(data: bytes) -> tuple[VersionOutline, ...]:
 def encode_parts(parts: tuple[Part, ...]) -> bytes:
     """Encode a long part list as a body row."""
     return _encoder.encode(parts)
+
+
+def make_part_list(parts: tuple[Part, ...]) -> tuple[BodyRef, dict[BodyId, bytes]]:
+    """Make the reference to a long part list, and its body row."""
+    data = encode_parts(parts)
+    digest = xxhash.xxh3_128_digest(data)
+    body = BodyRef(id=BodyId(digest), size=len(data), digest=digest, count=len(parts))
+    return body, {body.id: data}
 
 
 @functools.lru_cache(maxsize=2)  # all drives of a node look at the list of a new object

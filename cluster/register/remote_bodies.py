@@ -8,7 +8,8 @@ and acts on that.
 """
 
 import enum
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
 from typing import Annotated
 
 import msgspec
@@ -17,7 +18,7 @@ from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import is_part, owner_row, part_upload
-from cluster.register.records import KeyState, Part, Register
+from cluster.register.records import BodyId, KeyState, Part, Register, decode_parts
 from cluster.wire import Bytes16, Uint32, Wire
 
 _Row = Annotated[bytes, msgspec.Meta(max_length=1059)]
@@ -71,6 +72,26 @@ def checks_on_change(
     for data_id, (part, upload) in before.items():
         if data_id not in after:
             checks.append(make_check(row, home, part, ballot, upload, seen=held.chosen))
+    return checks
+
+
+def checks_on_lists(
+    row: RowKey, home: int, accepted: Register, bodies: Mapping[BodyId, bytes]
+) -> list[ReferenceCheck]:
+    """Make the checks for copies that lack shards, in the long part lists among these body rows.
+
+    The other parts of a list had registers of their own, which made their checks.
+    """
+    checks = []
+    for version in accepted.state.versions:
+        if version.body is not None and version.body.count and version.body.id in bodies:
+            with suppress(msgspec.DecodeError):  # readers refuse it, too
+                checks += [
+                    make_check(row, home, part, accepted.ballot, None, positions=missing)
+                    for part in decode_parts(bodies[version.body.id])
+                    if part.set_id != home and part.intro > version.stamp
+                    if (missing := ~part.staged & all_positions(part))
+                ]
     return checks
 
 

@@ -3,7 +3,6 @@
 import attrs
 import pytest
 import trio
-import xxhash
 from msgspec.structs import replace
 
 from cluster.drives.rows import undecided_rows
@@ -23,11 +22,9 @@ from cluster.register.keys import object_row, part_row
 from cluster.register.messages import Accepted, Done, Fence, Learn, StaleBucket, Value
 from cluster.register.records import (
     BOTTOM,
-    BodyId,
-    BodyRef,
     CompletedUpload as Completed,
     KeyState,
-    encode_parts,
+    make_part_list,
 )
 from tests.contracts.benches import (
     BUCKET,
@@ -58,10 +55,8 @@ DATA = [b"d" * 5000]
 
 def listed(ballot, *parts):
     """A version whose part list lies beside the record, and that list."""
-    data = encode_parts(parts)
-    digest = xxhash.xxh3_128_digest(data)
-    body = BodyRef(id=BodyId(digest), size=len(data), digest=digest, count=len(parts))
-    return replace(version(ballot, body=body), upload_id=UPLOAD), {body.id: data}
+    body, bodies = make_part_list(parts)
+    return replace(version(ballot, body=body), upload_id=UPLOAD), bodies
 
 
 async def uploaded(bench, drive):
@@ -111,6 +106,45 @@ async def test_a_part_list_keeps_its_data_when_the_state_without_it_was_never_ch
         await expect(drive, accept(fourth, kept, bodies=bodies, base=second), Accepted)
         await expect(drive, learn(fourth), Done)
         assert await is_left(drive, shard)
+
+
+async def with_list(bench, drive):
+    """A list of two parts is accepted at the second ballot. Returns the shards and parts of both, and of a copy."""
+    shard, part = await uploaded(bench, drive)
+    shards, parts = [shard], [part]
+    for number, ballot in ((2, at(bench, 1)), (3, at(bench, 4))):
+        shards.append(header(number, ballot))
+        await stage(drive, shards[-1], DATA)
+        parts.append(stored(ballot, shards[-1]).versions[0].parts[0])
+    await accept_list(drive, at(bench, 2), at(bench, 2), *parts[:2])
+    return shards, parts
+
+
+async def accept_list(drive, ballot, stamp, *parts):
+    made, bodies = listed(stamp, *parts)
+    await expect(drive, accept(ballot, KeyState(versions=(made,)), bodies=bodies), Accepted)
+
+
+@pytest.mark.parametrize("stamp", [2, 3], ids=["the same version", "completed again unseen"])
+async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench, stamp):
+    async with bench.open() as drive:
+        shards, (stays, _, copy) = await with_list(bench, drive)
+        moved = at(bench, 5)
+        made, bodies = listed(at(bench, stamp), stays, copy)
+        # Both at once: a row that leaves the cache between them leaves its old list to the walk over all data.
+        drive.submit(accept(moved, KeyState(versions=(made,)), bodies=bodies), lambda _: None)
+        await expect(drive, learn(moved), Done)
+        assert [await is_left(drive, shard) for shard in shards] == [True, False, True]
+
+
+async def test_a_copy_stays_when_its_list_was_not_chosen_because_it_may_be_proposed_again(bench):
+    stamp, moved, undone = at(bench, 2), at(bench, 5), at(bench, 6)
+    async with bench.open() as drive:
+        shards, (stays, original, copy) = await with_list(bench, drive)
+        await accept_list(drive, moved, stamp, stays, copy)
+        await accept_list(drive, undone, stamp, stays, original)
+        await expect(drive, learn(undone), Done)
+        assert [await is_left(drive, shard) for shard in shards] == [True] * 3
 
 
 async def test_an_upload_keeps_its_parts_when_the_state_that_closed_it_was_never_chosen(bench):

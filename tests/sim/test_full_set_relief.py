@@ -26,11 +26,10 @@ async def parts_of(store, bucket, key, version_id=None):
     return await (await store.get(bucket, key, version_id)).parts()
 
 
-async def put_upload(store, bucket, key, size):
-    """Three parts."""
+async def put_upload(store, bucket, key, size, count=3):
     upload, choices = await store.create_upload(bucket, key, b""), []
-    data, step = content((1, size)), -(-size // 3)
-    for number in range(3):
+    data, step = content((1, size)), -(-size // count)
+    for number in range(count):
         piece = part_request(data[number * step : (number + 1) * step], Random(1))
         part = await store.put_part(bucket, key, upload, number + 1, piece)
         choices.append(PartChoice(number=number + 1, validator=part.validator))
@@ -61,6 +60,58 @@ def test_bodies_of_a_full_set_move_to_one_with_room(state):
         assert [holders(world, part, 0) for part in old] == [[]] * 4
         for name, size in ((single, SIZE), (upload, SIZE), (small, 1000)):
             await read(store, bucket, name, size)
+
+    run(work, PLAN)
+
+
+def test_an_object_with_a_long_part_list_moves_under_its_readers_and_leaves_nothing_behind():
+    size = 40 * 9000
+
+    async def work(world):
+        store, bucket, key = await bucket_in_the_first_set(world)
+        world.nursery.start_soon(upkeep, world)
+        name = key()
+        await put_upload(store, bucket, name, size, 40)
+        old, found = await parts_of(store, bucket, name), await store.get(bucket, name)
+        begun = await (await store.get(bucket, name)).open(0, size)
+        fill_up(world, 0)
+        await trio.sleep(60)
+        new = await parts_of(store, bucket, name)
+        assert [(p.number, p.validator) for p in new] == [(p.number, p.validator) for p in old]
+        assert [holders(world, part, 1) for part in new] == [list(range(6))] * 40
+        assert [holders(world, part, 0) for part in old] == [[]] * 40
+        for reader in (begun, await found.open(0, size)):
+            data = b""
+            while (buffers := await reader.next()) is not None:
+                data += b"".join(buffers)
+            await reader.aclose()
+            assert data == content((1, size))
+        await store.delete(bucket, name)
+        await trio.sleep(60)
+        assert [holders(world, part, 1) for part in new] == [[]] * 40
+
+    run(work, PLAN)
+
+
+def test_a_drive_that_missed_copies_of_listed_parts_gets_them():
+    async def work(world):
+        store, bucket, key = await bucket_in_the_first_set(world)
+        name, copy = key(), moving._copy
+
+        async def copy_without_a_drive(*args):
+            world.bare[1][2].faults.crowded = True
+            made = await copy(*args)
+            world.bare[1][2].faults.crowded = False
+            return made
+
+        await put_upload(store, bucket, name, 17 * 9000, 17)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(moving, "_copy", copy_without_a_drive)
+            fill_up(world, 0)
+            await trio.sleep(90)
+        new = await parts_of(store, bucket, name)
+        assert {part.staged for part in new} == {0b111011}
+        assert [holders(world, part, 1) for part in new] == [list(range(6))] * 17
 
     run(work, PLAN)
 
@@ -102,7 +153,8 @@ def test_a_download_goes_on_when_its_object_has_moved():
 
 
 @pytest.mark.parametrize("change", ["overwrite", "delete"])
-def test_a_client_that_changes_an_object_while_it_moves_wins(monkeypatch, change):
+@pytest.mark.parametrize("parts", [1, 17])
+def test_a_client_that_changes_an_object_while_it_moves_wins(monkeypatch, change, parts):
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
         name, read_back, changed = key(), moving._read_back, []
@@ -117,7 +169,7 @@ def test_a_client_that_changes_an_object_while_it_moves_wins(monkeypatch, change
                     await store.put(bucket, name, put_request((1, 70_000), Random(1)))
 
         monkeypatch.setattr(moving, "_read_back", change_meanwhile)
-        await store.put(bucket, name, put_request((1, SIZE), Random(1)))
+        await put_upload(store, bucket, name, SIZE, parts)
         fill_up(world, 0)
         await trio.sleep(30)
         assert changed

@@ -20,7 +20,7 @@ from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
-from cluster.register.acceptor import Acceptor
+from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
 from cluster.register.mutations import record_data
@@ -29,6 +29,7 @@ from cluster.register.remote_bodies import (
     BodyVerdict,
     ReferenceCheck,
     checks_on_change,
+    checks_on_lists,
     first_check,
     has_remote_body,
     make_check,
@@ -71,10 +72,11 @@ class ReferenceChecks:
 
     # -- outgoing checks: written with the registers' changes
 
-    def on_write(self, row: RowKey, held: Register | None, state: KeyState, ballot: Ballot) -> None:
+    def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
         """Add the checks that accepting a state over the held one calls for."""
-        home = self._acceptor.set_id
-        for check in checks_on_change(row, home, held or BOTTOM, state, ballot):
+        home, new = self._acceptor.set_id, write.register
+        checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
+        for check in checks + checks_on_lists(row, home, new, write.message.bodies):
             self._put(CheckKind.OUTGOING, check, _CHOICE_MS)
 
     def on_unreferenced(

@@ -208,7 +208,7 @@ class RegisterRows:
     def _write_dependents(self, key: RowKey, row: Row, old: KeyState, write: WriteRow) -> None:
         """Add to the batch what changes beside a row that refers to shards or open uploads, or did before."""
         batch, register = self._commits.batch, write.register
-        self.reference_checks.on_write(key, row.register, register.state, register.ballot)
+        self.reference_checks.on_write(key, row.register, write)
         row.superseded += write.superseded
         if is_object(key):
             self._update_uploads(key, row, old, register.state)

@@ -4,7 +4,6 @@ from collections.abc import Callable
 
 import msgspec
 
-from cluster.clock import Ballot
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
@@ -67,7 +66,7 @@ class SupersededData:
                     self._commits.batch.drop_bodies.add(rowid)
                     self._commits.schedule()
                 else:
-                    self._discard_list(rowid, referred, key, upload, register.ballot)
+                    self._discard_list(key, row, register, rowid, upload)
         for upload in row.closed_uploads:
             if upload not in still_open:  # the state that closed it was chosen
                 self._close_upload(key, upload, row, register)
@@ -82,22 +81,37 @@ class SupersededData:
             self._commits.schedule()
 
     def _discard_list(
-        self,
-        rowid: int,
-        referred: frozenset[DataId],
-        key: RowKey,
-        upload: UploadId | None,
-        chosen: Ballot,
+        self, key: RowKey, row: Row, chosen: Register, rowid: int, upload: UploadId | None
     ) -> None:
-        def on_read(data: bytes | None, _: str) -> None:
+        """Drop an old part list, and discard its parts, but not those that the upload's object still uses.
+
+        The object has another list when parts of it have moved. Copies are then left to their reference checks: a list
+        with copies that was not chosen may be proposed again.
+        """
+        referred = set(record_data(chosen.state))
+        made = next((v for v in chosen.state.versions if upload and v.upload_id == upload), None)
+
+        def on_old(data: bytes | None, _: str) -> None:
             if data is not None:
-                parts = decode_parts(data)
+                parts = [p for p in decode_parts(data) if made is None or p.intro <= made.stamp]
                 self.discard({part.data_id for part in parts} - referred)
-                self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen)
+                self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)
             self._commits.batch.drop_bodies.add(rowid)
             self._commits.schedule()
 
-        self._reads.submit(lambda index: index.body(rowid), on_read)
+        def on_new(data: bytes | None) -> None:
+            if (
+                data is None
+            ):  # it may name any of the parts: the walk over all data finds the others
+                on_old(None, "")
+            else:
+                referred.update(part.data_id for part in decode_parts(data))
+                self._reads.submit(lambda index: index.body(rowid), on_old)
+
+        if made is not None and made.body is not None and made.body.count:
+            self._read_body(key, row, made.body.id, on_new)
+        else:
+            self._reads.submit(lambda index: index.body(rowid), on_old)
 
     def _close_upload(self, key: RowKey, upload: UploadId, row: Row, register: Register) -> None:
         """Delete the part rows of a closed upload, and discard the parts that the object does not use.
