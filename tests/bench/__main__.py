@@ -15,7 +15,17 @@ import time
 import traceback
 from pathlib import Path
 
-from tests.bench import cases, cluster, heavy, paired, permissions, transport, workers
+from tests.bench import (
+    cases,
+    cleanup,
+    cluster,
+    heavy,
+    paired,
+    permissions,
+    repair,
+    transport,
+    workers,
+)
 from tests.bench.baselines import measure_baselines
 from tests.bench.core import Bench
 from tests.bench.measure import OtherWork
@@ -32,6 +42,9 @@ CASES = {
     "memory": cases.memory,
     "permissions": permissions.permissions,
     "workers": workers.workers,
+    "rebuild": repair.rebuild,
+    "rebuild-small": repair.rebuild_small,
+    "return": repair.drive_returns,
     "restart": heavy.restart,
     "big": heavy.big,
     "transport": transport.transport,
@@ -39,7 +52,10 @@ CASES = {
     "written-4k": cases.amplification_4k,
     "written-64k": cases.amplification_64k,
     "written-16m": cases.amplification_16m,
+    "space": cleanup.space,
+    "deletions": cleanup.deletions,
 }
+ONLY_BY_NAME = {"space", "deletions"}  # up to an hour each
 COMPARED = [
     "small",
     "middle",
@@ -68,7 +84,8 @@ def main(arguments):
         if options.base is not None:
             chosen = options.cases or COMPARED
             return _compare(chosen, scratch, commit=options.base, minutes=options.minutes)
-        return _run(options.cases or list(CASES), scratch, quick=options.quick)
+        chosen = options.cases or [name for name in CASES if name not in ONLY_BY_NAME]
+        return _run(chosen, scratch, quick=options.quick)
     except paired.UnknownCommitError as error:
         parser.error(str(error))
     finally:

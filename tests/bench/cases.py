@@ -98,16 +98,18 @@ def listing(bench):
         bench.report(
             "list.page", f"LIST 1,000 of {count} keys, 1 client", node.get_again([page], 1)
         )
-        bodies = [_delete_request(node, at) for at in range(0, count - 999, 1000)]
+        keys = [f"list/{n}" for n in range(count)]
+        bodies = [delete_request(node, keys[at : at + 1000]) for at in range(0, count, 1000)]
         bench.report(
             "list.delete", "DeleteObjects of 1,000 keys, 1 client",
             node.measure([bodies], seconds=ALL),
         )  # fmt: skip
 
 
-def _delete_request(node, start):
-    keys = "".join(f"<Object><Key>list/{n}</Key></Object>" for n in range(start, start + 1000))
-    xml = f"<Delete><Quiet>true</Quiet>{keys}</Delete>".encode()
+def delete_request(node, keys):
+    """A signed DeleteObjects."""
+    named = "".join(f"<Object><Key>{key}</Key></Object>" for key in keys)
+    xml = f"<Delete><Quiet>true</Quiet>{named}</Delete>".encode()
     md5 = base64.b64encode(hashlib.md5(xml).digest())
     return node.request(
         "POST", "/bench", body=xml, query="delete=", headers=[(b"content-md5", md5)]

@@ -32,7 +32,7 @@ def restart(bench):
         node.put_many("list/", small, 16, 64)
         assert node.node.stop() == 0, "the node did not stop well"
         began = time.perf_counter()
-        _fill(node.node, "million", count)
+        fill_stopped(node.node, "million", count)
         filled = f"{count} keys in {time.perf_counter() - began:.0f} s"
         bench.add(
             _started(
@@ -52,7 +52,8 @@ def restart(bench):
         _list_pages(bench, node, count, small)
 
 
-def _fill(node, bucket, count):
+def fill_stopped(node, bucket, count):
+    """See tests.bench.fill."""
     done = subprocess.run(
         [sys.executable, "-m", "tests.bench.fill", f"{node.root}/drive{{1...{node.drives}}}",
          str(node.state), bucket, str(count)],

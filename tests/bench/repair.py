@@ -1,0 +1,122 @@
+"""The cases of repair: a lost drive is rebuilt, and a drive that was away gets what it has missed."""
+
+import concurrent.futures
+import itertools
+import os
+import threading
+import time
+
+from cli.admin_client import read_from_node
+from tests.bench.core import KIB, MIB, coded
+from tests.bench.measure import cpu_seconds, forget_pages
+from tests.bench.report import Row
+from tests.e2e.node import lose_folder
+
+DATA_SHARDS = 4
+AWAY_SECONDS = 15.0
+_LOOK_SECONDS = 0.25
+_LIMIT_SECONDS = 600.0
+
+
+def rebuild(bench):
+    """Objects of 1 to 64 MiB with an equal share of the bytes, which are not in the page cache."""
+    share = (256 if bench.quick else 1024) * MIB
+    sizes = (MIB, 4 * MIB, 16 * MIB, 64 * MIB)
+    with bench.fresh_node(room=coded(share * len(sizes))) as node:
+        for number, size in itertools.product(range(share // max(sizes)), sizes):
+            node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
+        mib = share * len(sizes) / DATA_SHARDS / MIB
+        for kind, drive in (("data", 1), ("parity", 6)):
+            seconds, cpu = _replace(node, drive)
+            bench.add(
+                Row(
+                    row=f"rebuild.{kind}", case=f"a drive with {mib:.0f} MiB of {kind}; CPU for each MiB",
+                    mib_s=round(mib / seconds, 1), cpu_us=round(cpu / mib * 1e6), seconds=round(seconds, 1),
+                )
+            )  # fmt: skip
+
+
+def rebuild_small(bench):
+    """Objects that lie in their records, and objects whose shards are rows."""
+    count = 3000 if bench.quick else 10_000
+    for kib in (4, 32):
+        with bench.fresh_node() as node:
+            node.put_many("small-", count, kib * KIB)
+            seconds, cpu = _replace(node, 1)
+            bench.add(
+                Row(
+                    row=f"rebuild-small.{kib}k", case=f"a drive with {count} objects of {kib} KiB",
+                    ops=round(count / seconds), cpu_us=round(cpu / count * 1e6), seconds=round(seconds, 1),
+                )
+            )  # fmt: skip
+
+
+def _replace(loaded, number):
+    """Replaces a drive. Returns the seconds from the command until the new one is complete, and the node's CPU."""
+    node = loaded.node
+    lose_folder(node.drive(number))
+    node.drive(number).mkdir()
+    forget_pages(loaded.folder)
+    node.storectl("cluster", "status")  # finds that the drive has gone
+    told = node.storectl("drive", "replace", str(node.drive(number)), "--yes", "--no-wait")
+    assert told.returncode == 0, told.stderr
+    cpu = cpu_seconds(node.process.pid)
+    seconds = _time_until(
+        lambda: all(drive["is_complete"] for drive in read_from_node(node.state, "/drives"))
+    )
+    return seconds, cpu_seconds(node.process.pid) - cpu
+
+
+def drive_returns(bench):
+    """The time from a drive's return until it lacks nothing: on an idle store, and under clients that never rest."""
+    with bench.fresh_node(room=8192 * MIB) as node:
+        seconds = _take_away(node, lambda: node.put_many("missed-", 200, MIB, 4))
+        bench.add(Row(row="return.idle", case="200 objects of 1 MiB missed", seconds=seconds))
+        is_over = threading.Event()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            clients = [pool.submit(_write_and_read, node, n, is_over) for n in range(4)]
+            try:
+                rounds = range(1 if bench.quick else 3)
+                found = [_take_away(node, lambda: time.sleep(AWAY_SECONDS)) for _ in rounds]
+            finally:
+                is_over.set()
+        written = sum(client.result() for client in clients)
+        bench.add(
+            Row(
+                row="return.loaded", case=f"away for {AWAY_SECONDS:.0f} s, 4 clients; the longest time",
+                seconds=max(found), note=f"seconds: {found}; {written} objects were written",
+            )
+        )  # fmt: skip
+
+
+def _write_and_read(node, client, is_over):
+    """Returns the number of objects."""
+    bodies = [os.urandom(size) for size in (KIB, 32 * KIB, 300 * KIB, MIB)]
+    count = 0
+    for body in itertools.takewhile(lambda _: not is_over.is_set(), itertools.cycle(bodies)):
+        count += 1
+        node.ask("PUT", f"/bench/{client}-{count}", body)
+        assert node.ask("GET", f"/bench/{client}-{count}") == body
+    return count
+
+
+def _take_away(loaded, meanwhile):
+    """Returns the seconds from the return of the drive's folder until no drive lacks anything."""
+    node, away = loaded.node, loaded.folder / "away"
+
+    def is_whole():
+        return read_from_node(node.state, "/cluster/status")["heal_debt"] == 0
+
+    node.drive(1).rename(away)
+    _time_until(lambda: not is_whole())
+    meanwhile()
+    away.rename(node.drive(1))
+    return round(_time_until(is_whole), 1)
+
+
+def _time_until(condition):
+    begun = time.monotonic()
+    while not condition():
+        assert time.monotonic() - begun < _LIMIT_SECONDS, "the repair does not end"
+        time.sleep(_LOOK_SECONDS)
+    return time.monotonic() - begun
