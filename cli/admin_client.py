@@ -10,10 +10,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from cluster.state_folder import SOCKET
 from cluster.unix_path import short_path
-
-SOCKET = "admin.sock"
-ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
 
 
 class AdminError(Exception):

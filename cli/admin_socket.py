@@ -4,23 +4,25 @@ import json
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs
 
 import msgspec
 import trio
 
 from cli import access_calls, bucket_calls, drive_calls, layout_calls, node_calls, upkeep_calls
-from cli.admin_client import SOCKET
 from cli.chaos.calls import CHAOS_CALLS
 from cli.node_calls import make_token
 from cluster import admin
 from cluster.errors import ConfigError, ExistsError, NotFoundError, QuorumError, UnavailableError
-from cluster.joining.desk import JoinDesk
 from cluster.node import Node
+from cluster.state_folder import SOCKET
 from cluster.supervision import TaskFailed
 from cluster.unix_path import short_path
 from s3.messages import BodyError, RequestBody, RequestHead, Response
+
+if TYPE_CHECKING:
+    from cluster.joining.desk import JoinDesk
 
 _CALLS = {
     **access_calls.ACCESS_CALLS,
@@ -83,7 +85,7 @@ class AdminHandler:
 class LobbyHandler:
     """Implements s3.messages.Handler while the first nodes of a cluster gather: it only makes join tokens."""
 
-    def __init__(self, desk: JoinDesk) -> None:
+    def __init__(self, desk: "JoinDesk") -> None:
         self._desk = desk
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:

@@ -11,7 +11,7 @@ _NEVER = 1_000_000
 def without_full_collections() -> Iterator[None]:
     """Keeps the cycle collector from going over all modules again and again while the block imports more.
 
-    They are left alone until calm_collector. That took a tenth of a node's start. Young garbage is still collected,
+    They are left alone for ever. That took a tenth of a node's start. Young garbage is still collected,
     which saves three megabytes.
     """
     before = gc.get_threshold()

@@ -12,9 +12,8 @@ from pathlib import Path
 
 import attrs
 
-from cli.admin_client import ENDPOINT_FILE
 from cluster.secrets import write_private
-from cluster.state_folder import NODE_FILE
+from cluster.state_folder import ENDPOINT_FILE, NODE_FILE
 
 DRIVES, CODE = 2, "4+2"  # for three nodes
 _START_SECONDS = 120.0

@@ -82,7 +82,6 @@ def calm_collector() -> None:
     A page of a listing makes thousands of objects without any cycle, and took a fifth longer when the collector ran
     after each few hundred. It holds up all requests, a millisecond for each thousand objects that it looks at.
     """
-    gc.unfreeze()  # what was loaded has some garbage, too
     gc.collect()
     gc.freeze()
     gc.set_threshold(10_000, 5, 20)

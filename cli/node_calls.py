@@ -2,23 +2,25 @@
 
 from collections.abc import Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-import attrs
+import msgspec
 
 from cli.access_calls import AdminCall, Arguments
 from cluster.admin import describe_nodes
 from cluster.errors import ConfigError, NotFoundError
-from cluster.joining.desk import JoinDesk
 from cluster.joining.tokens import MAX_USES
 from cluster.node import Node
 from cluster.retirement import keep_node, retire_node
 from cluster.topology.members import remove_node
 
+if TYPE_CHECKING:
+    from cluster.joining.desk import JoinDesk
+
 _MAX_SECONDS = 30 * 86400
 
 
-def make_token(desk: JoinDesk, arguments: Arguments) -> dict[str, str]:
+def make_token(desk: "JoinDesk", arguments: Arguments) -> dict[str, str]:
     """Makes a join token. Raises ConfigError."""
     try:
         uses, seconds = int(arguments.get("uses", "1")), float(arguments.get("seconds", "3600"))
@@ -57,15 +59,15 @@ async def _remove(node: Node, arguments: Arguments) -> Any:
 
 async def _show_retirement(node: Node, arguments: Arguments) -> Any:
     """What is left of the node, after a check whether it can be emptied."""
-    return attrs.asdict(await retire_node(node, arguments.get("node", ""), check_only=True))
+    return msgspec.to_builtins(await retire_node(node, arguments.get("node", ""), check_only=True))
 
 
 async def _retire(node: Node, arguments: Arguments) -> Any:
-    return attrs.asdict(await retire_node(node, arguments.get("node", "")))
+    return msgspec.to_builtins(await retire_node(node, arguments.get("node", "")))
 
 
 async def _keep(node: Node, arguments: Arguments) -> Any:
-    return attrs.asdict(await keep_node(node, arguments.get("node", "")))
+    return msgspec.to_builtins(await keep_node(node, arguments.get("node", "")))
 
 
 async def _maintain(node: Node, arguments: Arguments) -> Any:

@@ -9,9 +9,8 @@ import sys
 import time
 from pathlib import Path
 
-from cli.admin_client import ENDPOINT_FILE
 from cluster.secrets import write_private
-from cluster.state_folder import CREDENTIALS_FILE
+from cluster.state_folder import CREDENTIALS_FILE, ENDPOINT_FILE
 
 _FOLDER = Path("storectl-data")
 _START_SECONDS = 60.0

@@ -8,12 +8,12 @@ import signal
 from collections.abc import AsyncIterator, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import attrs
 import trio
 
 from cli import admin_socket
-from cli.admin_client import ENDPOINT_FILE, SOCKET
 from cli.log import Log, open_log
 from cli.machine import (
     Machine,
@@ -28,13 +28,13 @@ from cli.machine import (
     waiting_tasks,
     wake_threads_gently,
 )
-from cli.team import OnlyProcess
+from cli.only_process import OnlyProcess
 from cluster.access.resolve import Holder
 from cluster.config import Config, expand_drives
 from cluster.index_renewal import IndexRenewal
 from cluster.joining.admission import StartOptions
-from cluster.joining.desk import JoinDesk
 from cluster.node import Node, find_state_folder, open_node
+from cluster.state_folder import ENDPOINT_FILE, SOCKET
 from cluster.supervision import keep_all_running
 from s3.errors import S3Error
 from s3.expirer import Expirer, ExpirySettings
@@ -45,6 +45,9 @@ from s3.messages import Handler
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
 from s3.rate_limits import RateLimit, RateLimits
 from s3.request import Context, Credential, Identity
+
+if TYPE_CHECKING:
+    from cluster.joining.desk import JoinDesk
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _OPERATORS = 16  # connections to the admin socket at a time
@@ -166,7 +169,7 @@ class _Running:
             self._log.line(what, **facts)
 
     @asynccontextmanager
-    async def _open_lobby(self, desk: JoinDesk) -> AsyncIterator[None]:
+    async def _open_lobby(self, desk: "JoinDesk") -> AsyncIterator[None]:
         """Serves operators while the first nodes of a cluster gather, because these need join tokens."""
         server = self._admin_server(admin_socket.LobbyHandler(desk))
         async with trio.open_nursery() as nursery:

@@ -9,14 +9,16 @@ from typing import Any
 import trio
 
 from cli.failures import exit_on_error
+from cli.machine import memory_bytes
 from cli.serve import serve
-from cli.workers import choose_workers, run_workers
-from cluster.config import expand_drives, load_config
+from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
-from cluster.joining.admission import StartOptions
-from cluster.joining.guest import Invitation, check_seeds
+from cluster.joining.admission import Invitation, StartOptions
+from cluster.joining.worker_folders import count_workers
 from cluster.node import find_state_folder
 from cluster.secrets import check_private
+
+_WORKER_BYTES = 256 << 20  # of memory, under load
 
 
 def start_node(
@@ -32,10 +34,30 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)
         state = find_state_folder(config, expand_drives(config.drives))
-        workers = choose_workers(config, state)
+        workers = _choose_workers(config, state)
         if workers > 1:
+            from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
+
             sys.exit(run_workers(config, options, state, workers))
         trio.run(serve, config, options)
+
+
+def _choose_workers(config: Config, state: Path) -> int:
+    """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
+    present, wanted = count_workers(config, state), config.workers
+    if not wanted or wanted == present:
+        return present
+    if wanted < present:
+        raise ConfigError(
+            f"node.workers: the store has {present} workers, and each has data: their number can only grow. Leave --workers out"
+        )
+    fitting = memory_bytes() // _WORKER_BYTES
+    if wanted > fitting:
+        raise ConfigError(
+            f"node.workers: {wanted} workers need {wanted * _WORKER_BYTES >> 20} MiB of memory, and here is enough for "
+            f"{fitting}"
+        )
+    return wanted
 
 
 def _options(
@@ -46,6 +68,8 @@ def _options(
         return StartOptions(bootstrap=bootstrap or 0)
     if bootstrap:
         raise ConfigError("a node forms a cluster (--bootstrap) or joins one (--seed), not both")
+    from cluster.joining.guest import check_seeds  # noqa: PLC0415 - see cluster.joining.optional
+
     check_seeds(seeds)
     token = os.environ.get("STORECTL_JOIN_TOKEN", "")
     if token_file is not None and token_file.exists():  # a restart needs no token

@@ -17,7 +17,7 @@ with without_full_collections():
 
 
 def _end_with_parent(folder: Path) -> None:
-    sys.stdin.buffer.read()
+    os.read(sys.stdin.fileno(), 1)  # a buffered read holds a lock that the end of the process needs
     while folder.exists():  # the node may write while its files are removed
         shutil.rmtree(folder, ignore_errors=True)
     os._exit(0)

@@ -12,45 +12,26 @@ import trio
 
 from cli.failures import exit_on_error
 from cli.log import open_log
-from cli.machine import Machine, memory_bytes
+from cli.machine import Machine
+from cli.only_process import open_port
 from cli.serve import serve
-from cli.team import Team, Worker, WorkerStage, open_port
+from cli.team import Team, Worker, WorkerStage
 from cluster.config import Config, expand_drives
-from cluster.errors import ConfigError
 from cluster.ids import NodeId
 from cluster.joining.admission import StartOptions
 from cluster.joining.worker_parts import with_addresses
-from cluster.joining.workers import configure_worker, count_workers, is_admitted, prepare_workers
+from cluster.joining.workers import configure_worker, is_admitted, prepare_workers
 from cluster.state_folder import StateFolder
 
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGCHLD})
 _PR_SET_PDEATHSIG = 1  # <linux/prctl.h>
-_WORKER_BYTES = 256 << 20  # of memory, under load
 _FIRST_LOOK_SECONDS, _LOOK_SECONDS = 0.05, 1.0  # between two looks whether a worker may start
 _PAUSE_SECONDS = 1.0  # before the next start of a worker that died while it started
 
 
-def choose_workers(config: Config, state: Path) -> int:
-    """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
-    present, wanted = count_workers(config, state), config.workers
-    if not wanted or wanted == present:
-        return present
-    if wanted < present:
-        raise ConfigError(
-            f"node.workers: the store has {present} workers, and each has data: their number can only grow. Leave --workers out"
-        )
-    fitting = memory_bytes() // _WORKER_BYTES
-    if wanted > fitting:
-        raise ConfigError(
-            f"node.workers: {wanted} workers need {wanted * _WORKER_BYTES >> 20} MiB of memory, and here is enough for "
-            f"{fitting}"
-        )
-    with_addresses(config, wanted - 1)  # refuses a port that has too few above it
-    return wanted
-
-
 def run_workers(config: Config, options: StartOptions, state: Path, workers: int) -> int:
     """Runs the node until it is stopped. Returns its exit status. Raises ConfigError, OSError."""
+    with_addresses(config, workers - 1)  # refuses a port that has too few above it
     team = trio.run(_open_team, config, options, state, workers)
     signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
     return _Supervisor(team, options).run()

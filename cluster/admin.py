@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 from typing import Any
 
-import attrs
+import msgspec
 from msgspec.structs import astuple
 
 from cluster.drives.drive import (
@@ -17,7 +17,7 @@ from cluster.drives.drive import (
 )
 from cluster.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.ids import DriveId, NodeId
-from cluster.joining.worker_parts import disk_of
+from cluster.joining.worker_folders import disk_of
 from cluster.layout.document import ErasureSet, Layout, NodeEntry
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import adaptive_data_shards, durable_shards
@@ -160,7 +160,7 @@ def _largest_object(
 
 
 def _describe_remaining(counts: RemainingTolerance) -> dict[str, int | None]:
-    return {"drives": counts.drives, "nodes": counts.nodes, **attrs.asdict(counts)}
+    return {"drives": counts.drives, "nodes": counts.nodes, **msgspec.structs.asdict(counts)}
 
 
 def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import TypeVar
 
-import attrs
+import msgspec
 import trio
 
 from cluster.secrets import write_private
@@ -81,8 +81,7 @@ def join_shares(shares: Mapping[int, bytes]) -> bytes:
 # -- on the drives
 
 
-@attrs.frozen(kw_only=True)
-class _Share:
+class _Share(msgspec.Struct, frozen=True, kw_only=True):
     """A share as its file has it. `family`: only shares that were made together belong together."""
 
     family: str
@@ -104,13 +103,12 @@ def _read(folder: Path) -> _Share | None:
 
 
 def _write(folder: Path, share: _Share) -> None:
-    fields = attrs.asdict(share) | {"share": share.share.hex()}
+    fields = msgspec.structs.asdict(share) | {"share": share.share.hex()}
     if (folder / "format.json").exists():  # an unmounted folder gets nothing
         write_private(folder / KEY_SHARE_FILE, json.dumps(fields).encode() + b"\n")
 
 
-@attrs.frozen
-class KeyShares:
+class KeyShares(msgspec.Struct, frozen=True):
     """The shares on the node's own drives. `least`: as many as it takes to read the objects, and two at least."""
 
     find_folders: Callable[

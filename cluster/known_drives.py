@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal, TypeAlias
 
-import attrs
+import msgspec
 import trio
 
 from cluster.core import ask_status
@@ -19,8 +19,7 @@ Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
 _SHORTEST_ID = 4  # hex digits by which a drive may be named
 
 
-@attrs.frozen(kw_only=True)
-class KnownDrive:
+class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
     """A drive, and what it has to do."""
 
     ref: DriveRef

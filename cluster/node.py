@@ -7,8 +7,10 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import attrs
+import msgspec
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
@@ -30,9 +32,8 @@ from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.profile import parse_profile
 from cluster.errors import ConfigError, QuorumError, SealedError, UnavailableError
 from cluster.healing.settings import HealingSettings
-from cluster.joining.admission import Admission, StartOptions, enter_cluster, forget_admission
-from cluster.joining.member import ClusterMember, LateTransport, open_member
-from cluster.joining.peer_identity import members_secret
+from cluster.joining.admission import Admission, StartOptions, forget_admission
+from cluster.joining.optional import enter_if_wanted, open_member_if_reachable
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
 from cluster.layout.document import Layout, NodeEntry as LayoutNode
@@ -46,6 +47,10 @@ from cluster.state_folder import StateFolder
 from cluster.supervision import keep_all_running
 from cluster.topology import agreement
 from cluster.topology.formation import form_sets
+from cluster.transport.late import LateTransport
+
+if TYPE_CHECKING:
+    from cluster.joining.member import ClusterMember
 
 RETRY_SECONDS = 1.0  # between two attempts to finish a start; the first ones follow sooner
 _FIRST_RETRY_SECONDS = 0.05
@@ -77,7 +82,7 @@ class Node:
         node_drives: NodeDrives,
         core: Core,
         keyring: ClusterKeys,
-        member: ClusterMember | None,
+        member: "ClusterMember | None",
         emit: Callable[[object], None],
     ) -> None:
         self.slots = slots
@@ -191,7 +196,7 @@ async def open_node(
     paths = expand_drives(config.drives)
     state = open_state_folder(find_state_folder(config, paths))
     given, files = read_root_key_pair(environment), FileOps()
-    admission = await enter_cluster(config, options, paths, state, runtime)
+    admission = await enter_if_wanted(config, options, paths, state, runtime)
     names = admission.names if admission is not None else None
     plan = await runtime.offload(
         partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
@@ -223,9 +228,11 @@ async def open_node(
             shares = KeyShares(slots.find_open_roots, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
-            partial(members_secret, state.path),
+            state.members_secret,
         )  # fmt: skip
-        member = await stack.enter_async_context(open_member(config, state, core, runtime))
+        member = await stack.enter_async_context(
+            open_member_if_reachable(config, state, core, runtime)
+        )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)
 
@@ -257,8 +264,7 @@ async def open_node(
         yield node
 
 
-@attrs.frozen
-class _Start:
+class _Start(msgspec.Struct, frozen=True):
     """The last step of a node's start. It needs a quorum of drives, and is repeated until there is one."""
 
     node: Node

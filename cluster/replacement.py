@@ -9,7 +9,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import ANSWERING
 from cluster.drives.os_errors import INDEX_DAMAGED
@@ -25,8 +25,7 @@ from cluster.topology.tolerance import set_tolerates
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that is yet to be formatted
 
 
-@attrs.frozen(kw_only=True)
-class Replacement:
+class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     """A replacement that is possible now."""
 
     old: KnownDrive

@@ -7,7 +7,7 @@ serves them: nothing lacks a shard meanwhile, and nothing is deleted before. The
 from collections.abc import Collection
 from functools import partial
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import ANSWERING
 from cluster.errors import ConfigError
@@ -22,8 +22,7 @@ from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 
 
-@attrs.frozen(kw_only=True)
-class DriveRetirement:
+class DriveRetirement(msgspec.Struct, frozen=True, kw_only=True):
     """A drive that can be retired now. `new` gets its place; None: it has none, and is let go at once."""
 
     drive: KnownDrive
@@ -114,8 +113,7 @@ async def keep_drive(node: Node, name: str) -> KnownDrive:
     return drive
 
 
-@attrs.frozen(kw_only=True)
-class WeakSet:
+class WeakSet(msgspec.Struct, frozen=True, kw_only=True):
     """A set with dead drives of the node that is retired."""
 
     set_id: int
@@ -125,8 +123,7 @@ class WeakSet:
     tolerates_then: int
 
 
-@attrs.frozen(kw_only=True)
-class NodeRetirement:
+class NodeRetirement(msgspec.Struct, frozen=True, kw_only=True):
     """What a node still has."""
 
     node: NodeId

@@ -76,6 +76,15 @@ def check_private(path: Path) -> None:
         raise ConfigError(f"{path} may be read by others (mode {mode:o}): chmod 600 it")
 
 
+def read_private(path: Path) -> bytes:
+    """Read a file that only its owner may read. Raises ConfigError."""
+    try:
+        check_private(path)
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+
+
 def write_private(path: Path, data: bytes) -> None:
     """Write a file of mode 0600, durably and atomically."""
     scratch = path.with_name(path.name + ".new")

@@ -5,33 +5,36 @@ Everything here blocks.
 Each drive stores its own identity. But when all drives are missing, only the state folder shows that there was a store.
 """
 
+import hmac
 import json
 from collections.abc import Mapping
 from pathlib import Path
 
-import attrs
+import msgspec
 
 from cluster.config import WORKER_PREFIX
 from cluster.errors import ConfigError, SealedError
 from cluster.ids import ClusterId, DriveId, NodeId
-from cluster.secrets import KeyPair, check_private, write_private
+from cluster.secrets import KeyPair, check_private, read_private, write_private
 
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
+SOCKET = "admin.sock"
+ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
 # Of a node with peers; see cluster.joining.
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
+_CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
 )  # fmt: skip
 
 
-@attrs.frozen(kw_only=True)
-class NodeRecord:
+class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The node and the cluster that a state folder belongs to."""
 
     cluster: ClusterId
@@ -41,8 +44,7 @@ class NodeRecord:
     added: tuple[Path, ...] = ()  # folders that commands have added to those of --drives
 
 
-@attrs.frozen
-class StateFolder:
+class StateFolder(msgspec.Struct, frozen=True):
     """The files of a state folder. Each is written atomically."""
 
     path: Path
@@ -123,6 +125,18 @@ class StateFolder:
         fields = {"access_key": pair.access_key, "secret_key": pair.secret_key}
         data = json.dumps(fields, indent=2).encode() + b"\n"
         write_private(self.path / CREDENTIALS_FILE, data)
+
+    def read_authority(self) -> tuple[bytes, bytes] | None:
+        """Read the certificate and the key of the cluster's authority; None: there is no file. Raises ConfigError."""
+        if not (self.path / AUTHORITY_FILE).exists():
+            return None
+        certificate, _, key = read_private(self.path / AUTHORITY_FILE).partition(_CERTIFICATE_END)
+        return certificate + _CERTIFICATE_END, key
+
+    def members_secret(self) -> bytes | None:
+        """Derive a key that all members of the cluster have, and nobody else; None: this node has no peers."""
+        authority = self.read_authority()
+        return None if authority is None else hmac.digest(authority[1], b"sealing key", "sha256")
 
     def archive_former_store(self) -> None:
         """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""

@@ -12,6 +12,7 @@ from itertools import groupby
 from random import Random
 
 import attrs
+import msgspec
 import trio
 
 from cluster.errors import ClusterError, NotFoundError, PreconditionError
@@ -67,8 +68,7 @@ class ExpirySettings:
     upload_days: int = 7
 
 
-@attrs.frozen(kw_only=True)
-class Expirer:
+class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     """`run` it beside the server. `is_mine`: whether this node looks after the bucket."""
 
     objects: Objects

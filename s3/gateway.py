@@ -10,7 +10,6 @@ import attrs
 import trio
 
 from cluster.errors import ClusterError
-from cluster.frozen import frozen
 from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
@@ -43,7 +42,7 @@ _SECONDS_FOR_CORS = 5
 _NOT_IN_VERSION_2 = SUBRESOURCES - sigv2.SIGNED_PARAMETERS
 
 
-@frozen(kw_only=True)
+@attrs.define(kw_only=True)  # to freeze it would take three times as long, for each request
 class Answered:
     """Event: a request was answered. Becomes a line of the access log; never holds a secret."""
 
@@ -59,7 +58,7 @@ class Answered:
     seconds: float
 
 
-@frozen(kw_only=True)
+@attrs.frozen(kw_only=True)
 class Failure:
     """Event: a bug ended a request. `error` has the traceback."""
 
@@ -67,7 +66,7 @@ class Failure:
     error: BaseException
 
 
-@frozen(kw_only=True)
+@attrs.frozen(kw_only=True)
 class GatewaySettings:
     """The operator's settings for S3."""
 

@@ -6,8 +6,8 @@ from email.utils import formatdate
 from typing import Protocol
 
 import attrs
+import msgspec
 
-from cluster.frozen import frozen
 from cluster.objects.model import Reader
 
 # They tell how a request is sent and signed, and nothing of an object.
@@ -61,8 +61,7 @@ def decode_header(value: bytes) -> str:
         return value.decode("latin-1")
 
 
-@frozen(kw_only=True)
-class RequestHead:
+class RequestHead(msgspec.Struct, frozen=True, kw_only=True):
     """A request without its body. `path` and `query` are as received, because they are signed in that form."""
 
     method: str

@@ -5,9 +5,9 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 import attrs
+import msgspec
 import trio
 
-from cluster.frozen import frozen
 from cluster.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Objects
 from s3.bodies.decoding import SignedBody
@@ -22,8 +22,7 @@ _T = TypeVar("_T")
 _LONG_BYTES = 64 * 1024
 
 
-@frozen(kw_only=True)
-class Identity:
+class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """The author of a request: whoever a verified signature proves, or ANONYMOUS."""
 
     access_key: str  # "": the request is not signed
@@ -35,7 +34,7 @@ class Identity:
 ANONYMOUS = Identity(access_key="", owner="", grants=NO_GRANTS)
 
 
-@frozen(kw_only=True)
+@attrs.frozen(kw_only=True)
 class Credential:
     """The secret of an access key, and the identity that a valid signature gives."""
 
@@ -92,7 +91,7 @@ def _slots(count: int) -> Callable[[], trio.CapacityLimiter]:
     return lambda: trio.CapacityLimiter(count)
 
 
-@frozen(kw_only=True)
+@attrs.frozen(kw_only=True)
 class Context:
     """The store and the settings that all operations share.
 
@@ -114,8 +113,7 @@ class Context:
 Guard = Callable[["S3Request", Bucket, Context], None]
 
 
-@frozen(kw_only=True)
-class S3Request:
+class S3Request(msgspec.Struct, frozen=True, kw_only=True):
     """One authenticated request."""
 
     head: RequestHead

@@ -7,15 +7,15 @@ create a bucket. Query parameters that S3 does not have (the SDKs' x-id) are ign
 from collections.abc import Mapping, Sequence
 from urllib.parse import unquote_to_bytes
 
-from cluster.frozen import frozen
+import msgspec
+
 from s3.errors import S3Error
 from s3.messages import RequestHead
 from s3.names import check_key
 from s3.signatures.sigv4 import query_pairs
 
 
-@frozen
-class QueryString:
+class QueryString(msgspec.Struct, frozen=True):
     """Decoded query parameters. The first of each name counts."""
 
     pairs: Sequence[tuple[str, str]]
@@ -28,8 +28,7 @@ class QueryString:
         return any(known == name for known, _ in self.pairs)
 
 
-@frozen(kw_only=True)
-class Route:
+class Route(msgspec.Struct, frozen=True, kw_only=True):
     """The operation that a request names, with its bucket, key and query."""
 
     operation: str

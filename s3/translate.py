@@ -1,6 +1,6 @@
 """Translates errors of the object store to S3's errors. No other module does."""
 
-import attrs
+import msgspec
 
 from cluster.errors import (
     ClusterError,
@@ -28,8 +28,7 @@ _CONDITIONS = (
 RETRY_AFTER = ((b"Retry-After", b"1"),)
 
 
-@attrs.frozen(kw_only=True)
-class Subject:
+class Subject(msgspec.Struct, frozen=True, kw_only=True):
     """The bucket, key and other facts that the errors of a request name."""
 
     bucket: str | None = None

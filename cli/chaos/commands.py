@@ -14,10 +14,11 @@ from typing import Any
 import click
 
 from cli import exits
-from cli.admin_client import ENDPOINT_FILE, AdminError
+from cli.admin_client import AdminError
 from cli.asking import JSON, STATE, ask, show
 from cli.chaos import faults
 from cli.exits import fail
+from cluster.state_folder import ENDPOINT_FILE
 
 _OWN_STORE = click.option(
     "--i-may-lose-data", is_flag=True, help="The store was not made by `storectl chaos`, and is broken all the same."

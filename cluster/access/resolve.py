@@ -1,6 +1,7 @@
 """Finds the holder of an access key in what is known of the registers, or names the registers to read first. Pure."""
 
 import attrs
+import msgspec
 
 from cluster.access.leases import Kept, KnownKey, KnownRecord, Leases
 from cluster.access.records import (
@@ -29,16 +30,14 @@ class Holder:
     lacks_policy: bool = False  # one is gone, which may have denied anything
 
 
-@attrs.frozen
-class Resolved:
+class Resolved(msgspec.Struct, frozen=True):
     """The answer. None: the key does not exist, or must not be used."""
 
     holder: Holder | None
     began: float  # when the oldest of the reads began that it rests on
 
 
-@attrs.frozen
-class ReadFirst:
+class ReadFirst(msgspec.Struct, frozen=True):
     """The registers that have to be read before there is an answer, all at once."""
 
     names: tuple[bytes, ...]

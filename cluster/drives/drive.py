@@ -8,7 +8,6 @@ import enum
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol, TypeAlias
 
-import attrs
 import msgspec
 
 from cluster.erasure.shard_format import ShardHeader
@@ -58,8 +57,7 @@ class ShardCorruptError(DriveError):
     """A block of the shard failed its CRC. The drive has recorded the shard as heal debt."""
 
 
-@attrs.frozen(kw_only=True)
-class DriveUsage:
+class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
     """Bytes of the drive's file system."""
 
     total: int
@@ -77,8 +75,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     flaws: int  # damaged and missing shards and rows that it has found
 
 
-@attrs.frozen(kw_only=True)
-class DriveStatus:
+class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     """What `cluster status` shows about a drive."""
 
     drive: DriveId

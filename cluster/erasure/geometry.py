@@ -7,11 +7,10 @@ whole stripes as fit the chunk size, at least one. Chunks are the unit of pipeli
 
 from collections.abc import Iterator
 
-import attrs
+import msgspec
 
 
-@attrs.frozen(kw_only=True)
-class Geometry:
+class Geometry(msgspec.Struct, frozen=True, kw_only=True):
     """How a body of `size` bytes is cut."""
 
     size: int

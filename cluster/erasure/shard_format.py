@@ -14,8 +14,8 @@ import struct
 from collections.abc import Sequence
 from hashlib import blake2b
 
-import attrs
 import crc32c
+import msgspec
 import xxhash
 
 from cluster.ids import ClusterId, DataId, RowKey
@@ -40,8 +40,7 @@ class ShardFormatError(Exception):
     """Bytes that are not the expected shard."""
 
 
-@attrs.frozen(kw_only=True)
-class ShardHeader:
+class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     """Identity and geometry of one shard."""
 
     data_id: DataId
@@ -144,8 +143,7 @@ def footer_bytes(trailer: bytes) -> int:
     return TRAILER_BYTES + stripes * DIGEST_BYTES
 
 
-@attrs.frozen
-class Footer:
+class Footer(msgspec.Struct, frozen=True):
     """The content of a footer."""
 
     payload_bytes: int

@@ -3,9 +3,9 @@
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 
-import attrs
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.drives.drive import Drive
@@ -42,8 +42,7 @@ from cluster.register.records import BodyId, KeyState, decode_state
 _T = TypeVar("_T")
 
 
-@attrs.frozen
-class Copier:
+class Copier(msgspec.Struct, frozen=True):
     """Copies rows between the drives of one set."""
 
     table: Table
@@ -78,7 +77,7 @@ class Copier:
             bodies = await self._bodies(message.row, message.state, message.bodies)
             if bodies is None:
                 return False
-            reply = await self.ask(target, attrs.evolve(message, bodies=bodies))
+            reply = await self.ask(target, replace(message, bodies=bodies))
         if isinstance(reply, Nack):
             return reply.low >= message.ballot
         return isinstance(reply, Done | StaleBucket)

@@ -12,7 +12,7 @@ all of them knew the bucket to be dead, since they promise nothing for a dead bu
 
 from collections.abc import Collection, Sequence
 
-import attrs
+import msgspec
 
 from cluster.clock import floor_at
 from cluster.drives.drive import Drive
@@ -55,8 +55,7 @@ async def mark_deleted_buckets(
     return await _fence(copier, drive, [fence._replace(dead=True) for fence in gone])
 
 
-@attrs.frozen
-class VanishedBuckets:
+class VanishedBuckets(msgspec.Struct, frozen=True):
     """Deleted buckets without data on any drive of a set, and the highest ceiling of these drives at that time."""
 
     buckets: frozenset[BucketId] = frozenset()

@@ -8,7 +8,7 @@ first reachable node that hosts one of its new drives.
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.drives.layout_drives import LayoutDrives
@@ -32,8 +32,7 @@ PAGES = (
 )
 
 
-@attrs.frozen
-class Rebuild:
+class Rebuild(msgspec.Struct, frozen=True):
     """A position whose drive has no vote yet, and the sources of its rows."""
 
     place: PositionRef

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import Drive
 from cluster.healing.copying import Copier, for_each
@@ -15,8 +15,7 @@ from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDe
 _BEFORE_ALL = DataId(bytes(16))
 
 
-@attrs.frozen
-class LostData:
+class LostData(msgspec.Struct, frozen=True):
     """A body with fewer shards than it takes to read it."""
 
     owner: RowKey  # the register of its key

@@ -5,7 +5,7 @@ Hints add to this list (`deliver_hints`), and the walk over rows (healing.row_wa
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import Drive
 from cluster.healing.copying import Copier, for_each
@@ -23,16 +23,14 @@ from cluster.register.anti_entropy import (
 from cluster.register.messages import Done
 
 
-@attrs.frozen
-class FilledRows:
+class FilledRows(msgspec.Struct, frozen=True):
     """The result of a round. The rows that are left stay on the drive's list."""
 
     brought: int = 0
     left: int = 0
 
 
-@attrs.frozen
-class DeliveredHints:
+class DeliveredHints(msgspec.Struct, frozen=True):
     """The result for a page of hints of each peer."""
 
     lacked: int = 0

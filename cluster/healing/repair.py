@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TypeAlias
 
 import attrs
+import msgspec
 import trio
 
 from cluster.drives.drive import ANSWERING, STAGING, Drive, DriveState
@@ -58,8 +59,7 @@ class BeyondRepair:
     reason: str
 
 
-@attrs.frozen
-class LackingBody:
+class LackingBody(msgspec.Struct, frozen=True):
     """A body that lacks shards."""
 
     debt: ShardDebt

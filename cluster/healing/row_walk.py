@@ -10,7 +10,7 @@ The pace follows the work: the next page comes soon after one that found some, a
 from collections.abc import Sequence
 from contextlib import suppress
 
-import attrs
+import msgspec
 import trio
 
 from cluster.clock import Ballot
@@ -39,8 +39,7 @@ from cluster.register.records import BOTTOM
 _REST, _REST_AFTER_WORK = 100.0, 3.0
 
 
-@attrs.frozen
-class Walked:
+class Walked(msgspec.Struct, frozen=True):
     """The result for one page."""
 
     rows: int = 0  # for which there was something to do

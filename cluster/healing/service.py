@@ -9,6 +9,7 @@ from functools import partial
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import VOTING, Drive
 from cluster.drives.layout_drives import LayoutDrives
@@ -216,7 +217,7 @@ class Healing:
                 await find_vanished_buckets(copier, layout),
                 self._vanished.pop(set_id, VanishedBuckets()),
             )
-            vanished = attrs.evolve(before, buckets=before.buckets & found.buckets)
+            vanished = replace(before, buckets=before.buckets & found.buckets)
             if not vanished.buckets:
                 self._vanished[set_id] = found
             elif (

@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 
 import attrs
+import msgspec
 
 from cluster.errors import ClusterError, UnavailableError
 from cluster.ids import ClusterId, DriveId, NodeId
@@ -58,16 +59,14 @@ class ClusterSecrets:
     sealing_key: bytes = attrs.field(repr=False)
 
 
-@attrs.frozen
-class Founder:
+class Founder(msgspec.Struct, frozen=True):
     """A node of the first layout, with its drives."""
 
     entry: NodeEntry
     drives: tuple[DriveId, ...]
 
 
-@attrs.frozen(kw_only=True)
-class Applicant:
+class Applicant(msgspec.Struct, frozen=True, kw_only=True):
     """A node that asks to join, and whose request is in order."""
 
     entry: NodeEntry  # as the layout would name it

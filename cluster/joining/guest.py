@@ -7,6 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.errors import ConfigError
+from cluster.joining.admission import Invitation
 from cluster.joining.messages import (
     JoinError,
     JoinRequest,
@@ -31,14 +32,6 @@ class JoiningWaits:
     """Event: the node is not in the cluster yet, and keeps asking."""
 
     reason: str
-
-
-@attrs.frozen(kw_only=True)
-class Invitation:
-    """The seeds and the token that the operator gives to a new node."""
-
-    seeds: tuple[str, ...]
-    token: str = attrs.field(repr=False)  # empty: there is none, and a restart needs none
 
 
 async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Runtime) -> Welcome:

@@ -27,7 +27,6 @@ from cluster.runtime import Runtime
 from cluster.state_folder import StateFolder
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.members import add_node, change_node
-from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic, Transport
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
@@ -53,31 +52,6 @@ class AddressBook:
 
     def _find(self, node: NodeId) -> NodeEntry | None:
         return next((n for n in self._agreement.current.nodes if n.node == node), None)
-
-
-class LateTransport:
-    """See Transport. Until `plug` is called, every peer counts as down."""
-
-    def __init__(self) -> None:
-        self._transport: Transport | None = None
-        self._plugged = trio.Event()
-
-    def plug(self, transport: Transport) -> None:
-        """Connects the transport that reaches the peers."""
-        self._transport = transport
-        self._plugged.set()
-
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
-        """See Transport."""
-        if self._transport is None:
-            raise PeerDownError(f"there is no transport to node {peer}")
-        return await self._transport.open_stream(peer, traffic)
-
-    async def serve(self, handler: StreamHandler) -> None:
-        """See Transport."""
-        await self._plugged.wait()
-        assert self._transport is not None
-        await self._transport.serve(handler)
 
 
 class ClusterMember:
@@ -156,16 +130,9 @@ class ClusterMember:
 @asynccontextmanager
 async def open_member(
     config: Config, state: StateFolder, core: Core, runtime: Runtime
-) -> AsyncIterator[ClusterMember | None]:
-    """Opens the transport to the peers while the block runs. None: the node is alone. Raises ConfigError."""
+) -> AsyncIterator[ClusterMember]:
+    """Opens the transport to the peers while the block runs. Raises ConfigError."""
     layout = core.layout
-    if not (config.peer_listen or config.peer_sockets):
-        if len(layout.nodes) > 1:
-            raise ConfigError(
-                "this node has peers: name the address where it listens for them by --peer-listen HOST:PORT"
-            )
-        yield None
-        return
     if config.peer_listen:
         peer_address(config)  # refuses an address that the layout could not name to other nodes
     identity = await runtime.offload(partial(_find_identity, state, layout, core.me, runtime))

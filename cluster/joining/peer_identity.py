@@ -1,14 +1,13 @@
 """Reads and writes the files that prove who this node is, and that let it sign for others. Everything here blocks."""
 
-import hmac
 from pathlib import Path
 
-import attrs
+import msgspec
 
 from cluster.errors import ConfigError
 from cluster.ids import ClusterId, NodeId
-from cluster.secrets import check_private, write_private
-from cluster.state_folder import AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE
+from cluster.secrets import read_private, write_private
+from cluster.state_folder import AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, StateFolder
 from cluster.transport.identity import (
     Authority,
     IdentityError,
@@ -20,11 +19,8 @@ from cluster.transport.identity import (
     make_request,
 )
 
-_END = b"-----END CERTIFICATE-----\n"
 
-
-@attrs.frozen
-class PeerIdentity:
+class PeerIdentity(msgspec.Struct, frozen=True):
     """A node's certificate, and the authority that has signed it."""
 
     authority: Authority
@@ -41,7 +37,7 @@ def read_key(state: Path) -> bytes:
     path = state / CERTIFICATE_KEY_FILE
     if not path.exists():
         write_private(path, make_key())
-    return _read(path)
+    return read_private(path)
 
 
 def read_identity(state: Path) -> PeerIdentity | None:
@@ -53,8 +49,8 @@ def read_identity(state: Path) -> PeerIdentity | None:
         raise ConfigError(f"{state / AUTHORITY_FILE} is missing: copy it from another node")
     try:
         credentials = PeerCredentials(
-            _read(state / CERTIFICATE_FILE),
-            _read(state / CERTIFICATE_KEY_FILE),
+            read_private(state / CERTIFICATE_FILE),
+            read_private(state / CERTIFICATE_KEY_FILE),
             (authority.certificate,),
         )
     except IdentityError as error:
@@ -64,16 +60,8 @@ def read_identity(state: Path) -> PeerIdentity | None:
 
 def read_authority(state: Path) -> Authority | None:
     """Reads the authority that signs the cluster's certificates. None: there is no file. Raises ConfigError."""
-    if not (state / AUTHORITY_FILE).exists():
-        return None
-    certificate, _, key = _read(state / AUTHORITY_FILE).partition(_END)
-    return Authority(certificate + _END, key)
-
-
-def members_secret(state: Path) -> bytes | None:
-    """Derives a key that all members of the cluster have, and nobody else. None: this node has no peers."""
-    authority = read_authority(state)
-    return hmac.digest(authority.key, b"sealing key", "sha256") if authority is not None else None
+    found = StateFolder(state).read_authority()
+    return None if found is None else Authority(*found)
 
 
 def write_identity(state: Path, authority: Authority, certificate: bytes) -> PeerIdentity:
@@ -94,11 +82,3 @@ def sign_for_itself(state: Path, authority: Authority, name: PeerName, now_ms: i
     """Signs a new certificate for the node's own key. Every member has the authority, so every member can."""
     certificate = issue_certificate(authority, make_request(read_key(state)), name, now_ms)
     return write_identity(state, authority, certificate)
-
-
-def _read(path: Path) -> bytes:
-    try:
-        check_private(path)
-        return path.read_bytes()
-    except OSError as error:
-        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error

@@ -1,4 +1,4 @@
-"""Names what each worker of a node has: its folders, its address, and what a new cluster must know of it."""
+"""Names what each worker of a node has: its address, and what a new cluster must know of it."""
 
 import hashlib
 from collections.abc import AsyncIterator, Sequence
@@ -8,29 +8,18 @@ from pathlib import Path
 
 import attrs
 
-from cluster.config import WORKER_PREFIX, Config
+from cluster.config import Config
 from cluster.errors import ConfigError
 from cluster.ids import DriveId
 from cluster.joining.address import listen_for_proof, peer_address
 from cluster.joining.desk import Founder, node_of
 from cluster.joining.peer_identity import read_key
+from cluster.joining.worker_folders import worker_folder
 from cluster.layout.document import NodeEntry
 from cluster.runtime import Runtime
 from cluster.transport.identity import make_request, request_fingerprint
 
 _LAST_PORT = 65535
-
-
-def worker_folder(folder: Path, worker: int) -> Path:
-    """Names the part of a drive's folder, or of the state folder, that a worker has."""
-    return folder / f"{WORKER_PREFIX}{worker}" if worker else folder
-
-
-def disk_of(path: str) -> str:
-    """Names the folder of which a worker's drive is a part."""
-    folder, _, last = path.rpartition("/")
-    is_part = last.startswith(WORKER_PREFIX) and last.removeprefix(WORKER_PREFIX).isdecimal()
-    return folder if is_part else path
 
 
 def with_addresses(config: Config, worker: int) -> Config:

@@ -7,7 +7,6 @@ worker has the same folders as a store without workers.
 
 from collections.abc import Sequence
 from functools import partial
-from itertools import count
 from pathlib import Path
 
 import attrs
@@ -15,7 +14,6 @@ import trio
 
 from cluster.config import MIN_BUFFERS_MIB, Config, expand_drives
 from cluster.core import Core
-from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.local.start_plan import inspect_folders
 from cluster.erasure.profile import Profile, parse_profile
 from cluster.errors import ClusterError, ConfigError
@@ -24,11 +22,11 @@ from cluster.joining.address import peer_address
 from cluster.joining.admission import (
     Admission,
     StartOptions,
-    found_identity,
     keep_admission,
     read_admission,
 )
 from cluster.joining.desk import Founder, node_of
+from cluster.joining.entering import found_identity
 from cluster.joining.gathering import first_layout
 from cluster.joining.peer_identity import (
     PeerIdentity,
@@ -37,7 +35,8 @@ from cluster.joining.peer_identity import (
     read_key,
     sign_for_itself,
 )
-from cluster.joining.worker_parts import drive_ids, with_addresses, worker_folder
+from cluster.joining.worker_folders import worker_folder
+from cluster.joining.worker_parts import drive_ids, with_addresses
 from cluster.layout.document import Layout, NodeEntry, encode_layout
 from cluster.preparation import find_clusters, open_state_folder
 from cluster.runtime import Runtime
@@ -45,7 +44,6 @@ from cluster.state_folder import (
     CERTIFICATE_FILE,
     CERTIFICATE_KEY_FILE,
     KEY_FILE,
-    NODE_FILE,
     StateFolder,
 )
 from cluster.topology.formation import assign_positions
@@ -62,21 +60,6 @@ class WorkersAdded:
 
     workers: int
     advice: str
-
-
-def count_workers(config: Config, state: Path) -> int:
-    """Counts the workers of a store; 1 where there is none. Blocking."""
-    if (state / NODE_FILE).exists() or (state / CERTIFICATE_KEY_FILE).exists():
-        return next(
-            n for n in count(1) if not (worker_folder(state, n) / CERTIFICATE_KEY_FILE).exists()
-        )
-    # The state folder is new, or was lost. Then the drives know.
-    found = call_for_folders(_count_parts, expand_drives(config.drives))
-    return max(found.values(), default=1)
-
-
-def _count_parts(drive: Path) -> int:
-    return next(n for n in count(1) if not worker_folder(drive, n).exists())
 
 
 def configure_worker(config: Config, state: Path, worker: int, nodes: Sequence[NodeId]) -> Config:
@@ -106,8 +89,10 @@ def prepare_workers(
     """
     first, paths = open_state_folder(state), expand_drives(config.drives)
     is_new = read_admission(first) is None and not find_clusters(paths, first, options.bootstrap)
-    code, wants_peers = "", options.invitation is not None or options.bootstrap > 1
-    if is_new and (wants_peers or (not options.bootstrap and _is_on_its_way(state, workers))):
+    code = ""
+    if is_new and (
+        options.wants_peers or (not options.bootstrap and _is_on_its_way(state, workers))
+    ):
         if not first.is_joining:
             first.archive_former_store()
         folders = [open_state_folder(worker_folder(state, worker)) for worker in range(workers)]

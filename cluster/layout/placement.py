@@ -7,7 +7,7 @@ any set: new sets are used at once, and bodies move only out of full sets.
 from collections.abc import Sequence
 from hashlib import blake2b
 
-import attrs
+import msgspec
 
 from cluster.ids import BucketId
 
@@ -20,8 +20,7 @@ def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
     return generation[int.from_bytes(digest, "big") % len(generation)]
 
 
-@attrs.frozen
-class SetSpace:
+class SetSpace(msgspec.Struct, frozen=True):
     """The free space of a set."""
 
     set_id: int

@@ -1,6 +1,7 @@
 """Quorum sizes of an erasure set (Flexible Paxos, Howard et al., 2016)."""
 
 import attrs
+import msgspec
 
 
 @attrs.frozen
@@ -20,8 +21,7 @@ class Quorum:
         return self.n - self.accept + 1
 
 
-@attrs.frozen
-class Group:
+class Group(msgspec.Struct, frozen=True):
     """A condition on answers: at least `needed` of the members must answer."""
 
     members: int  # bitmap over the drives that are asked
@@ -36,8 +36,7 @@ class Group:
         return (self.members & ~refused).bit_count() < self.needed
 
 
-@attrs.frozen
-class Electorate:
+class Electorate(msgspec.Struct, frozen=True):
     """Says which drives vote on a register, and how many of them make a quorum."""
 
     read: Group  # promises and answers that meet every accept quorum

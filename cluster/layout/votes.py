@@ -7,15 +7,14 @@ the second. So the reads of each epoch meet the accepts of both.
 
 from collections.abc import Collection, Iterable
 
-import attrs
+import msgspec
 
 from cluster.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 
 
-@attrs.frozen
-class Voters:
+class Voters(msgspec.Struct, frozen=True):
     """The drives that hold the registers of a set, and which of them vote."""
 
     refs: tuple[DriveRef, ...]  # in order of position

@@ -3,6 +3,7 @@
 import enum
 
 import attrs
+import msgspec
 
 from cluster.ids import NodeId
 
@@ -41,8 +42,7 @@ TRANSITIONS: dict[tuple[PeerState, PeerInput], PeerState] = {
 }
 
 
-@attrs.frozen
-class Report:
+class Report(msgspec.Struct, frozen=True):
     """Another node's report, made at `at` or later, that it suspects this incarnation of the peer."""
 
     at: float

@@ -6,8 +6,8 @@ The answers themselves drive it: there is no task switch between PREPARE and ACC
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import Ballot
 from cluster.drives.nearness import order_by_distance
@@ -208,7 +208,7 @@ class Attempt:
             if fetched is None:
                 self._round.answer(index, Failed("the record's body rows cannot be read"))
             else:
-                self._round.ask(index, attrs.evolve(self._sent, bodies=fetched))
+                self._round.ask(index, replace(self._sent, bodies=fetched))
 
     def _send_learn(self, ballot: Ballot, straggler_seconds: float) -> None:
         """Tells all drives that the state is chosen, and later its acceptors which drives missed it.

@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -60,8 +61,7 @@ class TableSettings:
     ring_kept: int = 64
 
 
-@attrs.frozen(kw_only=True)
-class Committer:
+class Committer(msgspec.Struct, frozen=True, kw_only=True):
     """Runs the write operations of a table."""
 
     timer: RoundTimer
@@ -166,9 +166,7 @@ def _update_mutation(proposer: Proposer, revise: Revise) -> None:
         raise OutcomeUnknownError("the layout changed while the write was under way") from error
     if mutation is not None:
         operation = proposer.operation
-        proposer.operation = attrs.evolve(
-            operation, mutation=date_version(mutation, operation.op_hlc)
-        )
+        proposer.operation = replace(operation, mutation=date_version(mutation, operation.op_hlc))
 
 
 def date_version(mutation: Mutation | None, op_hlc: int) -> Mutation | None:

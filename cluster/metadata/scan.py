@@ -17,7 +17,6 @@ import heapq
 from collections.abc import Callable, Sequence
 from functools import partial
 
-import attrs
 import msgspec
 
 from cluster.errors import QuorumError
@@ -55,8 +54,7 @@ class ScannedRow(msgspec.Struct, frozen=True, gc=False):
         return decode_state(self.encoded) if self.prefix_end is None else None
 
 
-@attrs.frozen(kw_only=True)
-class Span:
+class Span(msgspec.Struct, frozen=True, kw_only=True):
     """The rows to scan: start <= row < stop, of one bucket. `stop` None: to the end of the index."""
 
     start: RowKey

@@ -12,13 +12,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from copy import copy
 from functools import partial
 
-import attrs
+import msgspec
 import trio
 import xxhash
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.errors import CorruptError, QuorumError, StaleBucketError
-from cluster.frozen import frozen
 from cluster.ids import OpId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.attempt import EarlyPrepare
@@ -37,8 +37,7 @@ from cluster.runtime import Runtime
 _LAYOUTS_TRIED = 4  # for one question, where each answer names a newer layout
 
 
-@frozen
-class RegisterRef:
+class RegisterRef(msgspec.Struct, frozen=True):
     """The address of a register: its row, its home set, and the epoch of its bucket."""
 
     row: RowKey
@@ -46,8 +45,7 @@ class RegisterRef:
     bucket_epoch: int = 0
 
 
-@frozen
-class Reading:
+class Reading(msgspec.Struct, frozen=True):
     """A state that is known to be chosen, and the body rows that came with it."""
 
     ballot: Ballot
@@ -55,8 +53,7 @@ class Reading:
     bodies: Mapping[BodyId, bytes]
 
 
-@frozen
-class _Newest:
+class _Newest(msgspec.Struct, frozen=True):
     query: QuorumQuery
     register: Register
     is_chosen: bool  # as far as the answers show
@@ -237,7 +234,7 @@ class Table:
 
         `rewrite`: writes it back in any case, which fences all older ballots and replaces corrupt copies.
         """
-        operation = attrs.evolve(self._new_operation(ref, None), rewrite=rewrite)
+        operation = replace(self._new_operation(ref, None), rewrite=rewrite)
         done = await self._run_operation(ref, operation)
         return Register(ballot=done.ballot, state=done.state, chosen=True)
 

@@ -7,6 +7,7 @@ other nodes, missing, damaged or late.
 from collections.abc import Sequence
 
 import attrs
+import msgspec
 import trio
 
 from cluster.drives.drive import Drive, LocalShard
@@ -17,8 +18,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.settings import SMALL_WORK
 
 
-@attrs.frozen
-class CachedChunk:
+class CachedChunk(msgspec.Struct, frozen=True):
     """The plaintext of a piece's stripes. `buffer` belongs to the caller, who gives it back to the pool."""
 
     buffer: memoryview

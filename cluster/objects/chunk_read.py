@@ -10,9 +10,10 @@ from functools import partial
 from itertools import combinations, islice
 from operator import itemgetter
 
-import attrs
+import msgspec
 import trio
 import xxhash
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveError, ShardMissingError
 from cluster.drives.nearness import order_by_distance
@@ -29,8 +30,7 @@ MOST_COMBINATIONS = 500
 Plain = list[list[memoryview]]  # per stripe, its plaintext in pieces
 
 
-@attrs.frozen
-class Piece:
+class Piece(msgspec.Struct, frozen=True):
     """At most one chunk of one part, and the bytes of the part that are wanted (low..high-1)."""
 
     part: Part
@@ -59,14 +59,12 @@ class Piece:
         """Splits off the first stripes; None: there are no others."""
         if len(self.run) <= stripes:
             return self, None
-        return attrs.evolve(self, run=self.run[:stripes]), attrs.evolve(
-            self, run=self.run[stripes:]
-        )
+        return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
 
     def last(self, size: int) -> "Piece":
         """Cuts out the stripes that hold the last `size` wanted bytes."""
         low = min(self.high, self.stop) - size
-        return attrs.evolve(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))
+        return replace(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))
 
     def shard(self, owner: RowKey, position: int) -> ShardHeader:
         """Names the shard of a position."""

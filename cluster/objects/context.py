@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-import attrs
+import msgspec
 
 from cluster.clock import HybridClock
 from cluster.drives.drive import Drive
@@ -23,8 +23,7 @@ from cluster.runtime import Runtime
 from cluster.supervision import Background
 
 
-@attrs.frozen(kw_only=True)
-class StoreContext:
+class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     """Shared by all operations of one store."""
 
     table: Table

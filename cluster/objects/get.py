@@ -4,8 +4,9 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 
-import attrs
+import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.erasure.geometry import Geometry
 from cluster.errors import (
@@ -303,13 +304,13 @@ class PartsReader:
     async def _load(self, piece: Piece) -> "_Loaded":
         part = self._copies.get(piece.part.data_id, piece.part)
         try:
-            return await self._read(attrs.evolve(piece, part=part))
+            return await self._read(replace(piece, part=part))
         except UnavailableError:
             copy = await self._find_copy(part)
             if copy is None:
                 raise
             self._copies[piece.part.data_id] = copy
-            return await self._read(attrs.evolve(piece, part=copy))
+            return await self._read(replace(piece, part=copy))
 
     async def _find_copy(self, part: Part) -> Part | None:
         """Finds the same bytes under another data id: the part may have moved to another set during a long download."""
@@ -352,8 +353,7 @@ class PartsReader:
         return _Loaded(buffers)
 
 
-@attrs.frozen
-class _Loaded:
+class _Loaded(msgspec.Struct, frozen=True):
     """The wanted bytes of a piece, and the pool's buffer in which they lie, if they lie in one."""
 
     buffers: list[memoryview]

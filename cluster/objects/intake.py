@@ -3,7 +3,7 @@
 A fast client fills buffers of the pool directly; a slow one gets a buffer once a whole stripe has arrived.
 """
 
-import attrs
+import msgspec
 import trio
 
 from cluster.objects.buffers import BufferPool, ClientPace, Lease
@@ -13,8 +13,7 @@ _STRIPES_UNDER_PRESSURE = 4  # with one at a time every drive would get a call f
 _SLOW_READ_BYTES = 8192  # at a time: this memory is held while nothing arrives
 
 
-@attrs.frozen
-class Received:
+class Received(msgspec.Struct, frozen=True):
     """Whole stripes in a leased buffer. The last one holds the rest of the body, which may be empty."""
 
     lease: Lease

@@ -4,7 +4,6 @@ import enum
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-import attrs
 import msgspec
 
 from cluster.ids import BucketId, UploadId
@@ -45,8 +44,7 @@ class Versioning(enum.Enum):
     )
 
 
-@attrs.frozen(kw_only=True)
-class Bucket:
+class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     """A bucket as its register has it. `epoch` rises with every fence; `generation` never changes."""
 
     name: str
@@ -91,8 +89,7 @@ class Digest(Protocol):
         ...
 
 
-@attrs.frozen(kw_only=True)
-class Seal:
+class Seal(msgspec.Struct, frozen=True, kw_only=True):
     """The ETag and attributes that the S3 layer gives to a body once its last byte is hashed and checked."""
 
     validator: str  # the ETag, without quotes
@@ -103,8 +100,7 @@ class Seal:
 SealParts = Callable[[Upload, Sequence[Part]], Seal]
 
 
-@attrs.frozen(kw_only=True)
-class PutRequest:
+class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     """One body to store under a key."""
 
     source: Source
@@ -115,24 +111,21 @@ class PutRequest:
     expect: tuple[Precondition, ...] = ()
 
 
-@attrs.frozen(kw_only=True)
-class UploadInfo:
+class UploadInfo(msgspec.Struct, frozen=True, kw_only=True):
     """An open multipart upload."""
 
     key: bytes
     upload: Upload
 
 
-@attrs.frozen(kw_only=True)
-class PartInfo:
+class PartInfo(msgspec.Struct, frozen=True, kw_only=True):
     """One uploaded part; `mtime_ms` is when it was committed."""
 
     part: Part
     mtime_ms: int
 
 
-@attrs.frozen(kw_only=True)
-class PartChoice:
+class PartChoice(msgspec.Struct, frozen=True, kw_only=True):
     """A part as CompleteMultipartUpload lists it."""
 
     number: int
@@ -151,16 +144,14 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         return not self.versions
 
 
-@attrs.frozen(kw_only=True)
-class Listing:
+class Listing(msgspec.Struct, frozen=True, kw_only=True):
     """A page of keys and common prefixes in byte order. The next page starts at `resume`; None: there is none."""
 
     entries: tuple[Entry, ...]
     resume: bytes | None
 
 
-@attrs.frozen(kw_only=True)
-class VersionEntry:
+class VersionEntry(msgspec.Struct, frozen=True, kw_only=True):
     """An entry of a listing of versions: a version or delete marker of a key, or a common prefix (no version)."""
 
     key: bytes  # or the common prefix
@@ -168,8 +159,7 @@ class VersionEntry:
     is_latest: bool = False
 
 
-@attrs.frozen
-class VersionPlace:
+class VersionPlace(msgspec.Struct, frozen=True):
     """The place where a listing of versions continues: at a key, behind one of its versions (None: at the newest).
 
     `behind` is the packed stamp of that version (its id, if it has one), which gives the place even when the version is
@@ -180,8 +170,7 @@ class VersionPlace:
     behind: bytes | None = None
 
 
-@attrs.frozen(kw_only=True)
-class VersionListing:
+class VersionListing(msgspec.Struct, frozen=True, kw_only=True):
     """A page of keys in byte order, each with its newest version first. `resume` None: there is no next page."""
 
     entries: tuple[VersionEntry, ...]

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from functools import partial
 
-import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO
 from cluster.errors import NotFoundError
@@ -86,7 +86,7 @@ async def put_part(
 
     bucket = await context.buckets.retry_after_fence(bucket, require_open)
     home = context.key_ref(bucket, key)
-    ref = attrs.evolve(home, row=part_row(bucket.bucket_id, upload, number, key))
+    ref = replace(home, row=part_row(bucket.bucket_id, upload, number, key))
     version = await put_body(context, bucket, ref, request, number=number, upload_id=upload)
     try:
         await context.buckets.retry_after_fence(bucket, require_open)

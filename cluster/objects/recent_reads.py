@@ -8,7 +8,7 @@ Where memory is short, only keys that are read again and again get some.
 from collections import OrderedDict
 from collections.abc import Callable
 
-import attrs
+import msgspec
 
 from cluster.drives.rows.write_counts import Stamp
 from cluster.ids import RowKey
@@ -20,8 +20,7 @@ _ENTRY_BYTES = 200  # of a key that is not hot yet
 _VERSION_BYTES = 1000  # of a version without its bytes, roughly
 
 
-@attrs.frozen
-class _Kept:
+class _Kept(msgspec.Struct, frozen=True):
     stamp: Stamp | None  # None: writes are not counted
     reading: Reading
     cost: int

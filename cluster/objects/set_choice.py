@@ -2,7 +2,8 @@
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
+from msgspec.structs import replace
 
 from cluster.drives.drive import FULL, STAGING, Drive
 from cluster.errors import QuorumError, StorageFullError
@@ -11,8 +12,7 @@ from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
 from cluster.objects.context import StoreContext
 
 
-@attrs.frozen(kw_only=True)
-class Target:
+class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The set on which one attempt stores a body, and its code."""
 
     set_id: int
@@ -61,7 +61,7 @@ class SetChoice:
         fewer = adaptive_data_shards(layout.k, layout.m, layout.n - len(avoid))
         if fewer is None or fewer >= failed.k:
             raise error
-        return attrs.evolve(failed, k=fewer, avoid=avoid)
+        return replace(failed, k=fewer, avoid=avoid)
 
     @property
     def _needed(self) -> int:

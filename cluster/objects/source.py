@@ -1,12 +1,11 @@
 """Reads an object as the source of a PUT: a server-side copy."""
 
-import attrs
+import msgspec
 
 from cluster.objects.model import Object, Reader
 
 
-@attrs.frozen
-class ObjectSource:
+class ObjectSource(msgspec.Struct, frozen=True):
     """A Source over bytes of an object. Close it in every case: it holds buffers."""
 
     size_hint: int | None

@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 
-import attrs
 from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
@@ -64,7 +63,7 @@ async def _newest_spill(
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch)
     found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
-    return None if state is None else (attrs.evolve(ref, row=found[0].row), state)
+    return None if state is None else (replace(ref, row=found[0].row), state)
 
 
 async def change_version(
@@ -149,7 +148,7 @@ async def _move_out(
     bodies = await table.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
         return None
-    place = attrs.evolve(ref, row=spill_row(ref.row, leaving[-1].stamp, spilled.changed))
+    place = replace(ref, row=spill_row(ref.row, leaving[-1].stamp, spilled.changed))
     fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + table.op_ttl_ms)
     if not (await table.commit(place, fill, bodies=bodies)).state.ring:
         return None  # it was too late for that
@@ -168,7 +167,7 @@ async def _begin_return(table: Table, ref: RegisterRef, state: KeyState) -> None
 
 async def _move_back(table: Table, ref: RegisterRef, spilled: Spilled) -> Committed | None:
     """Takes the next step of a move back; None: read the record again."""
-    place = attrs.evolve(ref, row=spilled.row)
+    place = replace(ref, row=spilled.row)
     if spilled.move is Move.DROP:
         await table.commit(place, CloseSpill(empty=True))
         after = replace(spilled, move=Move.NONE, row=RowKey(b""))

@@ -9,7 +9,7 @@ import functools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-import attrs
+import msgspec
 
 from cluster.clock import Ballot
 from cluster.ids import BucketId, DataId, RowKey
@@ -26,16 +26,14 @@ class RowAt(NamedTuple):
     ballot: Ballot
 
 
-@attrs.frozen(kw_only=True)
-class GetBallots:
+class GetBallots(msgspec.Struct, frozen=True, kw_only=True):
     """Show the durable ballots of these rows. A drive that is below a named ballot learns that it missed a state."""
 
     rows: Sequence[RowAt]
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class Purge:
+class Purge(msgspec.Struct, frozen=True, kw_only=True):
     """Delete these chosen tombstones, where the row is still at that ballot. Durable before the reply.
 
     Only after GetBallots has shown all n drives at these ballots or above, and when the age rule refuses all that their
@@ -46,8 +44,7 @@ class Purge:
     epoch: int
 
 
-@attrs.frozen(kw_only=True, eq=False, slots=False)
-class Install:
+class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     """Take over a state of other drives. It is a fact and no proposal, so no promise and no floor refuses it.
 
     `version` comes from the drive itself (HeldBallots, MissingRows), from before the state was read. The row must not
@@ -61,7 +58,7 @@ class Install:
     version: int
     state: KeyState
     chosen: bool
-    bodies: Mapping[BodyId, bytes] = attrs.field(factory=dict)
+    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
 
     @functools.cached_property
     def encoded(self) -> bytes:
@@ -69,8 +66,7 @@ class Install:
         return encode_state(self.state)
 
 
-@attrs.frozen(kw_only=True)
-class Sync:
+class Sync(msgspec.Struct, frozen=True, kw_only=True):
     """Copy rows start <= row < stop (None: no end) with their bodies: at most `limit`, and about `max_bytes`."""
 
     start: RowKey
@@ -81,8 +77,7 @@ class Sync:
     fences: bool = False  # all fences, too
 
 
-@attrs.frozen(kw_only=True)
-class ListMissing:
+class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
     """List rows, start <= row < stop (None: no end), that the drive lacks, cannot read, or does not know to be chosen.
 
     At most `limit`. A drive of the system set has rows of two sets, and each set can help with its own.
@@ -98,16 +93,14 @@ class ListMissing:
         return row >= self.start and (self.stop is None or row < self.stop)
 
 
-@attrs.frozen(kw_only=True)
-class RaiseFloor:
+class RaiseFloor(msgspec.Struct, frozen=True, kw_only=True):
     """Refuse every ballot up to `floor`, in all registers. Durable before the reply."""
 
     floor: Ballot
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class ListHints:
+class ListHints(msgspec.Struct, frozen=True, kw_only=True):
     """List chosen rows that the drive at `position` missed, from at most `limit` hints with after < row < stop.
 
     The range holds the rows of one set: in another set the drive has another position.
@@ -120,8 +113,7 @@ class ListHints:
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class DropHints:
+class DropHints(msgspec.Struct, frozen=True, kw_only=True):
     """Drop the hints for the drive at `position` (of `places`): it has these rows at these ballots or above."""
 
     position: int
@@ -140,8 +132,7 @@ class RowKind(enum.IntEnum):
     STRAY_PART = 3
 
 
-@attrs.frozen(kw_only=True)
-class ListRows:
+class ListRows(msgspec.Struct, frozen=True, kw_only=True):
     """List rows of a kind, start <= row < stop (None: no end). At most `limit` rows are read."""
 
     kind: RowKind
@@ -152,8 +143,7 @@ class ListRows:
     before_ms: int = 0  # hybrid time
 
 
-@attrs.frozen(kw_only=True)
-class DropUnneeded:
+class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
     """Miss these rows no longer, up to these ballots: a quorum has purged them, or they are parts of closed uploads.
 
     A part's row up to that ballot is deleted, durably before the reply. That needs no floor and no version, as an
@@ -164,8 +154,7 @@ class DropUnneeded:
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class DropFences:
+class DropFences(msgspec.Struct, frozen=True, kw_only=True):
     """Drop the fences of these deleted buckets, if the drive refuses the eras before this one.
 
     Durable before the reply. Sent only when no drive of the set has a row of them, and all refuse the earlier eras.
@@ -176,8 +165,7 @@ class DropFences:
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class ListDebts:
+class ListDebts(msgspec.Struct, frozen=True, kw_only=True):
     """List the heal debt after `after`: the shards that this drive should hold, and lacks or cannot read."""
 
     after: DataId
@@ -185,24 +173,21 @@ class ListDebts:
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class FindLacking:
+class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
     """Name those of these bodies of which the drive has no shard, or a bad one."""
 
     data: Sequence[DataId]
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class DropDebts:
+class DropDebts(msgspec.Struct, frozen=True, kw_only=True):
     """Forget the heal debt for these bodies: no record refers to them any more. Durable before the reply."""
 
     data: Sequence[DataId]
     epoch: int
 
 
-@attrs.frozen(kw_only=True)
-class ListChecks:
+class ListChecks(msgspec.Struct, frozen=True, kw_only=True):
     """List the reference checks for the bodies after `after` that lie in this drive's set, their records in others."""
 
     after: DataId
@@ -213,8 +198,7 @@ class ListChecks:
 # -- answers
 
 
-@attrs.frozen
-class HeldBallots:
+class HeldBallots(msgspec.Struct, frozen=True):
     """Answer to GetBallots, in its order; None: the row is corrupt.
 
     `version` is for an Install that is read afterwards.
@@ -243,8 +227,7 @@ class BucketFence(NamedTuple):
     is_swept: bool = False
 
 
-@attrs.frozen
-class SyncPage:
+class SyncPage(msgspec.Struct, frozen=True):
     """Answer to Sync: rows from `start` on. The page is complete up to `next`; None: up to `stop`."""
 
     rows: Sequence[SyncRow]
@@ -265,16 +248,14 @@ class MissingRow(NamedTuple):
     chosen: bool = True
 
 
-@attrs.frozen
-class MissingRows:
+class MissingRows(msgspec.Struct, frozen=True):
     """Answer to ListMissing. `version` is for an Install that is read afterwards."""
 
     rows: Sequence[MissingRow]
     version: int
 
 
-@attrs.frozen
-class RowPage:
+class RowPage(msgspec.Struct, frozen=True):
     """Answer to ListRows and ListHints. `next`: where to go on; None: there are no more."""
 
     rows: Sequence[RowAt]
@@ -289,29 +270,25 @@ class ShardDebt(NamedTuple):
     home: int | None  # the register's set; None: the drive's own
 
 
-@attrs.frozen
-class DebtPage:
+class DebtPage(msgspec.Struct, frozen=True):
     """Answer to ListDebts. `next`: where to go on; None: there are no more."""
 
     debts: Sequence[ShardDebt]
     next: DataId | None
 
 
-@attrs.frozen
-class Lacking:
+class Lacking(msgspec.Struct, frozen=True):
     """Answer to FindLacking."""
 
     data: Sequence[DataId]
 
 
-@attrs.frozen
-class CheckPage:
+class CheckPage(msgspec.Struct, frozen=True):
     """Answer to ListChecks. `next`: where to go on; None: there are no more."""
 
     checks: Sequence[ReferenceCheck]
     next: DataId | None
 
 
-@attrs.frozen
-class RowChanged:
+class RowChanged(msgspec.Struct, frozen=True):
     """Answer to Install: the row has changed since the state was read. Read it again."""

@@ -10,11 +10,9 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
-import attrs
 import msgspec
 
 from cluster.clock import Ballot
-from cluster.frozen import frozen
 from cluster.ids import BucketId, RowKey
 from cluster.register.anti_entropy import (
     CheckPage,
@@ -44,8 +42,7 @@ from cluster.register.anti_entropy import (
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
-@frozen(kw_only=True)
-class Prepare:
+class Prepare(msgspec.Struct, frozen=True, kw_only=True):
     """Promise to accept nothing below `ballot`, and show the accepted state."""
 
     row: RowKey
@@ -54,8 +51,7 @@ class Prepare:
     bucket_epoch: int
 
 
-@frozen(kw_only=True, eq=False, slots=False)
-class Accept:
+class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     """Accept `state` at `ballot`. `bodies` are the ones that it introduces, or all of them after NeedBodies."""
 
     row: RowKey
@@ -64,7 +60,7 @@ class Accept:
     bucket_epoch: int
     base: Ballot  # ballot of the state that this one was derived from
     state: KeyState
-    bodies: Mapping[BodyId, bytes] = attrs.field(factory=dict)
+    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
 
     # Made once for all drives that get this message:
 
@@ -84,8 +80,7 @@ class Accept:
         return Register(ballot=self.ballot, state=self.state, chosen=False)
 
 
-@frozen(kw_only=True)
-class Learn:
+class Learn(msgspec.Struct, frozen=True, kw_only=True):
     """The state at `ballot` is chosen. The drive keeps hints for the positions outside `acceptors`."""
 
     row: RowKey
@@ -94,8 +89,7 @@ class Learn:
     acceptors: int = -1
 
 
-@frozen(kw_only=True)
-class Query:
+class Query(msgspec.Struct, frozen=True, kw_only=True):
     """Show the accepted state, when it is durable. `bodies`: with the body row of the newest version."""
 
     row: RowKey
@@ -104,8 +98,7 @@ class Query:
     bodies: bool = False
 
 
-@frozen(kw_only=True)
-class ReadBody:
+class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
     """Send one body row of a register."""
 
     row: RowKey
@@ -143,8 +136,7 @@ _PATTERNS = {
 }
 
 
-@frozen(kw_only=True)
-class Scan:
+class Scan(msgspec.Struct, frozen=True, kw_only=True):
     """List rows in byte order, also those not known to be chosen.
 
     `start` is inclusive, `stop` exclusive (None: no end).
@@ -164,8 +156,7 @@ class Scan:
     skip: Skip = Skip.NOTHING
 
 
-@frozen(kw_only=True)
-class ScanUploads:
+class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
     """List the object rows of a bucket that have open uploads, in byte order."""
 
     bucket: BucketId
@@ -175,8 +166,7 @@ class ScanUploads:
     bucket_epoch: int
 
 
-@frozen(kw_only=True)
-class Fence:
+class Fence(msgspec.Struct, frozen=True, kw_only=True):
     """Answer data requests of this bucket below `bucket_epoch` with StaleBucket. Durable before the reply.
 
     For EVERY_BUCKET: requests of earlier eras (register.eras).
@@ -214,15 +204,13 @@ Request = (
 )
 
 
-@frozen
-class Promise:
+class Promise(msgspec.Struct, frozen=True):
     """The drive will accept nothing below the promised ballot. `register` is its accepted state."""
 
     register: Register
 
 
-@frozen
-class Nack:
+class Nack(msgspec.Struct, frozen=True):
     """Refused: the drive has promised or accepted `low`, or refuses everything up to it.
 
     Only a higher ballot can pass.
@@ -231,33 +219,28 @@ class Nack:
     low: Ballot
 
 
-@frozen
-class Accepted:
+class Accepted(msgspec.Struct, frozen=True):
     """The state is accepted, durably. `commit_seq` is the number of the drive's commit."""
 
     commit_seq: int
 
 
-@frozen
-class NeedBodies:
+class NeedBodies(msgspec.Struct, frozen=True):
     """The drive missed an earlier ACCEPT, and lacks body rows that the state refers to: send all of them."""
 
 
-@frozen
-class Expired:
+class Expired(msgspec.Struct, frozen=True):
     """Refused by the age rule (I8): the operation or its data is too old."""
 
 
-@frozen
-class Value:
+class Value(msgspec.Struct, frozen=True):
     """Answer to Query."""
 
     register: Register
-    bodies: Mapping[BodyId, bytes] = attrs.field(factory=dict)
+    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
 
 
-@frozen
-class Body:
+class Body(msgspec.Struct, frozen=True):
     """Answer to ReadBody; None: this drive does not have it, or not any more."""
 
     data: bytes | None
@@ -287,21 +270,18 @@ class ScanRow(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
         return bool(self.flags & LIVE)
 
 
-@frozen
-class Page:
+class Page(msgspec.Struct, frozen=True):
     """Rows from `start` on. The page is complete up to `next`; None: up to `stop`."""
 
     rows: Sequence[ScanRow]
     next: RowKey | None
 
 
-@frozen
-class Done:
+class Done(msgspec.Struct, frozen=True):
     """The request was carried out, or there was nothing to do. What it changed is durable."""
 
 
-@frozen
-class NotVoting:
+class NotVoting(msgspec.Struct, frozen=True):
     """The drive is rebuilding or faulty, or the row is corrupt.
 
     This is no vote, and does not mean that the row is absent.
@@ -310,22 +290,19 @@ class NotVoting:
     reason: str
 
 
-@frozen
-class StaleEpoch:
+class StaleEpoch(msgspec.Struct, frozen=True):
     """The request has another layout epoch than the drive."""
 
     epoch: int
 
 
-@frozen
-class StaleBucket:
+class StaleBucket(msgspec.Struct, frozen=True):
     """The bucket is fenced at a higher epoch: look it up again."""
 
     bucket_epoch: int
 
 
-@frozen
-class Failed:
+class Failed(msgspec.Struct, frozen=True):
     """The drive failed, is gone or overloaded. The request may have taken effect or not."""
 
     reason: str

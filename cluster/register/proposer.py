@@ -10,11 +10,10 @@ repeated proposal takes effect at most once. An operation is refused only when n
 from collections.abc import Mapping
 from typing import TypeAlias
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.frozen import frozen
 from cluster.ids import OpId, RowKey
 from cluster.layout.quorum import Electorate
 from cluster.register.age_rule import OP_TTL_MS
@@ -46,8 +45,7 @@ RING_KEPT = 64
 MAX_TRIES = 12
 
 
-@frozen(kw_only=True)
-class Operation:
+class Operation(msgspec.Struct, frozen=True, kw_only=True):
     """An operation, the same in all attempts. `mutation` None: confirm the present state, for a read."""
 
     row: RowKey
@@ -56,27 +54,24 @@ class Operation:
     op_hlc: int
     mutation: Mutation | None
     expect: tuple[Precondition, ...] = ()
-    bodies: Mapping[BodyId, bytes] = attrs.field(factory=dict)
+    bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
     rewrite: bool = False  # write the present state at a fresh ballot, though it is chosen
 
 
-@frozen
-class Send:
+class Send(msgspec.Struct, frozen=True):
     """Send this to every home drive."""
 
     message: Prepare | Accept
 
 
-@frozen
-class Retry:
+class Retry(msgspec.Struct, frozen=True):
     """There is no quorum at this ballot: merge `low` into the clock, back off, and begin again."""
 
     low: Ballot
     is_too_early: bool = False  # a drive has not adopted the layout of this attempt yet
 
 
-@frozen(kw_only=True)
-class Committed:
+class Committed(msgspec.Struct, frozen=True, kw_only=True):
     """The operation is part of a chosen state, or needed no write. `base` is the state to which it was applied.
 
     `stamp` is the ballot at which the operation was applied: `state` may have later operations, too.
@@ -89,34 +84,29 @@ class Committed:
     stamp: Ballot | None = None  # None: nothing was written
 
 
-@frozen
-class Declined:
+class Declined(msgspec.Struct, frozen=True):
     """A precondition does not hold: the operation has no effect, now or later."""
 
     refusal: Refused
 
 
-@frozen
-class Unknown:
+class Unknown(msgspec.Struct, frozen=True):
     """An ACCEPT was sent, and its outcome can no longer be found out."""
 
 
-@frozen
-class LayoutChanged:
+class LayoutChanged(msgspec.Struct, frozen=True):
     """A drive has a newer layout: fetch that, and begin again."""
 
     epoch: int
 
 
-@frozen
-class BucketFenced:
+class BucketFenced(msgspec.Struct, frozen=True):
     """The bucket is fenced at a higher epoch: look it up again. `sent`: an ACCEPT was sent before."""
 
     sent: bool
 
 
-@frozen
-class TooOld:
+class TooOld(msgspec.Struct, frozen=True):
     """The age rule refused the operation: it has no effect."""
 
 
@@ -284,7 +274,7 @@ class Proposer:
     ) -> Send:
         # The write puts the state at the present ballot, also where it changes nothing else.
         if isinstance(then, Committed) and then.ballot != self._ballot:
-            then = attrs.evolve(then, ballot=self._ballot)
+            then = replace(then, ballot=self._ballot)
         self._accepting = then
         self._refused = 0
         if self.first_accept is None:

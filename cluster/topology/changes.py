@@ -20,7 +20,7 @@ a rebuilding drive's epoch proves nothing.
 
 from collections.abc import Collection, Mapping
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.ids import DriveId, NodeId
@@ -47,8 +47,7 @@ from cluster.topology.refusals import (
 )
 
 
-@attrs.frozen
-class PositionRef:
+class PositionRef(msgspec.Struct, frozen=True):
     """Names a position of a set."""
 
     set_id: int
@@ -58,15 +57,14 @@ class PositionRef:
         return f"position {self.position} of set {self.set_id}"
 
 
-@attrs.frozen(kw_only=True)
-class Evidence:
+class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """What drives have answered about themselves: the proof that a step is safe."""
 
-    epochs: Mapping[DriveId, int] = attrs.field(
-        factory=dict
+    epochs: Mapping[DriveId, int] = msgspec.field(
+        default_factory=dict
     )  # of the layout that each holds durably
     # A new drive -> the drives whose rows it has copied completely, after they adopted the epoch in which it came.
-    synced: Mapping[DriveId, Collection[DriveId]] = attrs.field(factory=dict)
+    synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
     gone: Collection[
         DriveId
     ] = ()  # drives of which the operator vouches that they will never answer again

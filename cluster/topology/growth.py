@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 
-import attrs
+import msgspec
 
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
@@ -21,8 +21,7 @@ _NAMED = 3  # machines that a message names
 FreeDrives = Mapping[NodeId, Sequence[DriveId]]
 
 
-@attrs.frozen(kw_only=True)
-class Growth:
+class Growth(msgspec.Struct, frozen=True, kw_only=True):
     """The sets that free drives can form."""
 
     sets: int

@@ -6,7 +6,7 @@ low. It is too high only where shards are damaged or gone that nothing has read 
 
 from collections.abc import Collection, Sequence
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.drives.drive import FULL, VOTING, DriveStatus
@@ -15,8 +15,7 @@ from cluster.layout.document import ErasureSet, Layout
 from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
 
 
-@attrs.frozen(kw_only=True)
-class RemainingTolerance:
+class RemainingTolerance(msgspec.Struct, frozen=True, kw_only=True):
     """How many drives or nodes may be lost while requests still succeed. -1: they fail now; None: unknown."""
 
     read_drives: int | None

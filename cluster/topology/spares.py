@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.ids import DriveId, NodeId
@@ -11,8 +11,7 @@ from cluster.layout.document import DriveRef, Layout
 from cluster.topology.changes import PositionRef, find_place, is_crowded
 
 
-@attrs.frozen
-class Successors:
+class Successors(msgspec.Struct, frozen=True):
     """The free drives for some positions."""
 
     chosen: Mapping[PositionRef, DriveRef]

@@ -9,14 +9,14 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 
 import attrs
+import msgspec
 
 from cluster.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, Machines
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
 
 
-@attrs.frozen(kw_only=True)
-class Tolerance:
+class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
     """How many losses requests survive in the worst case, if they begin afterwards.
 
     -1: they fail already, for example while too many drives rebuild.
@@ -34,8 +34,7 @@ class Tolerance:
         return min(self.read_drives, self.write_drives)
 
 
-@attrs.frozen
-class Threshold:
+class Threshold(msgspec.Struct, frozen=True):
     """A condition for requests: at least `needed` of these drives must be left."""
 
     refs: Sequence[DriveRef]

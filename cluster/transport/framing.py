@@ -10,7 +10,7 @@ import enum
 import struct
 from typing import Final
 
-import attrs
+import msgspec
 
 _VERSION: Final = 1
 FRAME_HEADER_BYTES: Final = 8
@@ -45,32 +45,27 @@ _MAX_PAYLOAD = {
 }
 
 
-@attrs.frozen
-class Message:
+class Message(msgspec.Struct, frozen=True):
     """A complete message."""
 
     payload: bytes
 
 
-@attrs.frozen
-class Data:
+class Data(msgspec.Struct, frozen=True):
     """Body bytes, cut anywhere. Grant as many bytes once they are processed."""
 
     payload: bytes | memoryview
 
 
-@attrs.frozen
-class CreditGranted:
+class CreditGranted(msgspec.Struct, frozen=True):
     """The peer takes more body bytes."""
 
 
-@attrs.frozen
-class Ended:
+class Ended(msgspec.Struct, frozen=True):
     """The peer sends nothing more, except perhaps a cancel."""
 
 
-@attrs.frozen
-class Cancelled:
+class Cancelled(msgspec.Struct, frozen=True):
     """The peer cancelled the call."""
 
     reason: str

@@ -9,7 +9,7 @@ The answer also tells the caller that its certificate was accepted, which TLS 1.
 import struct
 from typing import Final
 
-import attrs
+import msgspec
 from trio.abc import ReceiveStream, Stream
 
 from cluster.ids import ClusterId, NodeId
@@ -28,8 +28,7 @@ class GreetingError(Exception):
     """The caller cannot be served. The message says why."""
 
 
-@attrs.frozen
-class Hello:
+class Hello(msgspec.Struct, frozen=True):
     """The caller's first message."""
 
     caller: PeerName

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final, TypeGuard
 
 import attrs
+import msgspec
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
@@ -34,8 +35,7 @@ class IdentityError(Exception):
     """A certificate, key or request does not prove what it should. The message says why."""
 
 
-@attrs.frozen
-class PeerName:
+class PeerName(msgspec.Struct, frozen=True):
     """Names a node of a cluster."""
 
     cluster: ClusterId

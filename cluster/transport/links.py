@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 import attrs
+import msgspec
 
 from cluster.ids import NodeId
 from cluster.transport.base import Traffic
@@ -16,8 +17,7 @@ _SILENT_BEATS_HERE = 25
 Key = tuple[NodeId, Traffic]
 
 
-@attrs.frozen
-class LinkStatus:
+class LinkStatus(msgspec.Struct, frozen=True):
     """The state of one connection, for people."""
 
     peer: NodeId

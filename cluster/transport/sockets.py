@@ -5,7 +5,7 @@ import socket
 from pathlib import Path
 from typing import Self
 
-import attrs
+import msgspec
 import trio
 
 from cluster.errors import ConfigError
@@ -18,8 +18,7 @@ from cluster.transport.unix import listen_unix, socket_path
 _PORT_TRIES = 20  # for a port that is free for both
 
 
-@attrs.frozen
-class NetworkSockets:
+class NetworkSockets(msgspec.Struct, frozen=True):
     """The sockets for UDP and TCP, which have one port."""
 
     udp: UdpSocket
@@ -31,8 +30,7 @@ class NetworkSockets:
         self.tcp.socket.close()
 
 
-@attrs.frozen
-class Sockets:
+class Sockets(msgspec.Struct, frozen=True):
     """The sockets where peers connect."""
 
     network: NetworkSockets | None  # None: all peers are on this machine

@@ -12,8 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 import anycrc
-import attrs
 import crc32c
+import msgspec
 
 from s3.errors import S3Error
 from s3.messages import Headers
@@ -55,8 +55,7 @@ def _crc64(data: bytes | bytearray | memoryview, value: int) -> int:
     return int(_NVME.calc(data, value)) if value else int(_NVME.calc(data))
 
 
-@attrs.frozen(kw_only=True)
-class Algorithm:
+class Algorithm(msgspec.Struct, frozen=True, kw_only=True):
     """One of S3's checksum algorithms."""
 
     name: str  # as XML and header values have it: "CRC32"
@@ -88,8 +87,7 @@ ALGORITHMS: Mapping[str, Algorithm] = {
 _BY_HEADER = {algorithm.header: algorithm for algorithm in ALGORITHMS.values()}
 
 
-@attrs.frozen
-class ExpectedChecksum:
+class ExpectedChecksum(msgspec.Struct, frozen=True):
     """A checksum that the client announced. `value` None: it follows the body, as x-amz-trailer says."""
 
     algorithm: Algorithm

@@ -8,7 +8,7 @@ import hashlib
 import hmac
 import re
 
-import attrs
+import msgspec
 
 from s3.bodies import aws_chunked
 from s3.bodies.aws_chunked import ChunkDecoder
@@ -31,8 +31,7 @@ _SCRATCH_BYTES = 64 * 1024
 _LEAST_READ_BYTES = 8 * 1024  # of an aws-chunked body at a time
 
 
-@attrs.frozen
-class Sealed:
+class Sealed(msgspec.Struct, frozen=True):
     """The size and checksums of a body that arrived as announced."""
 
     size: int

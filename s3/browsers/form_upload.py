@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from urllib.parse import quote, urlencode, urlsplit
 
 import attrs
+import msgspec
+from msgspec.structs import replace
 
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import SizeRange, check_policy
@@ -33,8 +35,7 @@ _FILENAME = "${filename}"
 _NAME = re.compile(r"x-amz-[a-z0-9_.-]+")
 
 
-@attrs.frozen(kw_only=True)
-class FormUpload:
+class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
     """A form whose signature and policy hold, as the PutObject that it means."""
 
     head: RequestHead
@@ -98,7 +99,7 @@ async def read_form_upload(
     check_key(key)
     host = head.headers.raw(b"host") or b""
     return FormUpload(
-        head=attrs.evolve(head, headers=Headers([(b"host", host), *_headers_of(fields)])),
+        head=replace(head, headers=Headers([(b"host", host), *_headers_of(fields)])),
         route=Route(operation="PutObject", bucket=found.bucket, key=key, query=QueryString(())),
         body=_Sized(form, sizes),
         verified=verified,

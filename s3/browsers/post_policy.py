@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-import attrs
+import msgspec
 
 from s3.dates import parse_date
 from s3.errors import S3Error
@@ -19,8 +19,7 @@ _FREE = frozenset({"policy", "file", "x-amz-signature", "signature", "awsaccessk
 _IGNORED = "x-ignore-"
 
 
-@attrs.frozen
-class SizeRange:
+class SizeRange(msgspec.Struct, frozen=True):
     """The sizes in bytes that a file may have."""
 
     least: int = 0

@@ -7,7 +7,6 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 
-import attrs
 import msgspec
 
 from cluster.objects.model import Version
@@ -55,8 +54,7 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         )
 
 
-@attrs.frozen(kw_only=True)
-class StoredVersion:
+class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
     """What the rules need to know of a version of a key."""
 
     modified: float  # seconds since 1970

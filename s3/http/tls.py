@@ -12,8 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import attrs
+import msgspec
 import trio
-from cryptography import x509
 
 from cluster.errors import ConfigError
 
@@ -53,8 +53,7 @@ class CertificateExpires:
     days: int
 
 
-@attrs.frozen
-class _Loaded:
+class _Loaded(msgspec.Struct, frozen=True):
     context: ssl.SSLContext
     expires: dt.datetime
 
@@ -117,6 +116,8 @@ class Certificate:
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(["http/1.1"])
         try:
+            from cryptography import x509  # noqa: PLC0415 - a node without HTTPS starts sooner
+
             certificate = x509.load_pem_x509_certificate(self._certificate.read_bytes())
             context.load_cert_chain(self._certificate, self._key, password=_refuse_password)
         except OSError as error:  # ssl.SSLError, too

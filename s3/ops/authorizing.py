@@ -9,6 +9,7 @@ import functools
 from collections.abc import Mapping, Sequence
 
 import attrs
+from msgspec.structs import replace
 
 from cluster.objects.model import Bucket
 from s3.acl import Acl, allows
@@ -63,9 +64,9 @@ async def authorize(request: S3Request, buckets: BucketLookup, context: Context)
     if asked.grants.statements.ask_tags:
         tags = await _tags_of(request, there, context)
         own, asked = (
-            attrs.evolve(one, grants=attrs.evolve(one.grants, tags=tags)) for one in (own, asked)
+            replace(one, grants=attrs.evolve(one.grants, tags=tags)) for one in (own, asked)
         )
-    request = attrs.evolve(request, identity=asked, allowed_by=there)
+    request = replace(request, identity=asked, allowed_by=there)
     needs = NEEDS[found.operation](found, headers)
     if is_allowed(request.identity, found, headers) and (needs or own.access_key):
         return request  # where there is no such bucket, the operation tells
@@ -78,7 +79,7 @@ async def authorize(request: S3Request, buckets: BucketLookup, context: Context)
     )
     if not may_read:
         raise S3Error("AccessDenied")
-    return attrs.evolve(request, needs_object_acl=True)
+    return replace(request, needs_object_acl=True)
 
 
 def _may_always(request: S3Request) -> bool:
@@ -146,7 +147,7 @@ def _ask(buckets: Sequence[Bucket], identity: Identity, route: Route) -> Identit
     others = {b.name: b.owner for b in buckets if identity.access_key and b.owner != identity.owner}
     statements = (*identity.grants.statements, *added)
     grants = attrs.evolve(identity.grants, statements=statements, foreign=others)
-    return attrs.evolve(identity, grants=grants)
+    return replace(identity, grants=grants)
 
 
 def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:

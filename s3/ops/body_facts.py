@@ -7,6 +7,7 @@ operation, which so refuses whatever could not be understood here.
 from collections.abc import Mapping
 
 import attrs
+from msgspec.structs import replace
 
 from s3.errors import S3Error
 from s3.messages import RequestBody
@@ -52,7 +53,7 @@ async def with_body_facts(request: S3Request) -> S3Request:
     length, data = request.raw_body.length, await _receive(request.raw_body)
     told = {}
     try:
-        parsing = attrs.evolve(request, raw_body=_Received(data, length))
+        parsing = replace(request, raw_body=_Received(data, length))
         body = await parsing.body().read_all(_MAX_BYTES)
         if body.strip():
             found = parse_xml(body, root)
@@ -60,7 +61,7 @@ async def with_body_facts(request: S3Request) -> S3Request:
     except S3Error:
         pass  # the operation meets the same error
     told = {key: value for key, value in told.items() if value}
-    return attrs.evolve(request, raw_body=_Received(data, length), body_facts=told)
+    return replace(request, raw_body=_Received(data, length), body_facts=told)
 
 
 async def _receive(body: RequestBody) -> bytes:

@@ -5,7 +5,6 @@ import itertools
 import re
 from collections.abc import Sequence
 
-import attrs
 import msgspec
 
 from cluster.errors import NotFoundError
@@ -34,8 +33,7 @@ MIN_PART_BYTES = 5 << 20
 MAX_COMPLETE_BYTES = 2 << 20
 
 
-@attrs.frozen
-class _Listed:
+class _Listed(msgspec.Struct, frozen=True):
     """A part as the request lists it."""
 
     choice: PartChoice
@@ -130,8 +128,7 @@ async def _complete_body(request: S3Request) -> bytes:
     return await request.body(with_checksum=False).read_all(MAX_COMPLETE_BYTES)
 
 
-@attrs.frozen
-class _Announced:
+class _Announced(msgspec.Struct, frozen=True):
     """The size and checksums that the request expects of the object."""
 
     checksums: list[tuple[str, str]]  # algorithm and value

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from urllib.parse import unquote_to_bytes
 
 import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -43,8 +44,7 @@ _SMALL_BYTES = 1 << 20  # read whole before it is written
 _CLOSE_SECONDS = 5
 
 
-@attrs.frozen(kw_only=True)
-class CopySource:
+class CopySource(msgspec.Struct, frozen=True, kw_only=True):
     """The version that x-amz-copy-source names."""
 
     bucket: str

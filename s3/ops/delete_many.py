@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+import msgspec
 import trio
 
 from cluster.errors import ClusterError
-from cluster.frozen import frozen
 from cluster.objects.model import Bucket, Precondition, Version
 from s3.conditions import match, size_condition, time_condition
 from s3.errors import S3Error
@@ -29,8 +29,7 @@ _CONDITIONS: Mapping[str, Callable[[str, str], Precondition]] = {
 }
 
 
-@frozen(kw_only=True)
-class _Entry:
+class _Entry(msgspec.Struct, frozen=True, kw_only=True):
     key: str
     version_id: str | None
     conditions: Mapping[str, str]  # by the name of their element

@@ -5,7 +5,7 @@ import binascii
 from collections.abc import Callable
 from urllib.parse import quote
 
-import attrs
+import msgspec
 
 from cluster.objects.model import Bucket, Entry, Listing
 from s3.acl import account_xml
@@ -19,8 +19,7 @@ _MAX_KEYS = 1000
 _TOKEN_PREFIX = b"1:"  # version of the token's form
 
 
-@attrs.frozen(kw_only=True)
-class ListParams:
+class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     """The query parameters that all listings have."""
 
     prefix: bytes

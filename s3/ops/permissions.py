@@ -5,9 +5,9 @@ Source: "Actions, resources, and condition keys for Amazon S3", Service Authoriz
 
 from collections.abc import Callable, Mapping, Sequence
 
-import attrs
+import msgspec
+from msgspec.structs import replace
 
-from cluster.frozen import frozen
 from s3.acl import acl_of_headers
 from s3.messages import Headers
 from s3.object_lock import MAY_BYPASS
@@ -22,8 +22,7 @@ COPY_OPERATIONS = frozenset({"CopyObject", "UploadPartCopy"})
 SOURCE = b"x-amz-copy-source"
 
 
-@frozen
-class Need:
+class Need(msgspec.Struct, frozen=True):
     """An action that must be allowed on a resource; None: on any one, and the operation itself checks each resource."""
 
     action: str
@@ -199,6 +198,6 @@ def all_actions() -> Sequence[str]:
     route = Route(operation="-", bucket="b", key=b"k", query=QueryString([]))
     version = QueryString([("versionId", "null")])
     headers = Headers([(SOURCE, b"bucket/key")])
-    routes = [route, attrs.evolve(route, query=version)]
+    routes = [route, replace(route, query=version)]
     found = {need.action for row in NEEDS.values() for r in routes for need in row(r, headers)}
     return sorted(found | {DELETE, DELETE_VERSION, MAY_BYPASS})

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Protocol
 
-import attrs
+import msgspec
 
 from s3.dates import parse_date
 
@@ -46,8 +46,7 @@ _VARIABLE = re.compile(r"\$\{([^{}]*)\}")
 _LITERAL = {"*": _STAR, "?": _QUESTION, "$": "$"}
 
 
-@attrs.frozen
-class Pattern:
+class Pattern(msgspec.Struct, frozen=True):
     """A text with * for any characters and ? for one. Made by compile_pattern."""
 
     text: str
@@ -174,8 +173,7 @@ _NEGATED = {
 }  # fmt: skip
 
 
-@attrs.frozen
-class Condition:
+class Condition(msgspec.Struct, frozen=True):
     """Compares the values of one key with those of the policy."""
 
     operator: str  # without its additions, and never negated

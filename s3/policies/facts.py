@@ -4,7 +4,8 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 
-from cluster.frozen import frozen
+import msgspec
+
 from s3.dates import parse_date
 from s3.errors import S3Error
 from s3.messages import Headers
@@ -24,8 +25,7 @@ _HEADERS = {
 }  # fmt: skip
 
 
-@frozen(kw_only=True)
-class RequestFacts:
+class RequestFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Implements s3.policies.conditions.Facts: looks each fact up when a policy asks for it."""
 
     access_key: str  # "": nobody has signed

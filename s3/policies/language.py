@@ -13,8 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import attrs
+import msgspec
 
-from cluster.frozen import frozen
 from cluster.ids import DEFAULT_ACCOUNT
 from s3.policies.conditions import (
     NO_FACTS,
@@ -73,8 +73,7 @@ BUILT_IN: Mapping[str, str] = {
 }
 
 
-@attrs.frozen
-class Principals:
+class Principals(msgspec.Struct, frozen=True):
     """The callers that a statement of a bucket policy is about."""
 
     everybody: bool = False
@@ -161,8 +160,7 @@ def _matches(pattern: Pattern, resource: str, facts: Facts) -> bool:
     return text is not None and compile_pattern(text).matches(resource)
 
 
-@attrs.frozen
-class _FactsOfResource:
+class _FactsOfResource(msgspec.Struct, frozen=True):
     """The facts of a request to a bucket of another account, or to an object whose tags are asked for."""
 
     facts: Facts
@@ -201,7 +199,7 @@ def _statements(given: Iterable[Statement]) -> Statements:
     return given if isinstance(given, Statements) else Statements(given)
 
 
-@frozen
+@attrs.frozen
 class Grants:
     """The permissions of an identity, and those that buckets give it."""
 

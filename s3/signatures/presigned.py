@@ -6,7 +6,7 @@ lost, or a copy would become an empty object.
 
 import re
 
-import attrs
+from msgspec.structs import replace
 
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
@@ -43,4 +43,4 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
         raise S3Error(
             "InvalidArgument", "A header in the query has characters that no header can have."
         )
-    return attrs.evolve(head, headers=Headers((*head.headers.items, *found))) if found else head
+    return replace(head, headers=Headers((*head.headers.items, *found))) if found else head

@@ -11,7 +11,7 @@ from base64 import b64encode
 from collections.abc import Sequence
 from datetime import datetime
 
-import attrs
+import msgspec
 
 from s3.errors import S3Error
 from s3.messages import RequestHead
@@ -37,8 +37,7 @@ _GREENWICH = re.compile(r"(GMT|UTC)$")
 _SECONDS = re.compile(r"[0-9]{1,12}")
 
 
-@attrs.frozen(kw_only=True)
-class SignedV2:
+class SignedV2(msgspec.Struct, frozen=True, kw_only=True):
     """The parsed signature of a request, not yet verified."""
 
     access_key: str

@@ -15,9 +15,9 @@ from email.utils import parsedate_to_datetime
 from hashlib import sha256
 from urllib.parse import quote, unquote_to_bytes
 
-import attrs
+import msgspec
+from msgspec.structs import replace
 
-from cluster.frozen import frozen
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, decode_header
 
@@ -40,8 +40,7 @@ _REGION = re.compile(r"[0-9A-Za-z_.-]{0,64}")
 DUMMY_SECRET = "0" * 40  # an unknown key costs the same work as a known one
 
 
-@frozen(kw_only=True)
-class Scope:
+class Scope(msgspec.Struct, frozen=True, kw_only=True):
     """The date, region and service for which a signature is valid."""
 
     access_key: str
@@ -55,8 +54,7 @@ class Scope:
         return f"{self.date}/{self.region}/{self.service}/aws4_request"
 
 
-@frozen(kw_only=True)
-class Signed:
+class Signed(msgspec.Struct, frozen=True, kw_only=True):
     """The parsed signature of a request, not yet verified."""
 
     scope: Scope
@@ -73,8 +71,7 @@ class Signed:
         return self.scope.access_key
 
 
-@frozen(kw_only=True)
-class Verified:
+class Verified(msgspec.Struct, frozen=True, kw_only=True):
     """The signature of a request after its verification. The first chunk's signature continues from `signature`.
 
     Version 2 has no region and signs no chunks, so it leaves the last four fields at their defaults.
@@ -307,7 +304,7 @@ def _has_signed(to_sign: str, key: bytes, signed: Signed) -> bool:
 def _with_utf8(head: RequestHead) -> RequestHead:
     """Recodes Latin-1 headers to UTF-8: Python's clients sign text, and then send it as Latin-1."""
     items = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
-    return head if items == head.headers.items else attrs.evolve(head, headers=Headers(items))
+    return head if items == head.headers.items else replace(head, headers=Headers(items))
 
 
 def hex_bytes(text: str) -> str:
@@ -434,7 +431,7 @@ def sign_request(
         scope=Scope(access_key=access_key, date=amz_date[:8], region=region, service="s3"),
         amz_date=amz_date, signed_headers=names, signature="", payload=payload, presigned=False,
     )  # fmt: skip
-    whole = attrs.evolve(head, headers=type(head.headers)(items.items()))
+    whole = replace(head, headers=type(head.headers)(items.items()))
     key = signing_key(secret, amz_date[:8], region)
     to_sign = _string_to_sign(canonical_request(whole, signed), signed)
     signature = hmac.digest(key, to_sign.encode(), "sha256").hex()

@@ -19,7 +19,7 @@ from tests.bench.aims import AIMS, aim_text
 from tests.bench.chunked import ChunkedBody
 from tests.bench.core import KIB, MIB, Bench, NoRoomError
 from tests.bench.fill import body_of, key_of
-from tests.bench.heavy import _count_keys, _fill
+from tests.bench.heavy import _count_keys, fill_stopped
 from tests.bench.load import run_load, signed
 from tests.bench.measure import written_bytes
 from tests.bench.paired import REQUIREMENTS, Pair, check_out, other_pins, summary
@@ -219,7 +219,7 @@ def test_filled_keys_are_normal_objects_and_streams_come_back(disk_folder):
     with Bench(disk_folder, {}, True, 0.1).fresh_node() as node:
         node.ask("PUT", "/filled")
         assert node.node.stop() == 0
-        _fill(node.node, "filled", count)
+        fill_stopped(node.node, "filled", count)
         node.node.start()
         assert _count_keys(node, "filled") == count
         for number in (0, 999, 1000, count - 1):

@@ -23,3 +23,8 @@ def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.temporary_node")
     assert "cluster.node" in loaded
     assert not loaded & {"click", "qh3", "aioquic", "cli.render"}
+
+
+def test_a_node_without_peers_loads_no_certificates_and_no_transport():
+    loaded = modules_with("cli.start")
+    assert not loaded & {"cryptography.x509", "cluster.transport.peer_transport", "http.client"}

@@ -1,8 +1,8 @@
 """Every drive answers anti-entropy messages alike: purge, install, sync, missing rows and hints."""
 
-import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.ids import BucketId, DataId, RowKey
@@ -409,7 +409,7 @@ async def test_the_fence_of_a_deleted_bucket_is_dropped_when_earlier_eras_are_re
             )
         await expect(drive, prepare(later, ROW, bucket_epoch=pack_bucket_epoch(1, 1)), StaleBucket)
         await expect(drive, prepare(later, ROW, bucket_epoch=pack_bucket_epoch(0, 2)), StaleBucket)
-        promised = attrs.evolve(accept(later, live(later)), bucket_epoch=pack_bucket_epoch(0, 2))
+        promised = replace(accept(later, live(later)), bucket_epoch=pack_bucket_epoch(0, 2))
         await expect(drive, promised, Accepted)  # as if its promises had come before the era
         later = at(bench, 3)
         await expect(drive, prepare(later, ROW, bucket_epoch=pack_bucket_epoch(1, 2)), Promise)
@@ -514,12 +514,12 @@ async def test_hints_are_durable_and_name_chosen_rows(bench):
     async with bench.open() as drive:
         page = await expect(drive, hints, RowPage)
         assert page == RowPage([RowAt(ROW, first), RowAt(OTHER, first)], None)
-        assert (await expect(drive, attrs.evolve(hints, position=0), RowPage)).rows == []
-        part = await expect(drive, attrs.evolve(hints, limit=1), RowPage)
+        assert (await expect(drive, replace(hints, position=0), RowPage)).rows == []
+        part = await expect(drive, replace(hints, limit=1), RowPage)
         assert part == RowPage([RowAt(ROW, first)], ROW)
-        rest = await expect(drive, attrs.evolve(hints, after=ROW), RowPage)
+        rest = await expect(drive, replace(hints, after=ROW), RowPage)
         assert rest.rows == [RowAt(OTHER, first)]
-        span = await expect(drive, attrs.evolve(hints, stop=OTHER), RowPage)
+        span = await expect(drive, replace(hints, stop=OTHER), RowPage)
         assert span == RowPage([RowAt(ROW, first)], None)
         drop = DropHints(position=2, places=3, rows=[RowAt(ROW, first)], epoch=1)
         await expect(drive, drop, Done)

@@ -1,6 +1,5 @@
 """Every drive keeps data while a chosen state refers to it, and removes it when it is garbage."""
 
-import attrs
 import pytest
 import trio
 from msgspec.structs import replace
@@ -217,7 +216,7 @@ async def test_a_deleted_bucket_is_refused_at_every_epoch(bench):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, Fence(bucket=BUCKET, bucket_epoch=2, dead=True), Done)
-        late = attrs.evolve(accept(ballot, live(ballot)), bucket_epoch=1 << 62)
+        late = replace(accept(ballot, live(ballot)), bucket_epoch=1 << 62)
         assert await ask(drive, late) == StaleBucket(2)
         assert await ask(drive, prepare(ballot, bucket_epoch=1 << 62)) == StaleBucket(2)
 

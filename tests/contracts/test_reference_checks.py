@@ -1,9 +1,9 @@
 """Every drive keeps reference checks durably, and its own checks as long as the body."""
 
-import attrs
 import msgspec
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO
 from cluster.drives.drive import DriveError
@@ -83,7 +83,7 @@ async def test_looks_are_shown_in_order_whether_they_are_due_or_not(bench):
         request = ListChecks(after=DataId(bytes(16)), limit=2, epoch=1)
         first = await expect(drive, request, CheckPage)
         assert first.checks == noted[:2]
-        request = attrs.evolve(request, after=first.next)
+        request = replace(request, after=first.next)
         assert await expect(drive, request, CheckPage) == CheckPage(noted[2:], None)
 
 
@@ -120,7 +120,7 @@ async def test_of_two_looks_the_one_that_says_more_stays(bench):
 
 
 async def test_a_shard_that_is_collected_goes_with_its_check(bench):
-    shard = attrs.evolve(header(1, at(bench, 1)), home=HOME)
+    shard = replace(header(1, at(bench, 1)), home=HOME)
     async with bench.open() as drive:
         await stage(drive, shard, SMALL)
         assert await own_checks(bench) == []  # nobody asks before its age
@@ -195,7 +195,7 @@ async def test_an_old_body_that_no_record_names_gets_a_check(bench, monkeypatch)
 
 
 async def test_a_body_of_another_set_keeps_the_check_that_knows_its_home(bench):
-    mine, remote = header(1), attrs.evolve(header(2), home=HOME)
+    mine, remote = header(1), replace(header(2), home=HOME)
     async with bench.open() as drive:
         await stage(drive, mine, SMALL)
         await stage(drive, remote, SMALL)

@@ -2,9 +2,9 @@
 
 import random
 
-import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import (
     VOTING,
@@ -305,7 +305,7 @@ async def test_a_dead_bucket_takes_its_rows_and_data_along(bench):
         await expect(drive, fence, Done)
         await drive.collect()
         assert await drive.stat_shard(shard.data_id, 0) is not None
-        await expect(drive, attrs.evolve(fence, dead=True), Done)
+        await expect(drive, replace(fence, dead=True), Done)
         bench.crash()
     async with bench.open() as drive:
         everything = Scan(start=RowKey(b""), stop=None, limit=10, epoch=1, bucket_epoch=2)

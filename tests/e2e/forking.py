@@ -115,6 +115,7 @@ def become(
 if __name__ == "__main__":
     import cli.main
     import cli.start
+    import cli.workers
 
     gc.freeze()
     asked = serve()

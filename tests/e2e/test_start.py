@@ -5,6 +5,7 @@ import shutil
 import socket
 
 import pytest
+from msgspec.structs import replace
 
 from cli import exits
 from tests.e2e.client import Client
@@ -102,14 +103,13 @@ def test_a_start_that_was_cut_off_is_finished_by_the_next(tmp_path):
     with running_node(tmp_path) as node:
         assert node.stop() == 0
     # As if the power had gone when two of six drives were formatted.
-    import attrs
 
     from cluster.drives.local.file_ops import FileOps
     from cluster.drives.local.format import inspect_folder, write_format
 
     for number in range(1, 7):
         root = node.drive(number)
-        form = attrs.evolve(inspect_folder(root).format, forming=True)
+        form = replace(inspect_folder(root).format, forming=True)
         shutil.rmtree(root)
         root.mkdir()
         if number < 3:

@@ -3,9 +3,9 @@
 import itertools
 import random
 
-import attrs
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.geometry import Geometry
@@ -155,7 +155,7 @@ def test_any_bytes_are_a_footer_or_an_error(junk):
 
 @pytest.mark.parametrize("home", [None, 0, 7])
 def test_a_file_names_its_owner_and_any_damage_to_that_is_found(home):
-    shard = attrs.evolve(header(), home=home)
+    shard = replace(header(), home=home)
     packed = pack_owner(shard)
     assert unpack_owner(packed, shard.data_id) == (shard.owner, home)
     for bit in range(len(packed) * 8):
@@ -175,7 +175,7 @@ def test_any_bytes_are_a_header_or_an_error(junk):
 
 def test_header_and_footer_survive_the_round_trip():
     found = unpack_header(pack_header(header(3), CLUSTER))
-    assert attrs.evolve(found, owner=header(3).owner) == header(3)
+    assert replace(found, owner=header(3).owner) == header(3)
     check_header(pack_header(header(3), CLUSTER), header(3), CLUSTER)
     with pytest.raises(ShardFormatError):
         check_header(pack_header(header(3), CLUSTER), header(2), CLUSTER)

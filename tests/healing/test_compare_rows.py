@@ -1,6 +1,5 @@
 """A drive that missed or lost a row gets it from the other drives."""
 
-import attrs
 import pytest
 import trio
 from msgspec.structs import replace
@@ -115,7 +114,7 @@ async def test_hints_are_passed_set_by_set(autojump_clock):
         with w.hung(3):
             await w.put()
             await trio.sleep(1)
-        system = attrs.evolve(w.copier, set_id=SYSTEM)
+        system = replace(w.copier, set_id=SYSTEM)
         for drive in (w.drives[3], w.drives[0]):
             assert (await deliver_hints(system, drive, w.drives[1:3], {})).lacked == 0
         await trio.sleep(1)

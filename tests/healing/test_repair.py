@@ -7,6 +7,7 @@ from pathlib import Path
 import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveError
 from cluster.drives.local.shard_files import list_shards
@@ -211,7 +212,7 @@ async def test_a_shard_that_a_put_still_writes_is_left_to_it(tmp_path):
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
         found = await w.local.store.get(w.bucket, b"key")
         (part,) = await found.parts()
-        shard = attrs.evolve(header(), data_id=part.data_id, position=0)
+        shard = replace(header(), data_id=part.data_id, position=0)
         writing = w.local.drives[0].open_stage(shard, 0)
         with pytest.raises(DriveError):
             w.local.drives[0].open_stage(shard, 0)

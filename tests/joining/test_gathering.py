@@ -1,6 +1,5 @@
 """The first nodes of a cluster, and the layout that is made of them."""
 
-import attrs
 import pytest
 from msgspec.structs import replace
 
@@ -84,7 +83,7 @@ def test_nodes_of_one_machine_count_as_one_and_may_be_all_there_are():
         founders = gathering(code="4+2")
         for number, machine in enumerate(machines, 2):
             there = applicant(number)
-            founders.add(attrs.evolve(there, entry=replace(there.entry, machine=machine)))
+            founders.add(replace(there, entry=replace(there.entry, machine=machine)))
         return founders
 
     with pytest.raises(ConfigError, match="4 of its 6 drives on machine a"):
@@ -92,7 +91,7 @@ def test_nodes_of_one_machine_count_as_one_and_may_be_all_there_are():
     alone = Founder(replace(entry(1), machine="a"), drives(1, 2))
     founders = Gathering(CLUSTER, [alone], 2, "3+1")
     there = applicant(2)
-    founders.add(attrs.evolve(there, entry=replace(there.entry, machine="a")))
+    founders.add(replace(there, entry=replace(there.entry, machine="a")))
     assert tolerates(founders.layout()).write_nodes == 0
 
 
@@ -105,8 +104,8 @@ def test_each_set_has_drives_of_workers_with_one_number():
     gathered = Gathering(CLUSTER, [worker(1, number) for number in range(3)], 3, "4+2")
     for node in (2, 3):
         first, *others = (worker(node, number) for number in range(2 if node == 3 else 3))
-        there = attrs.evolve(applicant(node), entry=first.entry, drives=first.drives)
-        gathered.add(attrs.evolve(there, workers=tuple(others)))
+        there = replace(applicant(node), entry=first.entry, drives=first.drives)
+        gathered.add(replace(there, workers=tuple(others)))
     layout = gathered.layout()  # two of the third workers have no partner yet
     numbers = [{layout.workers[p.node] for p in one.positions} for one in layout.sets]
     assert numbers == [{0}, {1}]

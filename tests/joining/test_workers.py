@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.config import MIN_BUFFERS_MIB, Config
-from cluster.joining.worker_parts import disk_of, worker_folder
-from cluster.joining.workers import configure_worker, count_workers
+from cluster.joining.worker_folders import count_workers, disk_of, worker_folder
+from cluster.joining.workers import configure_worker
 
 
 def test_workers_share_what_the_operator_allows(tmp_path):

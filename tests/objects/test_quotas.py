@@ -3,10 +3,10 @@
 import contextlib
 import functools
 
-import attrs
 import pytest
 import trio
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from cluster.errors import NotFoundError, QuotaExceededError
 from cluster.ids import BucketId
@@ -148,10 +148,10 @@ async def test_a_body_that_cannot_fit_is_refused_as_soon_as_its_size_is_known(on
     upload = await one.create_upload(bucket, b"u", b"")
     for source in (Unread(b"x" * 1001), Unsized(b"x" * 1001)):
         with pytest.raises(QuotaExceededError):
-            await one.put(bucket, b"k", attrs.evolve(request, source=source))
+            await one.put(bucket, b"k", replace(request, source=source))
     with pytest.raises(NotFoundError):
         await one.get(bucket, b"k")
-    part = attrs.evolve(request, source=Unread(b"x" * 1001))
+    part = replace(request, source=Unread(b"x" * 1001))
     with pytest.raises(QuotaExceededError):
         await one.put_part(bucket, b"u", upload, 1, part)
 
@@ -241,7 +241,7 @@ async def test_parts_of_an_upload_that_was_given_up_do_not_count(one, two):
     async def uploads():
         return await two.list_uploads(bucket, prefix=b"", start=b"", limit=10)
 
-    late = attrs.evolve(put_request(b"x" * 300), source=EndsLate(b"x" * 300))
+    late = replace(put_request(b"x" * 300), source=EndsLate(b"x" * 300))
     with pytest.raises(NotFoundError):
         await one.put_part(bucket, b"u", upload, 3, late)
     await trio.sleep(3)

@@ -8,6 +8,7 @@ from random import Random
 import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import Ballot
 from cluster.errors import (
@@ -306,7 +307,7 @@ async def test_an_upload_of_the_old_mode_lands_in_the_new_one(opening: Opening) 
                         await changed.wait()
                     return await Bytes.readinto(self, buffer)
 
-            request = attrs.evolve(
+            request = replace(
                 put_request(noise(size)), source=Waiting(noise(size), step=max(1, size // 2))
             )
             other = SUSPENDED if bucket.versioning is ENABLED else ENABLED

@@ -1,7 +1,7 @@
 """Preconditions and mutations as a table, and the acceptor's rules one by one."""
 
-import attrs
 import pytest
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot, HybridClock, floor_at
 from cluster.ids import BucketId, DataId, UploadId
@@ -212,11 +212,11 @@ def acceptor(**control):
 
 
 def prepare(ballot, **changes):
-    return attrs.evolve(Prepare(row=ROW, ballot=ballot, epoch=1, bucket_epoch=1), **changes)
+    return replace(Prepare(row=ROW, ballot=ballot, epoch=1, bucket_epoch=1), **changes)
 
 
 def accept(ballot, state=LIVE, **changes):
-    return attrs.evolve(
+    return replace(
         Accept(row=ROW, ballot=ballot, epoch=1, bucket_epoch=1, base=BALLOT_ZERO, state=state),
         **changes,
     )

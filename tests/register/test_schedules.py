@@ -2,8 +2,8 @@
 
 from random import Random
 
-import attrs
 import pytest
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.ids import NodeId, OpId, UploadId, new_data_id
@@ -173,7 +173,7 @@ def delete_after_a_replacement(mutant):
     w.attempt(put, Ballot(T, 0, 1))
     w.saw("put", 1)
     rewrite = proposer(None, b"f", far.hlc)
-    rewrite.operation = attrs.evolve(rewrite.operation, rewrite=True)
+    rewrite.operation = replace(rewrite.operation, rewrite=True)
     assert isinstance(w.attempt(rewrite, far, prepare=[0, 3], accept=[0]), Retry)
     # Drive 3 is gone; all others adopt that.
     new, w.epoch = Drive(3, w.limits, mutant, epoch=2), 2
@@ -215,7 +215,7 @@ def late_accept_at_a_corrupt_row(mutant):
     assert isinstance(w.attempt(writer(w, T), old, prepare=[0, 1]), Committed)
     w.saw("put", 1)
     rewrite = proposer(None, b"r", late.hlc)
-    rewrite.operation = attrs.evolve(rewrite.operation, rewrite=True)
+    rewrite.operation = replace(rewrite.operation, rewrite=True)
     sent = rewrite.begin(late, 1, all_vote(N))
     promises = w.ask_all(sent.message, [0, 1]).items()
     (sent,) = [step for i, reply in promises if (step := rewrite.on_reply(i, reply, to=late))]
@@ -238,7 +238,7 @@ def test_an_operation_as_old_as_its_first_ballot_may_have_been_forgotten():
     w = Set()
     now = T + 10 * TTL
     put = writer(w, now)
-    put.operation = attrs.evolve(put.operation, expect=(Absent(),))
+    put.operation = replace(put.operation, expect=(Absent(),))
     assert isinstance(w.attempt(put, Ballot(T, 0, 1), accept=[0]), Retry)
     other = proposer(OpenUpload(upload=UPLOAD), b"o", now)
     assert isinstance(w.attempt(other, Ballot(now, 0, 2)), Committed)

@@ -150,7 +150,7 @@ class FakeObjects:
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         now = self._now(bucket)
         if now.versioning is not versioning:
-            now = attrs.evolve(now, versioning=versioning, epoch=now.epoch + 1)
+            now = replace(now, versioning=versioning, epoch=now.epoch + 1)
             self.buckets[bucket.name] = now
         return now
 
@@ -159,7 +159,7 @@ class FakeObjects:
 
     async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
         now = self._now(bucket)
-        changed = attrs.evolve(now, attributes=change(now.attributes))
+        changed = replace(now, attributes=change(now.attributes))
         self.buckets[bucket.name] = changed
         return changed
 

@@ -4,6 +4,7 @@ import json
 
 import attrs
 import pytest
+from msgspec.structs import replace
 
 from s3.object_meta import decode
 from s3.policies.language import EVERYTHING, grants_of
@@ -207,6 +208,6 @@ async def test_a_bucket_that_has_come_to_another_account_is_refused(store):
 
     objects = Remembering(buckets=store.objects.buckets, rows=store.objects.rows)
     store.gateway = gateway(objects, [])
-    objects.buckets["own"] = attrs.evolve(before, owner="root")
+    objects.buckets["own"] = replace(before, owner="root")
     assert await store.status("ann", "GET", "/own/k") == 503
     assert await store.status("ann", "GET", "/own/k") == 403

@@ -2,8 +2,8 @@
 
 import json
 
-import attrs
 import pytest
+from msgspec.structs import replace
 
 from s3.buckets.settings import BucketSettings, encode_settings
 from s3.policies.conditions import PolicyError
@@ -155,7 +155,7 @@ async def test_a_bucket_that_is_replaced_while_it_is_asked_for_decides_anew(clie
         async def get_bucket(self, name):
             Replaced.looked += 1
             if Replaced.looked == 2:
-                self.buckets[name] = attrs.evolve(self.buckets[name], attributes=b"")
+                self.buckets[name] = replace(self.buckets[name], attributes=b"")
             return await super().get_bucket(name)
 
     replaced = Replaced()

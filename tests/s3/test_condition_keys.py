@@ -1,7 +1,7 @@
 """Condition keys of S3 that a request answers in its headers, its body or its connection: each can allow, and deny."""
 
-import attrs
 import pytest
+from msgspec.structs import replace
 
 from s3.policies.language import grants_of
 from s3.request import Credential, Identity
@@ -113,7 +113,7 @@ async def ask(client, what, statements, *, body=b"", headers=None, tls=""):
     items = [(b"content-length", b"%d" % len(body))]
     items += [(name.encode(), value.encode()) for name, value in (headers or {}).items()]
     head = request(method, target, "good", more=items, payload="UNSIGNED-PAYLOAD")
-    return (await subject.handle(attrs.evolve(head, tls=tls), Raw(body))).status
+    return (await subject.handle(replace(head, tls=tls), Raw(body))).status
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -5,9 +5,9 @@ import json
 import random
 import urllib.parse
 
-import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.errors import (
     NotFoundError,
@@ -176,7 +176,7 @@ async def test_what_version_2_does_not_sign_can_change_nothing(table):
     for name, operations in table.items():
         for method in {*operations} - {"GET"} if name not in SIGNED_PARAMETERS else ():
             head = request_v2(method, path)
-            head = attrs.evolve(head, query=head.query + f"&{name}".encode())
+            head = replace(head, query=head.query + f"&{name}".encode())
             answer = await gateway(Untouchable(), []).handle(head, Empty())
             assert (answer.status, b"Version 4" in answer.body) == (403, True), name
 

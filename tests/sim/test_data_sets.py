@@ -7,6 +7,7 @@ from random import Random
 import msgspec
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState
 from cluster.drives.memory.drive import MemoryDrive
@@ -150,8 +151,7 @@ def test_free_space_weighs_and_is_measured_now_and_then():
                 async def status(inner=drive.status, set_id=set_id, free=free):
                     asked[set_id] += 1
                     found = await inner()
-                    object.__setattr__(found.usage, "free", free)
-                    return found
+                    return replace(found, usage=replace(found.usage, free=free))
 
                 drive.status = status
         await trio.sleep(2)

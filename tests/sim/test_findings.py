@@ -12,7 +12,7 @@ from cluster.clock import Ballot
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.errors import ClusterError, NotEmptyError, QuorumError, UnavailableError
 from cluster.healing import service
-from cluster.healing.missing_rows import FilledRows
+from cluster.healing.missing_rows import DeliveredHints, FilledRows
 from cluster.ids import BucketId, DataId, DriveId
 from cluster.layout.document import SYSTEM
 from cluster.objects.fence import fence_set
@@ -180,10 +180,13 @@ def test_a_system_drive_that_stays_when_others_go_has_taken_what_it_missed(monke
     async def not_yet(*_):
         """What the drive missed does not come by itself."""
 
+    async def deliver_nothing(*_):
+        return DeliveredHints()
+
     async def fill_nothing(*_):
         return FilledRows()
 
-    monkeypatch.setattr(service, "deliver_hints", not_yet)
+    monkeypatch.setattr(service, "deliver_hints", deliver_nothing)
     monkeypatch.setattr(service, "fill_missing_rows", fill_nothing)
     monkeypatch.setattr(service.Healing, "_walk_rows", not_yet)
 

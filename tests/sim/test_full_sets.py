@@ -2,9 +2,9 @@
 
 from random import Random
 
-import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState
 from cluster.errors import NotFoundError, StorageFullError
@@ -141,6 +141,6 @@ def test_a_body_whose_home_set_became_crowded_while_it_came_in_is_taken():
                 drive.faults.crowded = True
             return seal(size)
 
-        await store.put(bucket, key(), attrs.evolve(request, seal=late))
+        await store.put(bucket, key(), replace(request, seal=late))
 
     run(work)

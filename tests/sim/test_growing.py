@@ -1,6 +1,5 @@
 """A cluster of one becomes three under load: nothing is lost on the way, and in the end any node may go."""
 
-import attrs
 import pytest
 from msgspec.structs import replace
 
@@ -55,7 +54,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
 
     def by_layout(self, bucket, key):
         sets = tuple(range(len(self.layout().sets)))
-        return key_ref(self, attrs.evolve(bucket, generation=sets), key)
+        return key_ref(self, replace(bucket, generation=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)
     find_violation(scenario, range(TRIES), "not linearizable")

@@ -6,6 +6,7 @@ from random import Random
 import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.erasure.profile import Profile
 from cluster.errors import NotFoundError, QuorumError, StorageFullError
@@ -53,7 +54,7 @@ async def timed_put(world: Spread, size, *, happens=None, key=b"key"):
     request = put_request((1, size), Random(1))
     if happens is not None:
         source = Sender(request.source.data, size // 2, happens)
-        request = attrs.evolve(request, source=source)
+        request = replace(request, source=source)
     begun = trio.current_time()
     version = await store.put(bucket, key, request)
     return trio.current_time() - begun, version.parts[0]

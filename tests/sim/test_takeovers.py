@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 
-import attrs
 import pytest
 import trio
 from msgspec.structs import replace
@@ -146,7 +145,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
 
     def by_layout(self, bucket, key):
         sets = tuple(range(len(self.layout().sets)))
-        return key_ref(self, attrs.evolve(bucket, generation=sets), key)
+        return key_ref(self, replace(bucket, generation=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)
     find_violation(read_after_a_new_set, [1], "a key vanished")

@@ -83,7 +83,7 @@ def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
         if self.operation.mutation is None and state.versions:
             newest = replace(state.versions[0], stamp=self._ballot)
             state = replace(state, versions=(newest, *state.versions[1:]))
-            then = attrs.evolve(then, state=state)
+            then = replace(then, state=state)
         return right(self, state, base, then, bodies)
 
     monkeypatch.setattr(Proposer, "_propose", wrong)

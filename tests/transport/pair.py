@@ -5,6 +5,7 @@ from random import Random
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import HybridClock
 from cluster.drives.memory.drive import MemoryDrive
@@ -48,7 +49,7 @@ class Pair:
         """A node like ours, but."""
         me = CallerIdentity(cluster=CLUSTER, node=HERE, epoch=lambda: self.epochs[HERE], start=2)
         return RemoteNode(
-            self.network.transport(HERE), THERE, me=attrs.evolve(me, **changes),
+            self.network.transport(HERE), THERE, me=replace(me, **changes),
             clock=self.here_clock, runtime=self.here, numbers=count(),
         )  # fmt: skip
 

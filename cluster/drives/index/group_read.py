@@ -8,13 +8,12 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
 
-import attrs
+import msgspec
 import trio
 
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import call_all
 from cluster.drives.index.rows import HeadRow, IndexReads, newest_body
-from cluster.frozen import frozen
 from cluster.ids import RowKey
 
 _T = TypeVar("_T")
@@ -32,12 +31,11 @@ _Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back when this 
 HeadReceiver: TypeAlias = Callable[["FoundHeads", list[RowKey], str], None]
 
 
-@frozen
-class FoundHeads:
+class FoundHeads(msgspec.Struct, frozen=True):
     """Head rows, and small bodies by their rowids."""
 
-    rows: Mapping[RowKey, HeadRow | None] = attrs.field(factory=dict)
-    bodies: Mapping[int, bytes] = attrs.field(factory=dict)
+    rows: Mapping[RowKey, HeadRow | None] = msgspec.field(default_factory=dict)
+    bodies: Mapping[int, bytes] = msgspec.field(default_factory=dict)
 
 
 class GroupRead:

@@ -10,7 +10,6 @@ import crc32c
 import msgspec
 
 from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.frozen import frozen
 from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
@@ -38,8 +37,7 @@ class HeadRow(msgspec.Struct, frozen=True, gc=False):
         )
 
 
-@frozen(kw_only=True)
-class ShardRow:
+class ShardRow(msgspec.Struct, frozen=True, kw_only=True):
     """A durable shard: a file, or, where it is small, a body row."""
 
     data_id: DataId
@@ -58,8 +56,7 @@ class CheckKind(enum.IntEnum):
     OWN = 2  # on a drive of the body, for as long as it has that: the register is to be asked
 
 
-@frozen
-class CheckRow:
+class CheckRow(msgspec.Struct, frozen=True):
     """A reference check, as stored. Of two checks of one body the higher rank stays."""
 
     due_ms: int

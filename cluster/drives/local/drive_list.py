@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 
-import attrs
+from msgspec.structs import replace
 
 from cluster.config import WORKER_PREFIX
 from cluster.drives.drive import DriveState
@@ -94,7 +94,7 @@ def take_in_folder(
         drive=drive, path=str(path), set_id=0, position=0
     )  # the layout will place it
     slot = Slot(member=member, path=path, state=DriveState.ACTIVE)
-    changed = attrs.evolve(
+    changed = replace(
         plan,
         slots=(*plan.slots, slot),
         revision=plan.revision + 1,
@@ -137,7 +137,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
 def drop_from_list(plan: Plan, drive: DriveId, others: Sequence[Path], files: FileOps) -> Plan:
     """Takes a drive out of the list for good: its folder is left alone, and never opened again. Raises ConfigError."""
     slots = tuple(slot for slot in plan.slots if slot.member.drive != drive)
-    changed = attrs.evolve(plan, slots=slots, revision=plan.revision + 1)
+    changed = replace(plan, slots=slots, revision=plan.revision + 1)
     _require_stored(changed, others, files)
     return changed
 
@@ -161,10 +161,10 @@ def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
             if form.revision < plan.revision:
                 faults = {member.drive: member.faulty for member in form.members}
                 listed = tuple(
-                    attrs.evolve(member, faulty=member.faulty or faults.get(drive, ""))
+                    replace(member, faulty=member.faulty or faults.get(drive, ""))
                     for drive, member in members.items()
                 )
-                changed = attrs.evolve(form, members=listed, revision=plan.revision)
+                changed = replace(form, members=listed, revision=plan.revision)
                 write_format(root, changed, files)
         except OSError:
             return False  # the drive has an error of its own; another one may store the list

@@ -5,8 +5,9 @@ import json
 from collections.abc import Sequence
 from pathlib import Path
 
-import attrs
 import crc32c
+import msgspec
+from msgspec.structs import replace
 
 from cluster.config import WORKER_PREFIX
 from cluster.drives.local.file_ops import FileOps
@@ -22,8 +23,7 @@ _IGNORED = frozenset({"lost+found"}) | {
 }
 
 
-@attrs.frozen(kw_only=True)
-class NodeDrive:
+class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
     """One drive of the node. Every drive of the node stores the list of all."""
 
     drive: DriveId
@@ -33,8 +33,7 @@ class NodeDrive:
     faulty: str = ""  # why the drive was taken out; it stays out until it is replaced
 
 
-@attrs.frozen(kw_only=True)
-class Format:
+class Format(msgspec.Struct, frozen=True, kw_only=True):
     """The content of format.json."""
 
     cluster: ClusterId
@@ -68,8 +67,7 @@ class FolderContent(enum.Enum):
     UNNAMED = "unnamed"  # the operator did not name the folder, so nobody read it
 
 
-@attrs.frozen(kw_only=True)
-class FoundFolder:
+class FoundFolder(msgspec.Struct, frozen=True, kw_only=True):
     """One of the folders that the operator named."""
 
     path: Path
@@ -186,10 +184,10 @@ def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileO
             if form is None:
                 return False
             members = tuple(
-                attrs.evolve(member, faulty=reason) if member.drive == drive else member
+                replace(member, faulty=reason) if member.drive == drive else member
                 for member in form.members
             )
-            write_format(root, attrs.evolve(form, members=members), files)
+            write_format(root, replace(form, members=members), files)
         except OSError:
             return False  # that drive has an error of its own; another one may store it
         return True

@@ -4,8 +4,8 @@ import mmap
 from collections.abc import Iterator
 from pathlib import Path
 
-import attrs
 import crc32c
+from msgspec.structs import replace
 
 from cluster.drives.drive import ShardCorruptError, ShardMissingError
 from cluster.drives.index.rows import ShardRow
@@ -51,7 +51,7 @@ def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -
 
 def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int]:
     head = bytes(pieces.read(0, SHARD_HEADER_BYTES))
-    header = attrs.evolve(unpack_header(head), owner=row.owner)
+    header = replace(unpack_header(head), owner=row.owner)
     if (header.data_id, header.position) != (row.data_id, row.position):
         raise ShardFormatError("it is another shard")
     check_header(head, header, cluster)

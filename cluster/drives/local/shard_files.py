@@ -11,7 +11,8 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import attrs
+import msgspec
+from msgspec.structs import replace
 
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.drives.local.file_ops import FileOps
@@ -274,8 +275,7 @@ def skip_empty_folders(root: Path, first: int) -> int:
     return FANOUT
 
 
-@attrs.frozen
-class FoundShard:
+class FoundShard(msgspec.Struct, frozen=True):
     """The identity and condition of a shard file, read from the file alone."""
 
     header: ShardHeader
@@ -328,6 +328,6 @@ def _read_identity(
     blocks = -(-payload_bytes // header.block)
     owner_at = SHARD_HEADER_BYTES + payload_bytes + blocks * CRC_BYTES
     owner, home = unpack_owner(read(owner_at, footer_at), header.data_id)
-    header = attrs.evolve(header, owner=owner, home=home)
+    header = replace(header, owner=owner, home=home)
     check_header(head, header, cluster)
     return header, payload_bytes

@@ -16,7 +16,9 @@ from typing import TypeVar
 
 import apsw
 import attrs
+import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveError, DriveState, DriveStatus
 from cluster.drives.index.sqlite import IndexVersionError
@@ -60,12 +62,11 @@ class DriveReturned:
     path: str
 
 
-@attrs.frozen
-class _RunningSlot:
+class _RunningSlot(msgspec.Struct, frozen=True):
     """The task of a slot."""
 
-    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
-    ended: trio.Event = attrs.field(factory=trio.Event)
+    scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
+    ended: trio.Event = msgspec.field(default_factory=trio.Event)
 
 
 class DriveSlots:
@@ -162,7 +163,7 @@ class DriveSlots:
     def start_without(self, slot: Slot) -> None:
         """Let the node start while a drive is still being opened. The drive gets into service when it is open."""
         reason = f"{slot.path} is still being opened: its disk is slow, or hangs"
-        self._put(_absent(attrs.evolve(slot, state=DriveState.MISSING, reason=reason)))
+        self._put(_absent(replace(slot, state=DriveState.MISSING, reason=reason)))
         self._runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))
 
     async def run_slot(self, slot: Slot, known: trio.Event) -> None:
@@ -187,12 +188,12 @@ class DriveSlots:
                 except ConfigError as error:
                     if not known.is_set():
                         raise
-                    slot = attrs.evolve(slot, state=DriveState.WRONG, reason=str(error))
+                    slot = replace(slot, state=DriveState.WRONG, reason=str(error))
                 except Exception as error:
                     if not known.is_set():
                         raise
                     self._runtime.emit(TaskFailed(task=f"the drive {slot.path}", error=error))
-                    slot = attrs.evolve(slot, state=DriveState.MISSING, reason=f"a bug: {error!r}")
+                    slot = replace(slot, state=DriveState.MISSING, reason=f"a bug: {error!r}")
             self._put(_absent(slot))
             if not known.is_set():
                 self._runtime.emit(DriveNotOpened(str(slot.path), slot.state, slot.reason))
@@ -217,7 +218,7 @@ class DriveSlots:
                     self._runtime.emit(DriveReturned(drive.drive_id, str(slot.path)))
                 known.set()
                 await drive.health.out_of_service.wait()
-                ended = attrs.evolve(slot, state=drive.state, reason=drive.reason)
+                ended = replace(slot, state=drive.state, reason=drive.reason)
                 self._put(_absent(ended))
                 if drive.state is DriveState.FAULTY:
                     await self._store_fault(drive)
@@ -283,16 +284,16 @@ def _explain_opening_error(slot: Slot, error: Exception) -> Slot:
     if isinstance(error, apsw.Error):
         reason = describe_index_error(error, "opened")
     if isinstance(error, IndexVersionError):
-        return attrs.evolve(slot, state=DriveState.WRONG, reason=reason)
+        return replace(slot, state=DriveState.WRONG, reason=reason)
     code = error.errno if isinstance(error, OSError) else None
     if classify_error(error) is ErrorClass.FULL:
-        return attrs.evolve(slot, state=DriveState.MISSING, reason=f"{NO_ROOM}: {reason}")
+        return replace(slot, state=DriveState.MISSING, reason=f"{NO_ROOM}: {reason}")
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
-        return attrs.evolve(
+        return replace(
             slot, state=DriveState.WRONG, reason=f"{reason}: let storectl read and write there"
         )
     state = DriveState.MISSING if classify_error(error) is ErrorClass.PASSING else DriveState.FAULTY
-    return attrs.evolve(slot, state=state, reason=reason)
+    return replace(slot, state=state, reason=reason)
 
 
 @asynccontextmanager

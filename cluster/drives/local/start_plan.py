@@ -12,7 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TypeAlias
 
-import attrs
+import msgspec
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState
 from cluster.drives.local.file_ops import FileOps
@@ -32,8 +33,7 @@ from cluster.ids import ClusterId, DriveId, NodeId
 Owner: TypeAlias = tuple[ClusterId, NodeId]
 
 
-@attrs.frozen(kw_only=True)
-class Slot:
+class Slot(msgspec.Struct, frozen=True, kw_only=True):
     """One drive of the node, and what is to be done with it."""
 
     member: NodeDrive
@@ -43,8 +43,7 @@ class Slot:
     format_it: bool = False
 
 
-@attrs.frozen(kw_only=True)
-class Plan:
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The node's drives. `forming`: this is the first start, or continues one that was interrupted."""
 
     cluster: ClusterId
@@ -56,7 +55,9 @@ class Plan:
     folders: tuple[Path, ...]
     left_out: tuple[FoundFolder, ...] = ()  # named folders that hold no drive of the node
     revision: int = 0  # of the list of drives: see Format
-    copies: Mapping[Path, DriveId] = attrs.field(factory=dict)  # folders with a copy of a drive
+    copies: Mapping[Path, DriveId] = msgspec.field(
+        default_factory=dict
+    )  # folders with a copy of a drive
 
     @property
     def is_new(self) -> bool:
@@ -64,8 +65,7 @@ class Plan:
         return all(slot.format_it for slot in self.slots)
 
 
-@attrs.frozen(kw_only=True)
-class AssignedNames:
+class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
     """The ids that a cluster gives to a new node and its drives."""
 
     cluster: ClusterId
@@ -125,7 +125,7 @@ def plan_drives(
             f"these drives are formatted as {reference.code}, not {code}: leave --erasure out, or name other folders"
         )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
-    members = [attrs.evolve(m, faulty=faults.get(m.drive, "")) for m in reference.members]
+    members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
     places = {m.drive: Path(m.path) for m in members} | dict(last_places or {})
     copies = _find_copies(founds, places)
     founds = [_reject_copy(found, copies) for found in founds]
@@ -228,9 +228,7 @@ def _reject_former_drive(found: FoundFolder, members: Sequence[NodeDrive]) -> Fo
 def _explain_unused(found: FoundFolder) -> FoundFolder:
     if found.content is not FolderContent.EMPTY:
         return found
-    return attrs.evolve(
-        found, detail="is empty, and no drive yet: `storectl drive add` takes it in"
-    )
+    return replace(found, detail="is empty, and no drive yet: `storectl drive add` takes it in")
 
 
 def _assign_folders(
@@ -374,6 +372,6 @@ def mark_formed(plan: Plan, files: FileOps) -> None:
     def work(path: Path) -> None:
         form = inspect_folder(path).format
         if form is not None and form.forming:
-            write_format(path, attrs.evolve(form, forming=False), files)
+            write_format(path, replace(form, forming=False), files)
 
     call_for_folders(work, [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE])

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-import attrs
+import msgspec
 
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.remote import messages as rpc
@@ -17,8 +17,7 @@ from cluster.transport.stream import Waiter
 from cluster.wire import CallRefused, Header, WireError
 
 
-@attrs.frozen
-class Caller:
+class Caller(msgspec.Struct, frozen=True):
     """The caller, to whom replies go. `header` makes a new header for every message."""
 
     call: Call

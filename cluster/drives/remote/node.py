@@ -7,6 +7,7 @@ from functools import partial
 from itertools import count
 
 import attrs
+import msgspec
 import trio
 
 from cluster.clock import HybridClock
@@ -48,8 +49,7 @@ _PATIENCE_SECONDS = 0.005
 CALL_ERRORS = (TransportError, FramingError, WireError)
 
 
-@attrs.frozen(kw_only=True)
-class CallerIdentity:
+class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """The node that calls, and the layout that it uses."""
 
     cluster: ClusterId

@@ -9,7 +9,6 @@ from functools import reduce
 from operator import or_
 from typing import Annotated, Any, get_origin
 
-import attrs
 import msgspec
 
 from cluster.clock import BALLOT_BYTES, MAX_LOGICAL, MAX_PROPOSER, Ballot
@@ -124,7 +123,7 @@ _REPLIES: dict[int, type] = {
 def _make_twin(kind: type, fields: Mapping[Any, Any], **options: Any) -> Any:
     return msgspec.defstruct(
         kind.__name__,
-        [(field.name, fields.get(field.type, field.type)) for field in attrs.fields(kind)],
+        [(name, fields.get(hint, hint)) for name, hint in kind.__annotations__.items()],
         bases=(Wire,), frozen=True, **options,
     )  # fmt: skip
 
@@ -161,11 +160,11 @@ class _Fields:
     """How the fields of a class are read and checked. Worked out once: messages are many."""
 
     def __init__(self, kind: type, twin: Any) -> None:
-        fields = attrs.fields(kind)
+        fields: dict[str, object] = kind.__annotations__
         self.kind, self.twin = kind, twin
-        self.names = [field.name for field in fields]
+        self.names = list(fields)
         # These are tuples on the wire.
-        self.lists = [field.name for field in fields if get_origin(field.type) is Sequence]
+        self.lists = [name for name, hint in fields.items() if get_origin(hint) is Sequence]
         self.ballots = [name for name in self.names if name in _BALLOTS]
 
 

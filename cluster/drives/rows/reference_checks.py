@@ -11,7 +11,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
-import attrs
 import msgspec
 
 from cluster.clock import BALLOT_ZERO, Ballot
@@ -47,8 +46,7 @@ _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 _encoder = msgspec.msgpack.Encoder()
 
 
-@attrs.frozen
-class DueCheck:
+class DueCheck(msgspec.Struct, frozen=True):
     """A check that is due, and the stored bytes that it was read from."""
 
     check: ReferenceCheck

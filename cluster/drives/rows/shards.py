@@ -3,8 +3,8 @@
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TypeAlias, TypeVar
 
-import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
@@ -56,7 +56,7 @@ class ShardRows:
         if body is not None:
             rowid = self._registers.rows.bodies.new_rowid()
             commits.batch.bodies[rowid] = body
-            row = attrs.evolve(row, body=rowid)
+            row = replace(row, body=rowid)
         seq = commits.seq
         self.restore(row, "")
         try:

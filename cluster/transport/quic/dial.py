@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Iterable
 
-import attrs
+import msgspec
 import trio
 
 from cluster.supervision import Background
@@ -41,8 +41,7 @@ class _One:
         self._scope.cancel()
 
 
-@attrs.frozen
-class _Path:
+class _Path(msgspec.Struct, frozen=True):
     """An address that answers, and the largest datagram that reaches it."""
 
     udp: UdpSocket

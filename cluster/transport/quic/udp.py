@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
-import attrs
+import msgspec
 import trio
 
 from cluster.transport.quic.engine import Address, Datagrams
@@ -31,8 +31,7 @@ _MAX_REPLIES = 4096
 _Train = tuple[Sequence[bytes], int, Address]
 
 
-@attrs.frozen
-class _PacketInfo:
+class _PacketInfo(msgspec.Struct, frozen=True):
     """The kernel's note of the local address that a datagram came to. The answer must leave from there."""
 
     level: int

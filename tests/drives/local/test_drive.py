@@ -8,6 +8,7 @@ import apsw
 import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.drive import (
     DriveError,
@@ -472,7 +473,7 @@ async def lose_row(drive, shard):
 
 async def test_after_a_crash_torn_files_go_and_whole_ones_get_their_rows_back(bench):
     torn, whole, lost, rotten = (header(number) for number in range(1, 5))
-    away = attrs.evolve(header(6), home=3)
+    away = replace(header(6), home=3)
     async with bench.open() as drive:
         left = drive.open_stage(torn, 0)
         await left.write(LARGE)

@@ -1,8 +1,8 @@
 """The three copies of format.json repair each other, and the guard notices a changed folder."""
 
-import attrs
 import pytest
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState
 from cluster.drives.local.folder_guard import DriveLock, FolderGuard
@@ -45,7 +45,7 @@ def test_any_change_to_a_format_is_found(formed):
             assert decode_format(bytes(damaged)) == form
         except FormatError:
             pass
-    assert decode_format(encode_format(attrs.evolve(form, forming=True))).forming
+    assert decode_format(encode_format(replace(form, forming=True))).forming
 
 
 def test_one_process_holds_a_drive(formed):

@@ -5,8 +5,8 @@ import errno
 import shutil
 from pathlib import Path
 
-import attrs
 import pytest
+from msgspec.structs import replace
 
 from cluster.drives.drive import DriveState
 from cluster.drives.local.file_ops import FileOps
@@ -101,7 +101,7 @@ def test_a_drive_that_goes_is_not_replaced_by_its_copy(formed, ids, tmp_path):
 def test_folders_of_another_cluster_or_node_are_left_out(formed, ids, tmp_path):
     others = [tmp_path / "other1", tmp_path / "other2"]
     form(others, ids)
-    node = attrs.evolve(inspect_folder(formed[5]).format, node=NodeId(7))
+    node = replace(inspect_folder(formed[5]).format, node=NodeId(7))
     write_format(formed[5], node, FILES)
     plan = plan_for([others[0], *formed[1:]], ids)
     assert states(plan) == ["wrong", "active", "active", "active", "active", "wrong"]

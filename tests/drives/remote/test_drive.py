@@ -2,9 +2,9 @@
 
 from contextlib import suppress
 
-import attrs
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.drives.drive import DriveError, DriveState
@@ -281,7 +281,7 @@ async def test_operations_that_do_not_fit_one_message_go_in_several(pair):
     for answer in answers:
         assert isinstance(await answer.first(), Accepted)
     assert len(pair.bare[0].disk.index.rows) == 5
-    too_large = attrs.evolve(accepting, bodies={body: bytes(20 << 20)})
+    too_large = replace(accepting, bodies={body: bytes(20 << 20)})
     assert isinstance(await ask(pair.drives[0], too_large), Failed)
     assert len(pair.node._operations) == 0
 

@@ -190,9 +190,7 @@ def there_and_back(message):
 
 def fields(message):
     """Accept and Install compare by identity."""
-    return type(message), {
-        field.name: getattr(message, field.name) for field in type(message).__attrs_attrs__
-    }
+    return type(message), {name: getattr(message, name) for name in message.__struct_fields__}
 
 
 @pytest.mark.parametrize("message", REQUESTS + REPLIES, ids=lambda m: type(m).__name__)

@@ -3,12 +3,12 @@
 import datetime as dt
 from urllib.parse import quote, urlencode, urlsplit
 
-import attrs
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import pytest
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
@@ -63,7 +63,7 @@ def published(row, **changes):
     method, host, target, date, signature, more = PUBLISHED[row]
     headers = [("Host", host), ("Date", date), ("Authorization", f"AWS {ACCESS}:{signature}"), *more]  # fmt: skip
     vanity = host.removesuffix(":8080") if host.endswith(":8080") else None  # a bucket by DNS alias
-    return attrs.evolve(head_of(method, target, headers), **changes), seconds(date), vanity
+    return replace(head_of(method, target, headers), **changes), seconds(date), vanity
 
 
 @pytest.mark.parametrize("row", range(len(PUBLISHED)))
@@ -109,11 +109,11 @@ def test_a_changed_request_is_refused():
     head, now, _ = published(0)
     more = [(b"x-amz-copy-source", b"/other/key"), (b"content-type", b"text/html"), (b"x-amz-acl", b"private")]  # fmt: skip
     changed = [
-        attrs.evolve(head, method="PUT"),
-        attrs.evolve(head, path=b"/photos/puppy.jp"),
-        attrs.evolve(head, query=b"versionId=1"),
-        attrs.evolve(head, query=b"response-content-type=text/html"),
-        *(attrs.evolve(head, headers=Headers([*head.headers.items, item])) for item in more),
+        replace(head, method="PUT"),
+        replace(head, path=b"/photos/puppy.jp"),
+        replace(head, query=b"versionId=1"),
+        replace(head, query=b"response-content-type=text/html"),
+        *(replace(head, headers=Headers([*head.headers.items, item])) for item in more),
     ]
     for one in changed:
         with pytest.raises(S3Error, match="SignatureDoesNotMatch"):

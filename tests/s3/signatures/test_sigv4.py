@@ -4,12 +4,12 @@ import datetime as dt
 import hashlib
 import hmac
 
-import attrs
 import botocore.auth
 import botocore.awsrequest
 import botocore.credentials
 import pytest
 from hypothesis import given, strategies as st
+from msgspec.structs import replace
 
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
@@ -118,7 +118,7 @@ def test_the_time_may_be_that_of_the_date_header(date):
         for name, value in EXAMPLE.headers.items
         if name != b"authorization"
     ]
-    head = attrs.evolve(EXAMPLE, headers=Headers(items))
+    head = replace(EXAMPLE, headers=Headers(items))
     signed = Signed(
         scope=Scope(access_key=ACCESS, date="20130524", region="us-east-1", service="s3"),
         amz_date="20130524T000000Z", signed_headers=tuple(names.split(";")), signature="", payload=EMPTY_SHA256,
@@ -129,7 +129,7 @@ def test_the_time_may_be_that_of_the_date_header(date):
     key = signing_key(SECRET, "20130524", "us-east-1")
     signature = hmac.new(key, to_sign.encode(), "sha256").hexdigest()
     value = f"AWS4-HMAC-SHA256 Credential={ACCESS}/{signed.scope.text},SignedHeaders={names},Signature={signature}"
-    sent = attrs.evolve(head, headers=Headers([*items, (b"authorization", value.encode())]))
+    sent = replace(head, headers=Headers([*items, (b"authorization", value.encode())]))
     assert check(sent).access_key == ACCESS
     with pytest.raises(S3Error, match="RequestTimeTooSkewed"):
         check(sent, now=DAY + 901)
@@ -142,10 +142,10 @@ def test_metadata_that_python_signs_as_text_and_sends_as_latin_1_is_accepted():
     )  # fmt: skip
     for value in ("grün".encode(), "grün".encode("latin-1")):
         items = [(b"host", b"h"), (b"x-amz-meta-colour", value), *signed]
-        assert check(attrs.evolve(head, headers=Headers(items))).access_key == ACCESS
+        assert check(replace(head, headers=Headers(items))).access_key == ACCESS
     other = [(b"host", b"h"), (b"x-amz-meta-colour", "grau".encode("latin-1")), *signed]
     with pytest.raises(S3Error, match="SignatureDoesNotMatch"):
-        check(attrs.evolve(head, headers=Headers(other)))
+        check(replace(head, headers=Headers(other)))
 
 
 def test_every_region_is_accepted_unless_one_is_named():
@@ -159,16 +159,16 @@ def test_every_region_is_accepted_unless_one_is_named():
 
 def test_a_changed_request_is_refused():
     for changed in (
-        attrs.evolve(EXAMPLE, method="PUT"),
-        attrs.evolve(EXAMPLE, path=b"/test.tx"),
-        attrs.evolve(EXAMPLE, query=b"acl"),
+        replace(EXAMPLE, method="PUT"),
+        replace(EXAMPLE, path=b"/test.tx"),
+        replace(EXAMPLE, query=b"acl"),
     ):
         with pytest.raises(S3Error, match="SignatureDoesNotMatch"):
             check(changed)
 
 
 def test_an_amz_header_that_is_not_signed_is_refused():
-    head = attrs.evolve(
+    head = replace(
         EXAMPLE, headers=Headers([*EXAMPLE.headers.items, (b"x-amz-acl", b"public-read")])
     )
     with pytest.raises(S3Error) as caught:
@@ -305,7 +305,7 @@ def test_what_we_sign_we_accept(key, has_query):
         amz_date="20130524T000000Z",
         payload="UNSIGNED-PAYLOAD",
     )
-    signed = attrs.evolve(head, headers=Headers([*head.headers.items, *added]))
+    signed = replace(head, headers=Headers([*head.headers.items, *added]))
     assert check(signed).payload == "UNSIGNED-PAYLOAD"
 
 
