@@ -99,11 +99,11 @@ class FullSets:
         end, (first, stop) = self.moved_bytes + capacity * _ROUND, span_of(set_id)
 
         async def move(row: RowAt) -> bool:
-            if self.moved_bytes < end and not is_part(row.row):
+            if self._goes_on(set_id, end) and not is_part(row.row):
                 await self._move_bodies(row.row, set_id, end)
             return True
 
-        while self.moved_bytes < end:
+        while self._goes_on(set_id, end):
             request = ListRows(
                 kind=RowKind.CHOSEN, start=self._places.get(set_id, first), stop=stop,
                 limit=self._settings.rows, epoch=copier.epoch,
@@ -116,6 +116,11 @@ class FullSets:
                 self._places.pop(set_id, None)
                 return
             self._places[set_id] = page.next
+
+    def _goes_on(self, set_id: int, end: float) -> bool:
+        """Whether the set is still full, and `moved_bytes` has not reached the end of the round."""
+        layout, drives = self._layout(), self._context.drives_of(set_id)
+        return self.moved_bytes < end and takes_no_bodies(drives, layout.k, layout.n)
 
     async def _move_bodies(self, row: RowKey, set_id: int, end: float) -> None:
         """Moves the bodies of one record to other sets, until `moved_bytes` reaches `end`. Raises ClusterError."""
@@ -132,13 +137,14 @@ class FullSets:
         async def go_on(part: Part) -> bool:
             self.moved_bytes += part.size
             await rest(part.size / part.k)  # each drive has read or written so much
-            return self.moved_bytes < end
+            return self._goes_on(set_id, end)
 
         state = (await self._context.table.read(ref)).state
         await rest(0)
         mover = Mover(self._context, ref, self._settings.limits.max_put_ms)
         for version in state.versions:
-            await mover.move(version, go_on)
+            if self._goes_on(set_id, end):
+                await mover.move(version, go_on)
 
 
 async def _measure(drives: Sequence[Drive]) -> list[DriveUsage]:

@@ -99,10 +99,35 @@ async def decide_bodies(
 
     try:
         reading = await table.read(ref)
-        verdicts = await decide(Register(ballot=reading.ballot, state=reading.state, chosen=True))
+        chosen = Register(ballot=reading.ballot, state=reading.state, chosen=True)
+        verdicts = await decide(chosen)
         if BodyVerdict.FENCE in verdicts:
             table.clock.advance_past(max(Ballot.unpack(check.ballot) for check in checks))
-            verdicts = await decide(await table.confirm(ref, rewrite=True))
+            chosen = await table.confirm(ref, rewrite=True)
+            verdicts = await decide(chosen)
+        if chosen.state.spilled is not None and any(map(_may_be_a_copy, checks, verdicts)):
+            await _fence_spills(table, ref)
+            verdicts = await decide(chosen)
     except StaleBucketError:  # of healing only the registers of a deleted bucket say so
         return [BodyVerdict.COLLECT] * len(checks)
     return [BodyVerdict.LATER if v is BodyVerdict.FENCE else v for v in verdicts]
+
+
+def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
+    """Whether a body in another set is to be collected for its age alone. A move may have proposed it."""
+    is_known = check.seen or check.dead or bool(check.upload)
+    return verdict is BodyVerdict.COLLECT and not is_known and check.set_id != check.home
+
+
+async def _fence_spills(table: Table, ref: RegisterRef) -> None:
+    """Writes the spill registers of a key back at a fresh ballot: a move that few drives accepted is decided then."""
+    cursor: RowKey | None
+    cursor, stop = spills_from(ref.row, Ballot(MAX_HLC, 0, 0))
+    while cursor is not None:
+        span = Span(start=cursor, stop=stop, bucket_epoch=ref.bucket_epoch)
+        rows, cursor = await Scanner(table).scan(
+            [ref.set_id], span, _SPILLS_AT_A_TIME, only_live=False
+        )
+        for row in rows:
+            if row.state is not None and row.state.names_data:
+                await table.confirm(healing_ref(row.row, ref.set_id), rewrite=True)

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from cluster.erasure.geometry import Geometry
 from cluster.errors import (
+    ClusterError,
     DeleteMarkerError,
     NotFoundError,
     StaleBucketError,
     SupersededError,
     UnavailableError,
 )
-from cluster.ids import DataId
 from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientPace
 from cluster.objects.cached_chunk import read_cached_chunk
@@ -29,6 +29,7 @@ from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
 
 _MAX_READS = 4
+_Content = tuple[int, bytes, int, int, int]
 
 
 async def find_object(
@@ -181,7 +182,7 @@ class PartsReader:
         pieces: list[Piece],
     ) -> None:
         self._context, self._ref, self._owner = context, ref, owner_row(ref.row)
-        self._copies: dict[DataId, Part] = {}  # of parts that have moved to another set
+        self._copies: dict[_Content, Part] = {}  # of parts that have moved to another set
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._next: _Run | None = None  # being read
@@ -302,35 +303,25 @@ class PartsReader:
             self._offer()
 
     async def _load(self, piece: Piece) -> "_Loaded":
-        part = self._copies.get(piece.part.data_id, piece.part)
+        content = _content_of(piece.part)
+        part = self._copies.get(content, piece.part)
         try:
             return await self._read(replace(piece, part=part))
         except UnavailableError:
-            copy = await self._find_copy(part)
-            if copy is None:
+            if not await self._find_copies(part):
                 raise
-            self._copies[piece.part.data_id] = copy
-            return await self._read(replace(piece, part=copy))
+            return await self._read(replace(piece, part=self._copies[content]))
 
-    async def _find_copy(self, part: Part) -> Part | None:
-        """Finds the same bytes under another data id: the part may have moved to another set during a long download."""
-        state = (await self._context.table.read(self._ref)).state
-        content = part.number, part.digest_root, part.size, part.k, part.block
-        for version in state.versions:
-            parts: Sequence[Part] = ()
-            with suppress(SupersededError, UnavailableError):  # another version may have the copy
+    async def _find_copies(self, part: Part) -> bool:
+        """Finds the same bytes under another data id: parts may have moved to another set during a long download."""
+        for version in (await self._context.table.read(self._ref)).state.versions:
+            with suppress(ClusterError):  # another version may have the copy
                 parts = await StoredObject(self._context, self._ref, version, {}).parts()
-            for found in parts:
-                same = (
-                    found.number,
-                    found.digest_root,
-                    found.size,
-                    found.k,
-                    found.block,
-                ) == content
-                if same and found.data_id != part.data_id:
-                    return found
-        return None
+                copies = {_content_of(found): found for found in parts}
+                if copies.get(_content_of(part), part).data_id != part.data_id:
+                    self._copies = copies
+                    return True
+        return False
 
     async def _read(self, piece: Piece) -> "_Loaded":
         data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
@@ -396,3 +387,8 @@ class _Run:
         if pooled is not None:
             pool.recycle(pooled)
         pool.unreserve(self.piece.held_bytes)
+
+
+def _content_of(part: Part) -> _Content:
+    """What a copy has in common with its original."""
+    return part.number, part.digest_root, part.size, part.k, part.block

@@ -1,25 +1,27 @@
 """Moves data of an object to another set: its shards are written there, and the record then names the copy."""
 
 from collections.abc import Awaitable, Callable, Collection
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 
 from msgspec.structs import replace
 
 from cluster.erasure.geometry import Geometry
-from cluster.errors import UnavailableError
+from cluster.errors import ClusterError, UnavailableError
 from cluster.ids import DataId, data_id_hlc
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
-from cluster.objects.chunk_read import Piece
+from cluster.objects.chunk_read import ChunkRead, Piece
 from cluster.objects.context import StoreContext
 from cluster.objects.get import PartsReader, StoredObject
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.put import without_replaced
 from cluster.objects.sharded_put import store_shards
 from cluster.objects.source import ObjectSource
+from cluster.register.keys import owner_row
 from cluster.register.mutations import MoveListedParts, MovePart
 from cluster.register.records import BodyRef, Part, Version, make_part_list
 
+_GoOn = Callable[[Part], Awaitable[bool]]
 _LISTED_AT_ONCE = 16  # copies for which a long part list is written anew
 
 
@@ -32,23 +34,20 @@ class Mover:
     def __init__(self, context: StoreContext, ref: RegisterRef, max_put_ms: int) -> None:
         self._context, self._ref, self._max_put_ms = context, ref, max_put_ms
 
-    async def move(self, version: Version, go_on: Callable[[Part], Awaitable[bool]]) -> None:
+    async def move(self, version: Version, go_on: _GoOn) -> None:
         """Moves the parts that lie in the home set, until the version changes. Raises ClusterError.
 
         `go_on` is called after each copy. False: no further part is copied.
         """
         context, ref = self._context, self._ref
         parts = await StoredObject(context, ref, version, {}).parts()
-        left = [part for part in reversed(parts) if part.set_id == ref.set_id]
+        left = [part for part in reversed(parts) if part.set_id == ref.set_id and part.size]
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         while left:
-            begun, copies = context.layout(), dict[DataId, Part]()
-            while left and len(copies) < at_once:
-                part = left.pop()
-                copies[part.data_id] = await _copy(context, ref, part)
-                await _read_back(context, ref, copies[part.data_id])
-                if not await go_on(part):
-                    left.clear()
+            begun = context.layout()
+            copies = await self._copy_some(left, at_once, go_on)
+            if not copies:
+                return
             if version.body is None:
                 is_moved = await self._commit_part(version, *copies.popitem(), begun)
             else:
@@ -60,6 +59,23 @@ class Mover:
                 is_moved, version = body is not None, replace(version, body=body)
             if not is_moved:
                 return  # the copies are garbage
+
+    async def _copy_some(self, left: list[Part], most: int, go_on: _GoOn) -> dict[DataId, Part]:
+        """Takes parts from the end of `left`, and returns their copies. Empties `left` where no more shall follow."""
+        copies: dict[DataId, Part] = {}
+        with suppress(ClusterError):  # the next round tries again
+            while left and len(copies) < most:
+                part = left.pop()
+                copy = await _copy(self._context, self._ref, part)
+                if copy.set_id == part.set_id:  # that set has just got room
+                    break
+                if not await go_on(part):
+                    left.clear()
+                await _read_back(self._context, self._ref, copy)
+                copies[part.data_id] = copy
+        if len(copies) < most:
+            left.clear()
+        return copies
 
     async def _commit_part(self, version: Version, old: DataId, copy: Part, begun: Layout) -> bool:
         move = MovePart(stamp=version.stamp, old=old, copy=copy, until_ms=self._until_ms([copy]))
@@ -95,7 +111,8 @@ class Mover:
 
 
 async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
-    reader = await _open(context, ref, part)
+    reader = PartsReader(context, ref, _cut(context, part))
+    await reader.load_first()
     async with aclosing(ObjectSource(part.size, reader)) as source:
         seal = Seal(validator=part.validator, attributes=part.attributes)
         request = PutRequest(source=source, seal=lambda _: seal)
@@ -106,14 +123,16 @@ async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
 
 
 async def _read_back(context: StoreContext, ref: RegisterRef, part: Part) -> None:
-    async with aclosing(await _open(context, ref, part)) as reader:
-        while await reader.next() is not None:
-            pass
+    """Reads the shards themselves: a PartsReader would take the original in place of a copy that fails."""
+    digests = None
+    for piece in _cut(context, part):
+        await context.buffers.reserve(piece.held_bytes)
+        try:
+            _, digests = await ChunkRead(context, owner_row(ref.row), piece).run(digests)
+        finally:
+            context.buffers.unreserve(piece.held_bytes)
 
 
-async def _open(context: StoreContext, ref: RegisterRef, part: Part) -> PartsReader:
+def _cut(context: StoreContext, part: Part) -> list[Piece]:
     shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
-    pieces = [Piece(part, shape, run, 0, part.size) for run in shape.chunks_for(0, part.size)]
-    reader = PartsReader(context, ref, pieces)
-    await reader.load_first()
-    return reader
+    return [Piece(part, shape, run, 0, part.size) for run in shape.chunks_for(0, part.size)]
