@@ -209,6 +209,8 @@ async def for_each(items: Sequence[_T], at_once: int, work: Callable[[_T], Await
     Failed items are tried again one by one, until one fails again: a busy drive refuses some of many requests, and
     these may always be the same ones.
     """
+    if not items:
+        return 0
     failed: list[_T] = []
     waiting = iter(items)
 

@@ -115,5 +115,5 @@ class Links:
             elif entry.spare > _SILENT_BEATS:
                 entry.is_given_up = True
                 link.close("there is another connection")
-            elif entry.silent:
+            elif entry.silent > entry.most_silent // 5:  # on one machine, mostly the calls suffice
                 link.ping()

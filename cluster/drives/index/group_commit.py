@@ -10,6 +10,7 @@ from typing import TypeAlias
 import trio
 
 from cluster.drives.drive import CommitWatermark
+from cluster.drives.index.commit_delay import CommitDelay, shared_alarm
 from cluster.drives.index.rows import Batch
 
 MAX_BATCH_OPERATIONS = 4096  # in the filling batch; beyond, the drive says that it is overloaded
@@ -56,6 +57,7 @@ class GroupCommit:
         self._begin, self._soon = begin, soon
         self._on_failure = on_failure
         self._is_scheduled = False
+        self._delay, self._alarm = CommitDelay(), shared_alarm()
         self.in_flight: Batch | None = None
         self._landed: list[Batch] = []  # durable batches whose waiters have not been told yet
         self.seconds = 0.0  # that a commit takes now: a mean in which the newest counts most
@@ -63,6 +65,7 @@ class GroupCommit:
         self.seq = durable + 1
         self._incarnation, self._opened_at = incarnation, durable
         self.durable = durable
+        self.last_with_work = 0  # the last batch that has brought work for upkeep
         self.failed = ""
         self.on_durable: Callable[[], None] = lambda: None
         self._idle = trio.lowlevel.ParkingLot()  # tasks that have nothing to do until a commit
@@ -94,9 +97,22 @@ class GroupCommit:
     def schedule(self) -> None:
         """Commit `batch`, which has just changed, when the tick is over and no other batch is in flight."""
         self.batch.operations += 1
-        if self.in_flight is None and not self._is_scheduled:
-            self._is_scheduled = True
-            self._soon(self._launch)
+        if self.in_flight is None and not self._is_scheduled and not self._waits_for_writers():
+            self._launch_soon()
+
+    def _launch_soon(self) -> None:
+        self._is_scheduled = True
+        self._soon(self._launch)
+
+    def _waits_for_writers(self) -> bool:
+        """Decide whether `batch` waits for more small objects, and set the alarm for it. See commit_delay."""
+        batch = self.batch
+        if not batch.bodies or batch.shards or batch.ctl:  # these hold up further steps of writes
+            return False
+        seconds = self._delay.decide(len(batch.bodies), self.seconds)
+        if seconds:
+            self._alarm.add(self._launch_soon, seconds)
+        return seconds > 0
 
     def launch_early(self) -> None:
         """Commit a part of the tick's changes now, if it is worth a commit. No operation must be half done.
@@ -106,7 +122,7 @@ class GroupCommit:
         """
         operations, in_flight = self.batch.operations, self.in_flight
         if in_flight is None:
-            if operations >= _WORTH_A_COMMIT:
+            if operations >= _WORTH_A_COMMIT and not self._waits_for_writers():
                 self._launch()
         elif operations >= _WORTH_ANOTHER and in_flight.is_written:
             self._landed.append(in_flight)
@@ -122,7 +138,7 @@ class GroupCommit:
             call(False)
         elif seq == self.seq:
             self.batch.done.append(call)
-            if self.in_flight is None and not self._is_scheduled:
+            if self.in_flight is None and not self.batch.operations:
                 self.schedule()
         else:
             assert self.in_flight is not None
@@ -130,6 +146,7 @@ class GroupCommit:
 
     def _launch(self) -> None:
         self._is_scheduled = False
+        self._alarm.discard(self._launch_soon)
         if (
             self.in_flight is None
             and not self.failed
@@ -137,6 +154,8 @@ class GroupCommit:
         ):
             self.in_flight, self.batch = self.batch, Batch()
             self.in_flight.ctl[COMMIT_SEQ] = b"%d" % self.seq
+            if self.in_flight.brings_work:
+                self.last_with_work = self.seq
             self.seq += 1
             self.in_flight.begun = trio.current_time()
             self._begin(self.in_flight, self._on_committed)
@@ -153,16 +172,20 @@ class GroupCommit:
             self.in_flight = None
             self.durable += 1
         self.seconds += (trio.current_time() - batch.begun - self.seconds) * _NEWEST
+        if batch.bodies:
+            self._delay.note_commit(len(batch.bodies) + len(self.batch.bodies))
         call_all((call, (True,)) for call in batch.done)
         self._idle.unpark_all()
         self.on_durable()
-        self._launch()
+        if not self._waits_for_writers():
+            self._launch()
 
     def fail(self, reason: str) -> None:
         """Commit nothing any more, and tell all waiters that their batch is lost."""
         if self.failed:
             return
         self.failed = reason
+        self._alarm.discard(self._launch_soon)
         lost = [call for batch in self._landed for call in batch.done]
         lost += [] if self.in_flight is None else self.in_flight.done  # it may hang for ever
         lost += self.batch.done

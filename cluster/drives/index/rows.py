@@ -98,6 +98,11 @@ class Batch:
     begun: float = 0.0  # when its commit began, in Trio's time
     is_written: bool = False  # set by the writer's thread: the batch is durable
 
+    @property
+    def brings_work(self) -> bool:
+        """Whether the batch may add heal debt, garbage or reference checks."""
+        return bool(self.debt or self.heal or self.garbage or self.checks)
+
     def delete_head(self, row: RowKey) -> None:
         """Delete a register's row, and what other tables say of it."""
         self.heads[row] = None

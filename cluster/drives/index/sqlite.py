@@ -99,6 +99,7 @@ class Index:
             create_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
+        self._db.release_memory()  # SQLite begins with room for 20 pages, and some connections never read one
 
     def _keep_log_file(self) -> None:
         """Leave the log's file in place at close: overwriting it costs half as much as growing it (measured)."""

@@ -77,6 +77,9 @@ class RowComparison:
         self._rows, self._deleted_buckets, self._acceptor = rows, deleted_buckets, acceptor
         self._commits, self._reads = commits, reads
         self._pages = IndexPages(acceptor.control, reads)
+        self._searched_at: int | None = (
+            None  # the last batch before a search that finds no undecided row
+        )
         self._next_row = FIRST_ROW  # where the search for undecided rows goes on
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # and the batch that deleted each
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
@@ -151,9 +154,15 @@ class RowComparison:
     async def find_undecided(self) -> None:
         """Search a page of stored rows, the next one at every call, for rows without a LEARN. Raises DriveError."""
         start = self._next_row
+        if start == FIRST_ROW and self._searched_at == self._commits.durable:
+            return  # the last search found none, and nothing has changed since it began
+        durable = self._commits.durable
         rows = await self._reads.run(lambda index: index.scan_flags(start, None, _ROWS_WALKED))
+        if start == FIRST_ROW:
+            self._searched_at = durable
         for row, ballot, flags in rows:
             if not flags & CHOSEN:
+                self._searched_at = None
                 self._note_undecided(RowAt(row, ballot))
         self._next_row = RowKey(rows[-1][0] + b"\0") if len(rows) == _ROWS_WALKED else FIRST_ROW
 

@@ -18,6 +18,7 @@ from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
+from cluster.drives.rows.no_work import NoWork
 from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
@@ -67,6 +68,7 @@ class ReferenceChecks:
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._now_ms, self._grace_ms = now_ms, grace_ms
+        self._no_checks = {kind: NoWork(commits) for kind in CheckKind}
 
     # -- outgoing checks: written with the registers' changes
 
@@ -156,8 +158,16 @@ class ReferenceChecks:
         self, kind: CheckKind, limit: int = CHECKS_AT_A_TIME, *, within_ms: int = 0
     ) -> list[DueCheck]:
         """The checks that are due, or will be within a time; the oldest first. Raises DriveError."""
-        now = self._now_ms() + within_ms
-        rows = await self._reads.run(lambda index: index.due_checks(int(kind), now, limit))
+        if self._no_checks[kind].is_known:
+            return []
+        now, end_read = self._now_ms() + within_ms, self._no_checks[kind].begin_read()
+        rows, first = await self._reads.run(
+            lambda index: (
+                index.due_checks(int(kind), now, limit),
+                index.due_checks(int(kind), _NEVER_MS, 1),
+            )
+        )
+        end_read(not first)
         return [DueCheck(self._read(row), row) for row in rows]
 
     def _read(self, row: bytes) -> ReferenceCheck:

@@ -8,6 +8,7 @@ import msgspec
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, IndexReads
+from cluster.drives.rows.no_work import NoWork
 from cluster.ids import DataId
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
@@ -38,6 +39,7 @@ class ShardDebts:
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._reply_when_durable = reply_when_durable
+        self._no_debt = NoWork(commits)
 
     def handle(
         self, request: ListDebts | FindLacking | DropDebts | ListChecks, reply: ReplyTo
@@ -46,6 +48,8 @@ class ShardDebts:
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)
+        elif isinstance(request, ListDebts) and not any(request.after):
+            self._list_from_start(request, reply)
         elif isinstance(request, DropDebts):
             for data_id in request.data:
                 self._commits.batch.heal[data_id, self._acceptor.position] = None
@@ -55,6 +59,18 @@ class ShardDebts:
             self._reads.submit(
                 partial(_answer, request), lambda found, error: reply(found or Failed(error))
             )
+
+    def _list_from_start(self, request: ListDebts, reply: ReplyTo) -> None:
+        if self._no_debt.is_known:
+            reply(DebtPage([], None))
+            return
+        end_read = self._no_debt.begin_read()
+
+        def on_read(found: Reply | None, error: str) -> None:
+            end_read(isinstance(found, DebtPage) and not found.debts)
+            reply(found or Failed(error))
+
+        self._reads.submit(partial(_answer, request), on_read)
 
 
 def _answer(request: ListDebts | FindLacking | ListChecks, index: IndexReads) -> Reply:

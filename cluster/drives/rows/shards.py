@@ -1,5 +1,6 @@
 """The rows of a drive's shards: present, missing (heal debt) and garbage. A shard counts once its row is durable."""
 
+import sys
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import TypeAlias, TypeVar
 
@@ -10,12 +11,16 @@ from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads, ShardRow
+from cluster.drives.rows.no_work import NoWork
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import DataId, RowKey
 
 _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
+_DueGarbage: TypeAlias = tuple[
+    DataId, int, list[ShardRow]
+]  # a body, since when it is due, its shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
 
 
@@ -32,6 +37,7 @@ class ShardRows:
     ) -> None:
         self._registers, self._commits, self._reads = registers, commits, reads
         self._now_ms = now_ms
+        self._no_garbage = NoWork(commits)
         self._removing: set[ShardKey] = set()
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
@@ -129,14 +135,22 @@ class ShardRows:
         """
         is_more = await self._registers.sweep()
         now = self._now_ms() + early_ms
-        found = await self.read(
-            lambda index: [(d, at, index.shards_of(d)) for d, at in index.due_garbage(now, limit)]
-        )
+        found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
         if found:
             await self._remove([(d, shards) for d, _, shards in found], unlink)
         if len(found) == limit:
             return (now - found[-1][1]) / 1000
         return 0.0 if is_more else None
+
+    async def _find_garbage(self, now: int, limit: int) -> list[_DueGarbage]:
+        def find(index: IndexReads) -> tuple[list[_DueGarbage], bool]:
+            due = [(d, at, index.shards_of(d)) for d, at in index.due_garbage(now, limit)]
+            return due, not index.due_garbage(sys.maxsize, 1)
+
+        end_read = self._no_garbage.begin_read()
+        found, is_empty = await self.read(find)
+        end_read(is_empty)
+        return found
 
     async def _remove(
         self,

@@ -1,0 +1,72 @@
+"""Lets a commit of small objects wait for the other writers that were there lately, as the journal of ext4 does.
+
+A commit costs a drive five times as much CPU as one more object in it. The wait follows the time that commits take: it
+is short on an idle machine, and long where processes wait for cores. One or two writers never wait.
+"""
+
+from collections.abc import Callable
+
+import trio
+
+_SHARE = (
+    0.75  # of the writers are waited for: the others give the event loop work during the commit
+)
+_MOST_WRITERS = 16  # that count: in a larger batch an object costs hardly less
+_FADING = 0.9  # of the number of writers, with each commit
+_COMMIT_TIMES, _MOST_SECONDS = 4, 0.025  # the longest wait
+
+
+class CommitDelay:
+    """Decides how long the commits of one drive wait. Pure."""
+
+    def __init__(self) -> None:
+        self._writers = 0.0  # the most at a time, lately
+
+    def decide(self, waiting: int, commit_seconds: float) -> float:
+        """Seconds for which a batch with so many objects waits for more."""
+        if waiting + 1 > self._writers * _SHARE:
+            return 0.0
+        return min(_COMMIT_TIMES * commit_seconds, _MOST_SECONDS)
+
+    def note_commit(self, writers: int) -> None:
+        """A commit has ended. `writers`: the objects in it, and those that wait for the next one."""
+        self._writers = max(min(writers, _MOST_WRITERS), self._writers * _FADING)
+
+
+class SharedAlarm:
+    """One timer for the drives of a process, which wait for the same writers. The first to wait sets its time."""
+
+    def __init__(self) -> None:
+        self._calls: dict[Callable[[], None], None] = {}
+        self._scope = trio.CancelScope()
+
+    def add(self, call: Callable[[], None], seconds: float) -> None:
+        """Calls back, once, however often it is added. `call` must not raise."""
+        if not self._calls:
+            self._scope = trio.move_on_at(trio.current_time() + seconds)
+            trio.lowlevel.spawn_system_task(self._ring, self._scope)
+        self._calls[call] = None
+
+    def discard(self, call: Callable[[], None]) -> None:
+        """Forgets a call."""
+        self._calls.pop(call, None)
+
+    async def _ring(self, scope: trio.CancelScope) -> None:
+        with scope:
+            await trio.sleep_forever()
+        if scope is self._scope:
+            calls, self._calls = self._calls, {}
+            for call in calls:
+                call()
+
+
+_alarm: trio.lowlevel.RunVar[SharedAlarm] = trio.lowlevel.RunVar("alarm")
+
+
+def shared_alarm() -> SharedAlarm:
+    """Returns the alarm of the running event loop."""
+    try:
+        return _alarm.get()
+    except LookupError:
+        _alarm.set(SharedAlarm())
+        return _alarm.get()
