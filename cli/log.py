@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from enum import Enum
 from typing import Any
 
-import attrs
+import msgspec
 
 from cli.escaping import escaped
 from cli.line_writer import LineWriter
@@ -41,15 +41,15 @@ class Log:
         if isinstance(event, Answered):
             if self._requests == "none" or (self._requests == "errors" and event.status < 500):
                 return
-            self.line("request", **_facts(event))
+            self.line("request", **msgspec.structs.asdict(event))
         elif isinstance(event, Failure):
             trace = "".join(traceback.format_exception(event.error))
             self.line("bug", request_id=event.request_id, trace=trace)
         elif isinstance(event, TaskFailed):
             trace = "".join(traceback.format_exception(event.error))
             self.line("bug", task=event.task, trace=trace)
-        elif attrs.has(type(event)):
-            self.line(type(event).__name__, **_facts(event))
+        elif isinstance(event, msgspec.Struct):
+            self.line(type(event).__name__, **msgspec.structs.asdict(event))
         else:
             self.line(str(event))
 
@@ -90,10 +90,6 @@ def open_log(*, as_json: bool, requests: str, worker: int | None = None) -> Iter
     finally:
         sys.unraisablehook, threading.excepthook = before
         log.close()
-
-
-def _facts(event: Any) -> dict[str, Any]:
-    return {field.name: getattr(event, field.name) for field in attrs.fields(type(event))}
 
 
 def _plain(value: object) -> Any:

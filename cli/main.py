@@ -1,36 +1,46 @@
 """The storectl command line."""
 
-import os
-import sys
-import time
-from contextlib import suppress
-from pathlib import Path
+import importlib
+from collections.abc import Iterator, Mapping
 
 import click
 
-from cli import (
-    access_commands,
-    bucket_commands,
-    drive_commands,
-    encryption_key_commands,
-    exits,
-    layout_commands,
-    node_commands,
-    render,
-    sealing_key_commands,
-    upkeep_commands,
-)
-from cli.asking import CONFIG_FILE, JSON, STATE, ask, show
-from cli.chaos.commands import chaos
-from cli.exits import fail
-from cluster.config import describe_settings, expand_drives, load_config
-from cluster.erasure.profile import parse_profile
-from cluster.errors import ConfigError
-
-_WATCH_SECONDS = 2.0
+# The module and the name of each group of commands.
+_GROUPS = {
+    "account": ("cli.bucket_commands", "account"),
+    "bucket": ("cli.bucket_commands", "bucket"),
+    "chaos": ("cli.chaos.commands", "chaos"),
+    "cluster": ("cli.cluster_commands", "cluster_group"),
+    "config": ("cli.cluster_commands", "config_group"),
+    "drive": ("cli.drive_commands", "drive"),
+    "encryption-key": ("cli.encryption_key_commands", "encryption_key"),
+    "heal": ("cli.upkeep_commands", "heal"),
+    "key": ("cli.access_commands", "key"),
+    "layout": ("cli.layout_commands", "layout"),
+    "node": ("cli.node_commands", "node"),
+    "object": ("cli.cluster_commands", "object_group"),
+    "policy": ("cli.access_commands", "policy"),
+    "scrub": ("cli.upkeep_commands", "scrub"),
+    "user": ("cli.access_commands", "user"),
+}
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+class _Groups(Mapping[str, click.Command]):
+    """Loads a group of commands when it is used: a node would keep the others in memory for all its life."""
+
+    def __getitem__(self, group: str) -> click.Command:
+        module, name = _GROUPS[group]
+        command: click.Command = getattr(importlib.import_module(module), name)
+        return command
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(_GROUPS)
+
+    def __len__(self) -> int:
+        return len(_GROUPS)
+
+
+@click.group(commands=_Groups(), context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(package_name="storectl")
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.
@@ -38,106 +48,6 @@ def main() -> None:
     Exit statuses: 0 done, 1 failed, 2 wrong command line, 3 a setting, folder, key or policy cannot be used,
     4 no node answers, 5 not found, 6 quorum lost.
     """
-
-
-for _group in (
-    node_commands.node,
-    drive_commands.drive,
-    layout_commands.layout,
-    upkeep_commands.heal,
-    upkeep_commands.scrub,
-    chaos,
-    bucket_commands.account,
-    bucket_commands.bucket,
-    access_commands.user,
-    access_commands.key,
-    encryption_key_commands.encryption_key,
-    access_commands.policy,
-):
-    main.add_command(_group)
-
-
-@main.group("cluster")
-def cluster_group() -> None:
-    """Show the state of the cluster, and back up its sealing key."""
-
-
-@cluster_group.command("status")
-@click.option("--watch", is_flag=True, help="Show it again every two seconds, until Ctrl-C.")
-@STATE
-@JSON
-def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
-    """Show nodes, drives and sets, how many losses they tolerate, heal debt and warnings."""
-    show(ask(state, "/cluster/status"), render.show_cluster_status, as_json=as_json)
-    with suppress(KeyboardInterrupt):
-        while watch:
-            sys.stdout.flush()  # whoever reads a pipe sees each as it comes
-            time.sleep(_WATCH_SECONDS)  # noqa: TID251 - no event loop runs in this command
-            status = ask(state, "/cluster/status")
-            click.clear()  # does nothing where the output is no terminal
-            show(status, render.show_cluster_status, as_json=as_json)
-
-
-for _command in (
-    sealing_key_commands.backup_key,
-    sealing_key_commands.restore_key,
-    sealing_key_commands.replace_key,
-):
-    cluster_group.add_command(_command)
-
-
-@main.group("object")
-def object_group() -> None:
-    """Inspect objects."""
-
-
-@object_group.command("inspect")
-@click.argument("bucket")
-@click.argument("key")
-@STATE
-@JSON
-def object_inspect(*, bucket: str, key: str, state: Path | None, as_json: bool) -> None:
-    """Show the record of a key, its placement, and the state of each shard."""
-    show(ask(state, "/object", bucket=bucket, key=key), render.show_object, as_json=as_json)
-
-
-@main.group("config")
-def config_group() -> None:
-    """Show and check the settings."""
-
-
-@config_group.command("show")
-@CONFIG_FILE
-@JSON
-def config_show(*, config_file: Path | None, as_json: bool) -> None:
-    """Show every setting with its value, default and meaning."""
-    try:
-        config = load_config(config_file, os.environ, {})
-    except ConfigError as error:
-        fail(str(error), exits.CONFIG)
-    rows = [
-        {"name": name, "value": value, "default": default, "meaning": text}
-        for (name, default, text), value in zip(
-            describe_settings(), render.values(config), strict=True
-        )
-    ]
-    show(rows, render.settings, as_json=as_json)
-
-
-@config_group.command("check")
-@CONFIG_FILE
-def config_check(config_file: Path | None) -> None:
-    """Check the settings, and name the mistake if they cannot be used."""
-    try:
-        config = load_config(config_file, os.environ, {})
-        _ = config.address
-        if config.drives:
-            expand_drives(config.drives)
-        if config.erasure:
-            parse_profile(config.erasure)
-    except ConfigError as error:
-        fail(str(error), exits.CONFIG)
-    print("the configuration is fine")
 
 
 if __name__ == "__main__":

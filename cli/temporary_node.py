@@ -4,16 +4,18 @@ The process that has started it holds its standard input. When that is closed, o
 folder and ends.
 """
 
+import gc
 import os
 import shutil
 import sys
 import threading
 from pathlib import Path
 
-from cli.loading import without_full_collections
+gc.disable()  # for a store that lives so briefly, a twentieth of its start is worth more than a megabyte
+from cli.start import start_node  # noqa: E402
 
-with without_full_collections():
-    from cli.start import start_node
+gc.freeze()
+gc.enable()
 
 
 def _end_with_parent(folder: Path) -> None:

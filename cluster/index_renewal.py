@@ -9,7 +9,7 @@ import math
 from collections.abc import Callable
 from contextlib import suppress
 
-import attrs
+import msgspec
 import trio
 
 from cluster.errors import ClusterError
@@ -21,8 +21,7 @@ _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that damages its data more often has to be looked at
 
 
-@attrs.frozen
-class IndexRenewed:
+class IndexRenewed(msgspec.Struct, frozen=True):
     """Event: a folder with a damaged index has become another drive, which is filled from the others."""
 
     path: str

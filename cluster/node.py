@@ -57,16 +57,14 @@ _FIRST_RETRY_SECONDS = 0.05
 PEERS_SECONDS = 3.0  # for the peers to answer before the first attempt
 
 
-@attrs.frozen
-class NodeWaits:
+class NodeWaits(msgspec.Struct, frozen=True):
     """Event: the node cannot serve clients yet, and answers 503. It tries again until it can."""
 
     what: str  # that the node waits for
     reason: str
 
 
-@attrs.frozen
-class FolderLeftOut:
+class FolderLeftOut(msgspec.Struct, frozen=True):
     """Event: a folder that the operator named holds no drive of this node. Nothing is ever written there."""
 
     path: str

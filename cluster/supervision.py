@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
-import attrs
+import msgspec
 import trio
 
 FIRST_PAUSE_SECONDS = 0.1
@@ -13,8 +13,7 @@ LONGEST_PAUSE_SECONDS = 60.0
 Emit = Callable[[object], None]
 
 
-@attrs.frozen(kw_only=True)
-class TaskFailed:
+class TaskFailed(msgspec.Struct, frozen=True, kw_only=True):
     """Event: a task ended with an unexpected error, which has the traceback."""
 
     task: str

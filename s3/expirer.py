@@ -43,8 +43,7 @@ _AT_A_TIME = 16  # deletions
 _REST = 3  # seconds of rest for each second of work: clients come first
 
 
-@attrs.frozen(kw_only=True)
-class ObjectsExpired:
+class ObjectsExpired(msgspec.Struct, frozen=True, kw_only=True):
     """Event: versions or uploads of a bucket were removed because their time was over."""
 
     bucket: str
@@ -52,8 +51,7 @@ class ObjectsExpired:
     uploads: int
 
 
-@attrs.frozen(kw_only=True)
-class ExpiryFailed:
+class ExpiryFailed(msgspec.Struct, frozen=True, kw_only=True):
     """Event: a bucket could not be looked through to its end. The next round tries again."""
 
     bucket: str  # empty: the buckets could not even be listed, and the next round begins soon

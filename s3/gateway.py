@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from random import Random
 
 import attrs
+import msgspec
 import trio
 
 from cluster.errors import ClusterError
@@ -42,8 +43,7 @@ _SECONDS_FOR_CORS = 5
 _NOT_IN_VERSION_2 = SUBRESOURCES - sigv2.SIGNED_PARAMETERS
 
 
-@attrs.define(kw_only=True)  # to freeze it would take three times as long, for each request
-class Answered:
+class Answered(msgspec.Struct, frozen=True, kw_only=True):
     """Event: a request was answered. Becomes a line of the access log; never holds a secret."""
 
     request_id: str
@@ -58,8 +58,7 @@ class Answered:
     seconds: float
 
 
-@attrs.frozen(kw_only=True)
-class Failure:
+class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """Event: a bug ended a request. `error` has the traceback."""
 
     request_id: str

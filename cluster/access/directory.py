@@ -7,7 +7,7 @@ obeyed at once by each node that is told of it, and by every other node within t
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 
-import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -79,8 +79,7 @@ async def _tell_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
         await peer.invalidate_documents(names)
 
 
-@attrs.frozen
-class AccessChanged:
+class AccessChanged(msgspec.Struct, frozen=True):
     """Event: an account, a user, an access key or a policy was changed. Holds no secret."""
 
     register: str

@@ -8,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 import attrs
+import msgspec
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
@@ -24,16 +25,14 @@ from cluster.state_folder import KEY_BYTES, StateFolder
 _HANDED_ON = b"sealing-key"  # a replaced one, sealed with the secret of the members
 
 
-@attrs.frozen
-class SealingKeyMade:
+class SealingKeyMade(msgspec.Struct, frozen=True):
     """Event: a new sealing key was written to the state folder."""
 
     path: str
     advice: str
 
 
-@attrs.frozen
-class SealingKeyRecovered:
+class SealingKeyRecovered(msgspec.Struct, frozen=True):
     """Event: the sealing key was gone or wrong in the state folder, and was found on the drives."""
 
     path: str

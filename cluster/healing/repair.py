@@ -51,8 +51,7 @@ _TAKE_OVER = 0.05  # share of the bodies that are repaired although another node
 AfterRound: TypeAlias = Callable[[Collection[DataId]], Awaitable[None]]
 
 
-@attrs.frozen
-class BeyondRepair:
+class BeyondRepair(msgspec.Struct, frozen=True):
     """Event: too few shards of a body can be read now. It is tried again."""
 
     owner: RowKey

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 
-import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -50,8 +50,7 @@ def sets_of(layout: Layout, drive: DriveId) -> list[int]:
     return ids
 
 
-@attrs.frozen
-class LayoutInDoubt:
+class LayoutInDoubt(msgspec.Struct, frozen=True):
     """Event: the layout's register contradicts the layout on this node's drives."""
 
     reason: str

@@ -41,8 +41,7 @@ from cluster.transport.joining import JoinChannel
 MAX_CLOCK_MS = 30_000  # peers refuse calls of a node that is a minute ahead
 
 
-@attrs.frozen
-class NodeJoins:
+class NodeJoins(msgspec.Struct, frozen=True):
     """Event: a node became a member, or asks to become one."""
 
     node: NodeId

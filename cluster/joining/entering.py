@@ -4,7 +4,7 @@ from collections.abc import Sequence, Set as AbstractSet
 from functools import partial
 from pathlib import Path
 
-import attrs
+import msgspec
 import trio
 
 from cluster.access.keyring import sealing_key_made
@@ -42,8 +42,7 @@ from cluster.transport.identity import Authority, key_fingerprint, make_request,
 from cluster.transport.peer_transport import open_peer_transport
 
 
-@attrs.frozen
-class ClusterGathers:
+class ClusterGathers(msgspec.Struct, frozen=True):
     """Event: the first node of a cluster waits for the others."""
 
     present: int

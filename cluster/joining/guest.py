@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-import attrs
+import msgspec
 import trio
 from msgspec.structs import replace
 
@@ -27,8 +27,7 @@ from cluster.transport.joining import MAX_REPLY_BYTES, open_joining
 AGAIN_SECONDS = 1.0
 
 
-@attrs.frozen
-class JoiningWaits:
+class JoiningWaits(msgspec.Struct, frozen=True):
     """Event: the node is not in the cluster yet, and keeps asking."""
 
     reason: str

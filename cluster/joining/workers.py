@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import attrs
+import msgspec
 import trio
 
 from cluster.config import MIN_BUFFERS_MIB, Config, expand_drives
@@ -54,8 +55,7 @@ SOCKETS = "sockets"  # the folder of the workers' unix sockets, in the state fol
 _RETRY_SECONDS = 0.5
 
 
-@attrs.frozen
-class WorkersAdded:
+class WorkersAdded(msgspec.Struct, frozen=True):
     """Event: a store got further workers."""
 
     workers: int

@@ -11,6 +11,7 @@ delay in the network never makes old information look new.
 from collections.abc import Collection
 
 import attrs
+import msgspec
 
 from cluster.ids import NodeId
 from cluster.membership.messages import MAX_INCARNATION, Heartbeat, Opinion
@@ -33,8 +34,7 @@ class DetectorSettings:
     max_score: int = 8  # upper bound of the health score
 
 
-@attrs.frozen
-class PeerStateChanged:
+class PeerStateChanged(msgspec.Struct, frozen=True):
     """Event: this node changed its opinion of a peer."""
 
     node: NodeId

@@ -3,7 +3,7 @@
 import math
 from typing import Protocol
 
-import attrs
+import msgspec
 import trio
 
 from cluster.errors import ClusterError
@@ -56,8 +56,7 @@ class LayoutHolder(Protocol):
         ...
 
 
-@attrs.frozen
-class LayoutNotAdopted:
+class LayoutNotAdopted(msgspec.Struct, frozen=True):
     """Event: this node refused a layout that a peer sent."""
 
     peer: NodeId

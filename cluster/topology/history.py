@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-import attrs
+import msgspec
 from msgspec.structs import replace
 
 from cluster.layout.document import MAX_HISTORY, Layout, LayoutChange, Position
@@ -11,8 +11,7 @@ from cluster.topology.changes import PositionRef
 _MAX_TEXT = 500
 
 
-@attrs.frozen
-class LayoutAdopted:
+class LayoutAdopted(msgspec.Struct, frozen=True):
     """Event: this node has adopted another layout."""
 
     epoch: int

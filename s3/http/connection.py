@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 
-import attrs
 import h11
+import msgspec
 import trio
 
 from cluster.errors import ClusterError
@@ -31,8 +31,7 @@ _IOV = 64
 _LITTLE_BYTES = 64 * 1024
 
 
-@attrs.frozen(kw_only=True)
-class ResponseBroken:
+class ResponseBroken(msgspec.Struct, frozen=True, kw_only=True):
     """Event: the server failed while it sent a response.
 
     The client got a part of it, and then the end of the connection.

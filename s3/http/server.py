@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 import attrs
+import msgspec
 import trio
 
 from cluster.supervision import keep_running, run_isolated
@@ -36,8 +37,7 @@ class ServerSettings:
     sweep_seconds: float = 1.0
 
 
-@attrs.frozen
-class ConnectionsRefused:
+class ConnectionsRefused(msgspec.Struct, frozen=True):
     """Event: connections were refused within the last second, because too many were open."""
 
     count: int

@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
-import attrs
 import msgspec
 import trio
 
@@ -29,24 +28,21 @@ _CLIENT_ERRORS = (
 )
 
 
-@attrs.frozen
-class CertificateRead:
+class CertificateRead(msgspec.Struct, frozen=True):
     """Event: a new certificate is in use."""
 
     path: str
     expires: str
 
 
-@attrs.frozen
-class CertificateRefused:
+class CertificateRefused(msgspec.Struct, frozen=True):
     """Event: changed certificate files cannot be used, so that the former ones stay in use."""
 
     path: str
     reason: str
 
 
-@attrs.frozen
-class CertificateExpires:
+class CertificateExpires(msgspec.Struct, frozen=True):
     """Event, once a day: the certificate ends soon, or has ended."""
 
     path: str

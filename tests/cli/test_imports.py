@@ -4,9 +4,9 @@ import subprocess
 import sys
 
 
-def modules_with(module: str) -> set[str]:
+def modules_with(module: str, then: str = "pass") -> set[str]:
     """Returns the names of the modules that are loaded when a new process imports this one."""
-    script = f"import sys, {module}; print(*sys.modules)"
+    script = f"import sys, {module}; {then}; print(*sys.modules)"
     told = subprocess.run(
         [sys.executable, "-c", script], capture_output=True, text=True, check=True
     )
@@ -14,7 +14,7 @@ def modules_with(module: str) -> set[str]:
 
 
 def test_a_command_does_not_wait_until_a_node_is_loaded():
-    loaded = modules_with("cli.main")
+    loaded = modules_with("cli.main", "dict(cli.main.main.commands)")
     assert "cli.access_commands" in loaded
     assert not loaded & {"trio", "apsw", "cluster.node", "cli.serve"}
 

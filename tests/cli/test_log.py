@@ -7,9 +7,9 @@ import subprocess
 import sys
 import threading
 
-import attrs
 import pytest
 from hypothesis import example, given, strategies as st
+from msgspec.structs import replace
 
 from cli.line_writer import LineWriter
 from cli.log import Log
@@ -23,7 +23,7 @@ def answered(**changes):
         request_id="1", remote="::1", method="GET", operation="GetObject", bucket="b", key="k",
         access_key=None, status=403, code="AccessDenied", seconds=0.1,
     )  # fmt: skip
-    return attrs.evolve(event, **changes)
+    return replace(event, **changes)
 
 
 def written(*events, as_json):

@@ -117,6 +117,8 @@ if __name__ == "__main__":
     import cli.start
     import cli.workers
 
+    dict(cli.main.main.commands)  # loads them
+
     gc.freeze()
     asked = serve()
     if asked is not None:

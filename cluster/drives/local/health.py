@@ -7,7 +7,7 @@ A failed write or fsync is never tried again: the second fsync reports success f
 from collections.abc import Callable
 from pathlib import Path
 
-import attrs
+import msgspec
 import trio
 
 from cluster.drives.drive import FULL, DriveError, DriveFullError, DriveState
@@ -18,8 +18,7 @@ from cluster.supervision import Emit
 _OUT = frozenset({DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG})
 
 
-@attrs.frozen
-class DriveTakenOut:
+class DriveTakenOut(msgspec.Struct, frozen=True):
     """Event: a drive left service by itself."""
 
     drive: DriveId

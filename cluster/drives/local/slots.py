@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TypeVar
 
 import apsw
-import attrs
 import msgspec
 import trio
 from msgspec.structs import replace
@@ -45,8 +44,7 @@ OPEN_SECONDS = 10.0  # a start does not wait longer for a drive
 _SEARCH_SECONDS = 2.0  # between two searches for a missing folder
 
 
-@attrs.frozen
-class DriveNotOpened:
+class DriveNotOpened(msgspec.Struct, frozen=True):
     """Event: a drive could not be opened at the start of the node."""
 
     path: str
@@ -54,8 +52,7 @@ class DriveNotOpened:
     reason: str
 
 
-@attrs.frozen
-class DriveReturned:
+class DriveReturned(msgspec.Struct, frozen=True):
     """Event: a drive has come into service while the node runs."""
 
     drive: DriveId

@@ -59,8 +59,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
 
 
-@attrs.frozen
-class PeerChanged:
+class PeerChanged(msgspec.Struct, frozen=True):
     """Event: a peer has begun or stopped to answer."""
 
     peer: NodeId

@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import attrs
+import msgspec
 import trio
 
 from cluster.clock import HybridClock
@@ -34,8 +35,7 @@ from cluster.wire import (
 OnGossip = Callable[[NodeId, bytes], Awaitable[bytes]]
 
 
-@attrs.frozen
-class CallMalformed:
+class CallMalformed(msgspec.Struct, frozen=True):
     """Event: a peer sent what the protocol does not allow."""
 
     peer: NodeId
