@@ -29,6 +29,8 @@ AIMS: Mapping[str, Aim] = {
     "memory.get": _RSS,
     "permissions.get": {"ratio": 0.95},
     "permissions.put": {"ratio": 0.95},
+    "idle.node": {"rss_mib": 60, "cpu_us": 5000},
+    "start.testing": {"seconds": 0.5},
     "rebuild.data": {"mib_s": 100},
     "rebuild.parity": {"mib_s": 100},
     "rebuild-small.4k": {"ops": 500},

@@ -1,6 +1,9 @@
-"""A node of two workers against one, and of four against two: in turn on the same machine, the median of some rounds."""
+"""A node of two workers against one, and of four against two.
 
-import functools
+A shared machine changes its speed within seconds. So all three nodes run, and get many short loads in turn.
+"""
+
+import contextlib
 import statistics
 
 from tests.bench.core import KIB, MIB, coded
@@ -8,49 +11,49 @@ from tests.bench.report import Row
 
 COUNTS = (1, 2, 4)
 LARGE = 16
+SMALL = 1280
+GET_SECONDS = 0.7
 
 
 def workers(bench):
     """Rates as ratios. Two cores must be there for two workers, and the load generator shares them."""
-    found = {}
-    for number in range(1 if bench.quick else 3):
-        for count in COUNTS if number % 2 == 0 else reversed(COUNTS):
-            with bench.fresh_node(room=coded(LARGE * 16 * MIB), NODE_WORKERS=count) as node:
-                for name, load in _loads(bench, node).items():
-                    found.setdefault((name, count), []).append(load())
-    names = dict.fromkeys(name for name, _ in found)
-    rates = {key: statistics.median(one.result.rate for one in all_) for key, all_ in found.items()}
-    for name in names:
-        two = found[name, 2][0]
-        bench.add(
-            Row(
-                row=f"workers.{name}", case=f"{name}, two workers", ops=round(rates[name, 2], 1),
-                p50_ms=round(two.result.quantile(0.5) * 1e3, 2), cpu_us=round(two.cpu * 1e6), rss_mib=two.rss,
-                ratio=round(rates[name, 2] / rates[name, 1], 2), baseline="one worker",
-            )
-        )  # fmt: skip
-    worst = min(names, key=lambda name: rates[name, 4] / rates[name, 2])
+    rounds = 4 if bench.quick else 16
+    # In this order: the GETs read what was put.
+    loads = {
+        "put-4k": (rounds, lambda node, n: node.put_many(f"small-{n}-", SMALL, 4 * KIB)),
+        "get-4k": (rounds, lambda node, _: _get(node, "small-0-", 1000, 16)),
+        "put-16m": (rounds // 4, lambda node, n: node.put_many(f"large-{n}-", LARGE, 16 * MIB, 4)),
+        "get-16m": (rounds, lambda node, _: _get(node, f"large-{rounds // 4 - 1}-", LARGE, 4)),
+    }
+    room, fours = len(COUNTS) * rounds // 4 * coded(LARGE * 16 * MIB), {}
+    with contextlib.ExitStack() as stack:
+        nodes = {n: stack.enter_context(bench.fresh_node(room, NODE_WORKERS=n)) for n in COUNTS}
+        for name, (times, load) in loads.items():
+            found = {count: [] for count in COUNTS}
+            for number in range(times):
+                for count in COUNTS if number % 2 == 0 else reversed(COUNTS):
+                    found[count].append(load(nodes[count], number))
+            rates = {n: statistics.mean(one.result.rate for one in found[n]) for n in COUNTS}
+            cpu = {n: round(statistics.mean(one.cpu for one in found[n]) * 1e6) for n in COUNTS}
+            fours[name] = round(rates[4] / rates[2], 2)
+            bench.add(
+                Row(
+                    row=f"workers.{name}", case=f"{name}, two workers", ops=round(rates[2], 1), cpu_us=cpu[2],
+                    rss_mib=found[2][-1].rss, ratio=round(rates[2] / rates[1], 2), baseline="one worker",
+                    note="; ".join(f"{n}: {rates[n]:.1f}/s, {cpu[n]} µs" for n in COUNTS),
+                )
+            )  # fmt: skip
+    worst = min(fours, key=fours.get)
     bench.add(
         Row(
-            row="workers.four", case=f"four workers, {worst}", ops=round(rates[worst, 4], 1),
-            ratio=round(rates[worst, 4] / rates[worst, 2], 2), baseline="two workers",
+            row="workers.four",
+            case=f"four workers, {worst}",
+            ratio=fours[worst],
+            baseline="two workers",
         )
-    )  # fmt: skip
+    )
 
 
-def _loads(bench, node):
-    """What is measured, by name, in this order: the GETs read what was put."""
-    hot = [f"/bench/small-{n}" for n in range(1000)]
-    large = [f"/bench/large-{n}" for n in range(LARGE)]
-
-    def get(paths, clients):
-        return node.get_again([node.request("GET", path) for path in paths], clients)
-
-    return {
-        "put-4k": functools.partial(
-            node.put_many, "small-", 2000 if bench.quick else 6000, 4 * KIB
-        ),
-        "get-4k": functools.partial(get, hot, 16),
-        "put-16m": functools.partial(node.put_many, "large-", LARGE, 16 * MIB, 4),
-        "get-16m": functools.partial(get, large, 4),
-    }
+def _get(node, prefix, count, clients):
+    requests = [node.request("GET", f"/bench/{prefix}{n}") for n in range(count)]
+    return node.get_again(requests, clients, seconds=GET_SECONDS)

@@ -1,0 +1,49 @@
+"""The cases without load: what an idle node takes, and how soon the store for tests serves."""
+
+import contextlib
+import statistics
+import time
+
+from storectl.testing import running_store
+from tests.bench.measure import cpu_seconds, peak_rss_mib, reset_peak_rss
+from tests.bench.report import Row
+from tests.e2e.client import Client
+
+
+def idle(bench):
+    """One worker with six drives, some seconds after its start."""
+    seconds = 10 if bench.quick else 60
+    with bench.fresh_node() as node:
+        pid = node.node.process.pid
+        time.sleep(10)
+        reset_peak_rss(pid)
+        before = cpu_seconds(pid)
+        time.sleep(seconds)
+        cpu_us = round((cpu_seconds(pid) - before) / seconds * 1e6)
+        bench.add(
+            Row(
+                row="idle.node",
+                case="CPU for each second",
+                cpu_us=cpu_us,
+                rss_mib=peak_rss_mib(pid),
+            )
+        )
+
+
+def start(bench):
+    """From the call until the first answer."""
+    found = []
+    for _ in range(5 if bench.quick else 41):
+        begun = time.perf_counter()
+        with running_store() as store:
+            with contextlib.closing(
+                Client(store.endpoint, store.access_key, store.secret_key)
+            ) as client:
+                assert client.ask("GET", "/")[0] == 200
+            found.append(round(time.perf_counter() - begun, 3))
+    bench.add(
+        Row(
+            row="start.testing", case="storectl.testing; the median", seconds=statistics.median(found),
+            note=f"{min(found)} to {max(found)} s",
+        )
+    )  # fmt: skip
