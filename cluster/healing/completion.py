@@ -21,6 +21,7 @@ from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.ids import DataId, DriveId, NodeId
 from cluster.layout.document import Layout, Position
+from cluster.layout.quorum import Quorum, durable_shards
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import CheckPage, DebtPage, ListChecks, ListDebts
 from cluster.topology.agreement import LayoutAgreement
@@ -38,6 +39,13 @@ def incomplete_positions(layout: Layout, node: NodeId) -> list[tuple[PositionRef
         for number, position in enumerate(erasure_set.positions)
         if position.node == node and position.voting and not position.data_complete
     ]
+
+
+def others_know_all_bodies(layout: Layout, set_id: int, silent: Collection[int]) -> bool:
+    """Whether each body of a set was durable on a complete drive that is not at one of these positions. Pure."""
+    positions = enumerate(layout.erasure_set(set_id).positions)
+    unknown = sum(number in silent or not one.data_complete for number, one in positions)
+    return unknown < min(durable_shards(layout.k, layout.n), Quorum(layout.n).accept)
 
 
 class Completion:
@@ -80,19 +88,22 @@ class Completion:
                 continue  # the next step tries again
 
     async def _take_over_checks(self, place: PositionRef, drive: HostedDrive) -> bool:
-        """Takes over the checks of each other drive of the set. True: all have given all theirs."""
+        """Takes over the checks of each other drive of the set. True: no body can have been missed.
+
+        Each body was durable on several drives, so a few may be silent: another dead one must not hold this one up.
+        """
         copier = Copier(self._table, place.set_id, self._settings)
-        is_over = True
-        for other in self._layout_drives.drives_of(place.set_id):
+        layout, silent = self._agreement.current, set[int]()
+        for number, other in enumerate(self._layout_drives.drives_of(place.set_id)):
             pair = drive.drive_id, other.drive_id
             after = self._cursors.get(pair, _BEFORE_ALL)
             while other.drive_id != drive.drive_id and after is not None:
                 before, after = after, await self._take_page(copier, place, drive, other, after)
                 self._cursors[pair] = after
                 if before == after:
-                    is_over = False  # it does not answer now
+                    silent.add(number)
                     break
-        return is_over
+        return not silent or others_know_all_bodies(layout, place.set_id, silent)
 
     async def _take_page(
         self, copier: Copier, place: PositionRef, drive: HostedDrive, other: Drive, after: DataId

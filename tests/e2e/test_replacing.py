@@ -57,8 +57,9 @@ def replace(node, *named):
     assert "the new drive has all its data" in answer.stdout
 
 
-def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path):
-    with running_node(tmp_path) as node:
+@pytest.mark.parametrize("workers", [1, 2])
+def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path, workers):
+    with running_node(tmp_path, arguments=("--workers", str(workers))) as node:
         write(node)
         status, why = refused(node, "drive", "replace", str(node.drive(1)), "--yes")
         assert (status, "drive retire" in why) == (exits.CONFIG, True)
@@ -71,8 +72,8 @@ def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path
         check(node)
         rows = said(node, "drive", "list")
         assert [(row["set"], row["state"], row["is_complete"]) for row in rows] == [
-            (0, "active", True)
-        ] * 6
+            (set_id, "active", True) for set_id in range(workers) for _ in range(6)
+        ]
         assert node.stop() == 0
         assert " bug " not in node.log.read_text()
         node.start()
