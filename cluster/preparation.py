@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from cluster.config import Config
+from cluster.config import WORKER_PREFIX, Config
 from cluster.drives.drive import DriveState
 from cluster.drives.local.drive_list import store_list
 from cluster.drives.local.file_ops import FileOps, make_private
@@ -26,7 +26,7 @@ from cluster.drives.local.start_plan import (
 from cluster.errors import ConfigError
 from cluster.ids import ClusterId
 from cluster.runtime import Runtime
-from cluster.state_folder import NodeRecord, StateFolder
+from cluster.state_folder import SOCKETS, NodeRecord, StateFolder
 from cluster.topology.formation import assign_positions
 
 
@@ -34,7 +34,10 @@ def open_state_folder(path: Path) -> StateFolder:
     """Create the state folder, if it is missing."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     # A folder that holds other folders may have other users: its rights stay.
-    if not any(entry.is_dir() for entry in path.iterdir()):
+    others = (
+        entry for entry in path.iterdir() if not entry.name.startswith((WORKER_PREFIX, SOCKETS))
+    )
+    if not any(entry.is_dir() for entry in others):
         make_private(path)
     return StateFolder(path)
 

@@ -22,6 +22,7 @@ KEY_FILE = "cluster.key"
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 SOCKET = "admin.sock"
+SOCKETS = "sockets"  # the folder of the workers' unix sockets
 ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
 # Of a node with peers; see cluster.joining.
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key

@@ -9,7 +9,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import NamedTuple
 
 import click
 
@@ -17,6 +17,7 @@ from cli import exits
 from cli.admin_client import AdminError
 from cli.asking import JSON, STATE, ask, show
 from cli.chaos import faults
+from cli.disks import name_disk, workers_of
 from cli.exits import fail
 from cluster.state_folder import ENDPOINT_FILE
 
@@ -110,25 +111,32 @@ def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
     return state
 
 
-def _find_drive(state: Path, name: str) -> dict[str, Any]:
-    """The drive of this name: the beginning of its id, or its folder. Ends the command if there is none."""
-    path = str(Path(name).absolute())
-    rows = [
-        row
-        for row in ask(state, "/cluster/status")["drives"]
-        if row["drive"].startswith(name) or row["path"] == path
-    ]
-    if len(rows) != 1:
-        fail(
-            f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
-            exits.NOT_FOUND,
-        )
-    found: dict[str, Any] = rows[0]
+class _Drive(NamedTuple):
+    """A drive, with the state folder of its worker."""
+
+    state: Path
+    drive_id: str
+    folder: Path
+
+
+def _find_disk(state: Path, name: str) -> list[_Drive]:
+    """The drives of all workers on a disk: by its folder, or the beginning of an id. Ends the command without one."""
+    workers, drives = workers_of(state), ask(state, "/cluster/status")["drives"]
+    disk, found = name_disk(name, workers), []
+    for worker in workers:
+        path = worker.part_of(str(Path(disk).absolute()))
+        rows = [row for row in drives if row["drive"].startswith(disk) or row["path"] == path]
+        if len(rows) != 1:
+            fail(
+                f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
+                exits.NOT_FOUND,
+            )
+        found.append(_Drive(worker.state or state, rows[0]["drive"], Path(rows[0]["path"])))
     return found
 
 
-def _drive_command(name: str, help_text: str, work: Callable[[Path, str, Path], None]) -> None:
-    """Add a command. `work` gets the node's state folder, the drive's id and its folder."""
+def _drive_command(name: str, help_text: str, work: Callable[[list[_Drive]], None]) -> None:
+    """Add a command. `work` gets the drives on the disk; the folder of the first holds the others."""
 
     @chaos_drive.command(name, help=help_text)
     @click.argument("drive")
@@ -136,31 +144,35 @@ def _drive_command(name: str, help_text: str, work: Callable[[Path, str, Path], 
     @STATE
     def command(*, drive: str, i_may_lose_data: bool, state: Path | None) -> None:
         folder = _find_store(state, i_may_lose_data=i_may_lose_data)
-        row = _find_drive(folder, drive)
+        drives = _find_disk(folder, drive)
         try:
-            work(folder, row["drive"], Path(row["path"]))
+            work(drives)
         except (OSError, AdminError) as error:
-            fail(f"{row['path']}: {error}", exits.FAILED)
+            fail(f"{drives[0].folder}: {error}", exits.FAILED)
 
 
-def _on_folder(work: Callable[[Path], None]) -> Callable[[Path, str, Path], None]:
-    return lambda _state, _drive, folder: work(folder)
+def _on_folder(work: Callable[[Path], None]) -> Callable[[list[_Drive]], None]:
+    return lambda drives: work(drives[0].folder)
 
 
-def _corrupt(folder: Path) -> None:
-    damaged = faults.corrupt_drive(folder, random.Random())  # noqa: S311 - no secret
+def _corrupt(drives: list[_Drive]) -> None:
+    damaged = sum(faults.corrupt_drive(one.folder, random.Random()) for one in drives)  # noqa: S311 - no secret
     print(f"{damaged} shard files were damaged")
 
 
-def _pretend(fault: str) -> Callable[[Path, str, Path], None]:
-    return lambda state, drive, _folder: faults.pretend(state, drive, fault)
+def _pretend(fault: str) -> Callable[[list[_Drive]], None]:
+    def work(drives: list[_Drive]) -> None:
+        for one in drives:
+            faults.pretend(one.state, one.drive_id, fault)
+
+    return work
 
 
 for _name, _help, _work in (
     ("kill", "Take the drive's folder away; `return` puts it back.", _on_folder(faults.kill_drive)),
     ("return", "Put a killed drive's folder back.", _on_folder(faults.return_drive)),
     ("wipe", "Put an empty folder in the drive's place.", _on_folder(faults.wipe_drive)),
-    ("corrupt", "Write over some bytes of every shard file.", _on_folder(_corrupt)),
+    ("corrupt", "Write over some bytes of every shard file.", _corrupt),
     ("hang", "Let no call to the disk return, until `heal`. After 30 seconds the drive is out for good.", _pretend("hang")),
     ("slow", "Delay each call to the disk by 0.2 seconds, until `heal`.", _pretend("slow")),
     ("fill", "Let the disk look full, until `heal`.", _pretend("full")),
@@ -193,7 +205,8 @@ def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
         folder = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
-            faults.cut_off(folder, is_cut_off=is_cut_off)
+            for worker in workers_of(folder):
+                faults.cut_off(worker.state or folder, is_cut_off=is_cut_off)
         except (OSError, AdminError) as error:
             fail(str(error), exits.FAILED)
 

@@ -45,13 +45,13 @@ from cluster.state_folder import (
     CERTIFICATE_FILE,
     CERTIFICATE_KEY_FILE,
     KEY_FILE,
+    SOCKETS,
     StateFolder,
 )
 from cluster.topology.formation import assign_positions
 from cluster.topology.members import add_node
 from cluster.transport.identity import PeerName, key_fingerprint, make_request, request_fingerprint
 
-SOCKETS = "sockets"  # the folder of the workers' unix sockets, in the state folder
 _RETRY_SECONDS = 0.5
 
 

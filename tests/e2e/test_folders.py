@@ -46,19 +46,22 @@ def status_of(node: NodeProcess):
     return json.loads(node.storectl("cluster", "status", "--json").stdout)
 
 
-def test_unmounted_drives_do_not_become_a_new_store(tmp_path):
-    with running_node(tmp_path) as node:
+@pytest.mark.parametrize("workers", ["1", "2"])
+def test_unmounted_drives_do_not_become_a_new_store(tmp_path, workers):
+    with running_node(tmp_path, arguments=("--workers", workers)) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"value")
         node.stop()
-        secrets = {path.name: path.read_bytes() for path in node.state.iterdir()}
+        secrets = {path: path.read_bytes() for path in node.state.rglob("*") if path.is_file()}
         unmount(node)
         log = refused(node)
         assert str(node.drive(1)) in log
         assert str(node.drive(6)) in log
         assert "--bootstrap 1" in log
         assert not any(any(node.drive(number).iterdir()) for number in range(1, 7))
-        assert {path.name: path.read_bytes() for path in node.state.iterdir()} == secrets
+        assert {
+            path: path.read_bytes() for path in node.state.rglob("*") if path.is_file()
+        } == secrets
         mount(node)
         node.start()
         assert ask(node, "GET", "/kept/key") == (200, b"value")
