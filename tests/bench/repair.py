@@ -3,8 +3,13 @@
 import concurrent.futures
 import itertools
 import os
+import tempfile
 import threading
 import time
+from pathlib import Path
+from statistics import mean
+
+import attrs
 
 from cli.admin_client import read_from_node
 from tests.bench.core import KIB, MIB, coded
@@ -13,27 +18,44 @@ from tests.bench.report import Row
 from tests.e2e.node import lose_folder
 
 DATA_SHARDS = 4
+MEMORY = Path("/dev/shm")
 AWAY_SECONDS = 15.0
 _LOOK_SECONDS = 0.25
 _LIMIT_SECONDS = 600.0
 
 
 def rebuild(bench):
-    """Objects of 1 to 64 MiB with an equal share of the bytes, which are not in the page cache."""
+    """Objects of 1 to 64 MiB with an equal share of the bytes, which are not in the page cache.
+
+    Real drives have a disk each. One disk for all has to read four bytes for each that it writes; so the case also runs
+    with the other drives in memory.
+    """
     share = (256 if bench.quick else 1024) * MIB
     sizes = (MIB, 4 * MIB, 16 * MIB, 64 * MIB)
-    with bench.fresh_node(room=coded(share * len(sizes))) as node:
-        for number, size in itertools.product(range(share // max(sizes)), sizes):
-            node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
-        mib = share * len(sizes) / DATA_SHARDS / MIB
-        for kind, drive in (("data", 1), ("parity", 6)):
-            seconds, cpu = _replace(node, drive)
-            bench.add(
-                Row(
-                    row=f"rebuild.{kind}", case=f"a drive with {mib:.0f} MiB of {kind}; CPU for each MiB",
-                    mib_s=round(mib / seconds, 1), cpu_us=round(cpu / mib * 1e6), seconds=round(seconds, 1),
-                )
-            )  # fmt: skip
+    mib = share * len(sizes) / DATA_SHARDS / MIB
+    for name, others in (("shared-disk", bench.scratch), ("own-disk", MEMORY)):
+        with (
+            attrs.evolve(bench, scratch=others).fresh_node(room=coded(share * len(sizes))) as node,
+            tempfile.TemporaryDirectory(dir=bench.scratch) as disk,
+        ):
+            for number, size in itertools.product(range(share // max(sizes)), sizes):
+                node.put_many(f"{number}-{size}-", max(sizes) // size, size, 4)
+            data, parity = Path(disk, "data"), Path(disk, "parity")
+            changes = [
+                (node.node.drive(6), parity),
+                (parity, parity),
+                (node.node.drive(1), data),
+                (data, data),
+            ]
+            times, cpu = zip(*(_replace(node, *change) for change in changes), strict=True)
+            node.node.kill()
+        bench.add(
+            Row(
+                row=f"rebuild.{name}", case=f"a drive with {mib:.0f} MiB; CPU for each MiB",
+                mib_s=round(mib / mean(times), 1), cpu_us=round(mean(cpu) / mib * 1e6),
+                note=f"MiB/s, twice parity and twice data: {[round(mib / seconds) for seconds in times]}",
+            )
+        )  # fmt: skip
 
 
 def rebuild_small(bench):
@@ -42,7 +64,7 @@ def rebuild_small(bench):
     for kib in (4, 32):
         with bench.fresh_node() as node:
             node.put_many("small-", count, kib * KIB)
-            seconds, cpu = _replace(node, 1)
+            seconds, cpu = _replace(node, node.node.drive(1), node.node.drive(1))
             bench.add(
                 Row(
                     row=f"rebuild-small.{kib}k", case=f"a drive with {count} objects of {kib} KiB",
@@ -51,14 +73,14 @@ def rebuild_small(bench):
             )  # fmt: skip
 
 
-def _replace(loaded, number):
+def _replace(loaded, old, new):
     """Replaces a drive. Returns the seconds from the command until the new one is complete, and the node's CPU."""
     node = loaded.node
-    lose_folder(node.drive(number))
-    node.drive(number).mkdir()
+    lose_folder(old)
+    new.mkdir()
     forget_pages(loaded.folder)
     node.storectl("cluster", "status")  # finds that the drive has gone
-    told = node.storectl("drive", "replace", str(node.drive(number)), "--yes", "--no-wait")
+    told = node.storectl("drive", "replace", str(old), str(new), "--force", "--yes", "--no-wait")
     assert told.returncode == 0, told.stderr
     cpu = cpu_seconds(node.process.pid)
     seconds = _time_until(
