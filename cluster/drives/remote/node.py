@@ -289,13 +289,11 @@ class RemoteNode:
                 while True:
                     if not self._operations.has_unsent:
                         await self._submitted.sleep()
-                    reason = "the call was idle"
-                    try:
+                    try:  # an idle call is cancelled; what came since goes with the next one
                         with trio.CancelScope() as self._exchanging:
                             await self._exchange()
                     except CALL_ERRORS as error:
-                        reason = str(error)
-                    self._operations.fail(reason)  # a proposer counts that as no answer
+                        self._operations.fail(str(error))  # a proposer counts that as no answer
         finally:
             self._nursery = None
 
@@ -313,6 +311,7 @@ class RemoteNode:
                 with trio.move_on_after(_PATIENCE_SECONDS):
                     while not self._operations.is_urgent:
                         await self._submitted.sleep()
+            await trio.lowlevel.checkpoint_if_cancelled()  # a call that ends takes nothing along
             operations = self._operations.take()
             for start in range(0, len(operations), rpc.MAX_OPERATIONS):
                 await self._send_some(call, operations[start : start + rpc.MAX_OPERATIONS])
