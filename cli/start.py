@@ -9,17 +9,14 @@ from typing import Any
 import trio
 
 from cli.failures import exit_on_error
-from cli.machine import fitting_workers, memory_bytes, usable_cores
+from cli.machine import memory_bytes
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
-from cluster.drives.local.format import FolderContent
-from cluster.drives.local.start_plan import inspect_folders
 from cluster.errors import ConfigError
 from cluster.joining.admission import Invitation, StartOptions
 from cluster.joining.worker_folders import count_workers
 from cluster.node import find_state_folder
 from cluster.secrets import check_private
-from cluster.state_folder import StateFolder
 
 _WORKER_BYTES = 256 << 20  # of memory, under load
 
@@ -37,7 +34,7 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)
         state = find_state_folder(config, expand_drives(config.drives))
-        workers = _choose_workers(config, options, state)
+        workers = _choose_workers(config, state)
         if workers > 1:
             from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
 
@@ -45,13 +42,9 @@ def start_node(
         trio.run(serve, config, options)
 
 
-def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
+def _choose_workers(config: Config, state: Path) -> int:
     """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
     present, wanted = count_workers(config, state), config.workers
-    # The nodes of a cluster need the same number, and a port for each worker: that is for the operator to choose.
-    is_alone = not (config.peer_listen or config.peer_sockets or options.wants_peers)
-    if not wanted and is_alone and present == 1 and _is_new(config, state):
-        return fitting_workers(usable_cores(), memory_bytes())
     if not wanted or wanted == present:
         return present
     if wanted < present:
@@ -65,15 +58,6 @@ def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
             f"{fitting}"
         )
     return wanted
-
-
-def _is_new(config: Config, state: Path) -> bool:
-    """Whether neither the state folder nor any drive has been used."""
-    folder = StateFolder(state)
-    if folder.has_key or folder.is_joining or folder.read_record() is not None:
-        return False
-    found = inspect_folders(expand_drives(config.drives))
-    return all(one.content in {FolderContent.EMPTY, FolderContent.ABSENT} for one in found)
 
 
 def _options(
