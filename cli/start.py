@@ -49,7 +49,8 @@ def _choose_workers(config: Config, state: Path) -> int:
         return present
     if wanted < present:
         raise ConfigError(
-            f"node.workers: the store has {present} workers, and each has data: their number can only grow. Leave --workers out"
+            f"node.workers: the store has {present} workers, and each has data: their number can only grow. "
+            "Leave --workers out"
         )
     fitting = memory_bytes() // _WORKER_BYTES
     if wanted > fitting:

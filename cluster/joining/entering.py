@@ -66,8 +66,8 @@ async def enter_cluster(
         return None  # a restart
     if not options.wants_peers:
         raise ConfigError(
-            f"this node was on its way into a cluster, and is no member yet ({state.path}): start it as before, with --seed "
-            "or --bootstrap NODES. For a store of its own: --bootstrap 1"
+            f"this node was on its way into a cluster, and is no member yet ({state.path}): start it as before, "
+            "with --seed or --bootstrap NODES. For a store of its own: --bootstrap 1"
         )
     if not config.peer_listen:
         raise ConfigError(
@@ -90,8 +90,8 @@ def _refuse_members_of_others(invitation: Invitation, clusters: AbstractSet[Clus
     if invited not in clusters:
         listed = " and ".join(sorted(cluster.hex()[:8] for cluster in clusters))
         raise ConfigError(
-            f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node joins with "
-            "empty folders and a new state folder. To take these drives up, start without --seed"
+            f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node "
+            "joins with empty folders and a new state folder. To take these drives up, start without --seed"
         )
 
 
@@ -124,8 +124,8 @@ async def found_cluster(
         gathering = Gathering(name.cluster, founders, wanted, config.erasure or None)
 
         advice = (
-            f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes with it "
-            "(--token-file), and with this address as --seed"
+            f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
+            "with it (--token-file), and with this address as --seed"
         )
 
         def tell() -> None:

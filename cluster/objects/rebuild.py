@@ -28,9 +28,8 @@ from cluster.supervision import run_together
 
 _READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # of a shard's end wait for `close`: that spares a call of the drive
-_Rebuilt: TypeAlias = tuple[
-    list[list[Blob]], bytes
-]  # blocks of each lost shard; the part's digests
+# The blocks of each lost shard, and the digests of the part.
+_Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
 TakeTurn: TypeAlias = Callable[[int, float], AbstractAsyncContextManager[None]]
 
 
@@ -96,7 +95,7 @@ class Rebuilder:
     async def _compute_locally(
         self, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
     ) -> _Rebuilt | None:
-        """None: ChunkRead has to read the chunk."""
+        """Computes the lost blocks from shard files of this node; None: ChunkRead has to read the chunk."""
         context, part = self._context, piece.part
         if piece.held_bytes <= SMALL_WORK or self._threads.running.count >= THREADS:
             return None

@@ -53,7 +53,7 @@ class LocalShardFile:
         )
 
     def _try(self, read: Callable[[], _T]) -> _T | None:
-        """Read; None after any error: Drive.read_blocks meets it again, and records what is wrong."""
+        """Run a read; None after any error: Drive.read_blocks meets the error again, and records the damage."""
         number = self._running.begin("a read of a file")
         try:
             return read()
