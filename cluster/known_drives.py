@@ -51,23 +51,21 @@ async def known_drives(node: Node) -> list[KnownDrive]:
 
     for status in await core.drive_statuses():
         add(status, named.get(status.drive) or DriveRef(status.drive, core.me))
-    others = set(named.values()) - {one.ref for one in found}
-    others |= {
-        DriveRef(drive, peer)
-        for peer, drives in core.layout_drives.free_drives().items()
-        for drive in drives
-        if peer != core.me
-    }
+    listed = {one.ref for one in found}
+
+    def find_others() -> set[DriveRef]:
+        free, dropped = core.layout_drives.free_drives(), core.layout_drives.find_dropped()
+        refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
+        return refs | {ref for ref in named.values() if ref.drive not in dropped}
 
     async def ask(ref: DriveRef) -> None:
         add(await ask_status(core.layout_drives.drive(ref)), ref)
 
-    dropped = core.layout_drives.find_dropped()
     async with trio.open_nursery() as nursery:
-        for ref in others:
-            if ref.drive not in dropped:
-                nursery.start_soon(ask, ref)
-    return found
+        for ref in find_others() - listed:
+            nursery.start_soon(ask, ref)
+    listed |= find_others()  # a peer may have answered that it has let the drive go
+    return [one for one in found if one.ref in listed]
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:

@@ -132,6 +132,7 @@ class RemoteNode:
         if state is not None:
             self._states[drive] = state
         else:
+            self._states.pop(drive, None)
             self.dropped.add(drive)
 
     def _merge_watermarks(self, pong: rpc.Pong) -> None:

@@ -291,6 +291,13 @@ def large_version(ballot, body):
 
 
 @between_two_nodes()
+async def test_a_drive_that_the_peer_has_let_go_is_forgotten_before_the_next_ping(pair):
+    pair.bare.pop()
+    await pair.drives[1].status()
+    assert list(pair.node.drives) == [pair.bare[0].drive_id]
+
+
+@between_two_nodes()
 async def test_a_drive_that_the_node_does_not_have_fails(pair):
     stranger = RemoteDrive(pair.node, DriveId(b"x" * 16))
     assert stranger.state is DriveState.MISSING
