@@ -16,7 +16,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.drives.drive import ANSWERING, STAGING, Drive, DriveState
+from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
 from cluster.errors import ClusterError, StaleBucketError
 from cluster.healing.clients_first import ClientsFirst
@@ -217,7 +217,7 @@ class ShardRepair:
         takers = [
             position
             for position, drive in enumerate(drives)
-            if drive.state in STAGING or (drive.state is DriveState.READONLY and not drive.cost)
+            if drive.state in STAGING or (drive.state in FULL and not drive.cost)
         ]
         return rank_bodies(debts, answers, takers)
 

@@ -10,6 +10,7 @@ import time
 import pytest
 
 from cli import exits
+from cluster.drives.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, lose_folder, running_node
@@ -52,7 +53,7 @@ def pull(node, number, *, put_in):
 
 
 def replace(node, *named):
-    answer = node.storectl("drive", "replace", *named, "--yes", timeout=600)
+    answer = node.storectl("drive", "replace", *named, "--yes", timeout=180)
     assert answer.returncode == exits.OK, answer.stderr
     assert "the new drive has all its data" in answer.stdout
 
@@ -132,11 +133,14 @@ def test_a_full_store_heals(tmp_path):
             stack.callback(unmount, number)
         node.start()
         stack.callback(lambda: node.process and node.kill())
-        stored = []
+        stored, logs = [], [node.drive(number) / f"{INDEX_FILE}-wal" for number in range(1, 7)]
         with client_of(node) as client:
             assert client.ask("PUT", "/full")[0] == 200
-            while client.ask("PUT", f"/full/{len(stored)}", body_of("full", 300_000))[0] == 200:
-                stored.append(f"/full/{len(stored)}")
+            for _ in range(2):  # also into the space that the logs give back
+                while client.ask("PUT", f"/full/{len(stored)}", body_of("full", 300_000))[0] == 200:
+                    stored.append(f"/full/{len(stored)}")
+                wait_for(lambda: all(log.stat().st_size < 200_000 for log in logs), 30)
+                time.sleep(1.5)  # until the drives have measured it
         assert len(stored) > 50
         for number in (1, 2):
             unmount(number)

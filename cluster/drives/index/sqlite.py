@@ -112,6 +112,14 @@ class Index:
         pages, _ = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
         return pages * PAGE_BYTES
 
+    @property
+    def log_file_bytes(self) -> int:
+        """The space that the write-ahead log takes: the most that was in use since it was last truncated."""
+        try:
+            return Path(self._db.filename_wal).stat().st_size
+        except FileNotFoundError:  # the folder has gone, which its guard reports
+            return 0
+
     def _create(self) -> None:
         version = self._one("PRAGMA user_version")[0]
         if version == 0:
@@ -139,11 +147,13 @@ class Index:
         """Write a batch, durable when this returns. Raises apsw.Error: then it may be durable or not."""
         write_batch(self._db, batch)
 
-    def checkpoint(self) -> None:
+    def checkpoint(self, *, truncate: bool = False) -> None:
         """Move the log into the database file, so that the next commit writes at the log's beginning again.
 
         The writer goes on meanwhile and adds to the log. It waits only while the last few pages are moved: without that
         wait the log of a busy drive would grow for ever. Raises apsw.BusyError where a reader does not end in time.
+
+        `truncate`: give the space of the log back, too.
         """
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
@@ -151,7 +161,8 @@ class Index:
             if moved - before <= _LAST_PAGES:
                 break
         self._db.set_busy_timeout(_RESTART_MS)
-        self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_RESTART)
+        mode = apsw.SQLITE_CHECKPOINT_TRUNCATE if truncate else apsw.SQLITE_CHECKPOINT_RESTART
+        self._db.wal_checkpoint(mode=mode)
 
     # -- reading
 

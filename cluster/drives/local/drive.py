@@ -245,7 +245,7 @@ class LocalDrive:
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
         """See Drive."""
-        states = STAGING | {DriveState.READONLY} if is_owed else STAGING
+        states = STAGING | FULL if is_owed else STAGING
         if self.state in FULL and self.state not in states:
             raise DriveFullError(self.reason)
         if self.state not in states:

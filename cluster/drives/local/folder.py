@@ -83,12 +83,16 @@ class DriveFolder:
             self.may_retry = classify_error(error) is ErrorClass.PASSING
             raise
 
-    def checkpoint(self, limit: int) -> bool:
-        """Shorten the log if it is longer than `limit` bytes; False: nothing was done. Raises apsw.Error."""
-        if self.checkpointer.log_bytes <= limit:
+    def checkpoint(self, limit: int, file_limit: int) -> bool:
+        """Shorten the log if it is longer than `limit` bytes; False: nothing was done. Raises apsw.Error.
+
+        Its file keeps its size, unless that is above `file_limit`.
+        """
+        is_too_large = self.checkpointer.log_file_bytes > file_limit
+        if self.checkpointer.log_bytes <= limit and not is_too_large:
             return False
         try:
-            self.checkpointer.checkpoint()
+            self.checkpointer.checkpoint(truncate=is_too_large)
         except apsw.FullError:
             self._ballast.release()
             return False

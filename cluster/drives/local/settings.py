@@ -24,7 +24,7 @@ class DriveSettings:
         1.0  # between two measurements of the free space, and two checks of the log
     )
     hung_seconds: float = 30.0  # a commit or a system call that takes longer hangs
-    checkpoint_bytes: int = 32 << 20  # of the log; at most a 64th of a small file system
+    checkpoint_bytes: int = 32 << 20  # of the log; less on a small file system
     ballast_bytes: int = 8 << 20  # of the file ballast.py keeps; at most 1 % of a file system
     min_free_bytes: int = 1 << 30  # at most a tenth of a small file system
     min_free_ratio: float = 0.02

@@ -22,6 +22,7 @@ from cluster.runtime import Runtime
 from cluster.supervision import run_isolated
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
+_LOG_SHARE = 128  # the file system is so many times as large as the index's log may stay
 
 
 class Upkeep:
@@ -135,14 +136,16 @@ class Upkeep:
             self._health.set_fullness(state)
 
     async def _checkpoint(self) -> None:
-        limit, usage = self._settings.checkpoint_bytes, self._space.usage
-        if usage is not None:
-            limit = min(limit, usage.total // 64)
+        if self._space.usage is None:
+            return
+        # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
+        file_limit = self._space.usage.total // _LOG_SHARE
+        limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
             limit = 0  # every page of the log counts now
         durable = self._commits.durable
         if durable != self._checkpointed and await self._threads.run(
-            partial(self._folder.checkpoint, limit), may_take_long=True
+            partial(self._folder.checkpoint, limit, file_limit), may_take_long=True
         ):
             self._checkpointed = durable
 

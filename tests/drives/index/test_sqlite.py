@@ -380,3 +380,16 @@ def test_a_disk_that_hangs_while_it_commits_stops_no_other_thread(disk):
     committing.join()
     assert index.body(2) == b"two"
     index.close()
+
+
+def test_a_log_that_is_truncated_gives_its_space_back_and_loses_nothing(tmp_path):
+    index = Index(tmp_path, writable=True)
+    index.apply(heads(head(b"a")))
+    index.apply(Batch(bodies={number: bytes(3000) for number in range(100)}))
+    assert index.log_file_bytes >= 100 * PAGE_BYTES
+    index.checkpoint(truncate=True)
+    assert index.log_file_bytes == 0
+    index.close()
+    again = Index(tmp_path, writable=True)
+    assert again.heads([object_row(BUCKET, b"a")])
+    again.close()

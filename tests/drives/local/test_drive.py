@@ -670,7 +670,7 @@ async def test_errors_of_a_drives_own_tasks_do_not_leave_the_drive(bench):
 
 
 def _raise(error):
-    def broken():
+    def broken(*_, **__):
         raise error
 
     return broken
