@@ -23,6 +23,7 @@ _THREADS = 8  # mostly for work that needs the processor: drives have their own 
 _CALLS_SHOWN = 6
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
 _WORKER_BYTES = 2 << 30  # of memory, with which a worker has room for the page cache, too
+_MOST_WORKERS = 16  # unless operators ask for more: each pings all others
 _FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -71,9 +72,18 @@ def memory_bytes() -> int:
     return total
 
 
+def usable_cores() -> int:
+    """Finds how many cores this process and its children may keep busy: the machine's, or what its container allows."""
+    cores = len(os.sched_getaffinity(0))
+    with suppress(OSError, ValueError):  # as above
+        quota, period = map(int, Path("/sys/fs/cgroup/cpu.max").read_text().split())
+        cores = min(cores, max(1, quota // period))
+    return cores
+
+
 def fitting_workers(cores: int, memory: int) -> int:
-    """Computes how many workers suit a machine: each has threads beside its event loop, and clients cost, too."""
-    return max(1, min(cores // 2, memory // _WORKER_BYTES))
+    """Computes how many workers suit a machine."""
+    return max(1, min(cores, memory // _WORKER_BYTES, _MOST_WORKERS))
 
 
 def calm_collector() -> None:

@@ -51,7 +51,7 @@ def node() -> None:
     "--workers",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Processes for a new store, each for a core of its own; later starts know it.",
+    help="Processes; later starts know it. Default: one for each core, but one with --peer-listen.",
 )
 @STATE
 @click.option("--erasure", metavar="K+M", help="Data and parity shards, for example 4+2.")

@@ -13,6 +13,7 @@ from cluster.secrets import write_private
 from cluster.state_folder import CREDENTIALS_FILE, ENDPOINT_FILE
 
 _FOLDER = Path("storectl-data")
+_FEW_CORES = 2  # on so many, a second worker gains nothing: the clients run here, too
 _START_SECONDS = 60.0
 
 
@@ -24,6 +25,8 @@ def main() -> int:
     root.mkdir(mode=0o700, exist_ok=True)
     (state / ENDPOINT_FILE).unlink(missing_ok=True)
     command = [sys.executable, "-m", "cli.main", "node", "start", "--listen", listen]
+    if not state.exists() and len(os.sched_getaffinity(0)) <= _FEW_CORES:
+        os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     signal.signal(signal.SIGTERM, lambda *_: node.terminate())
     deadline = time.monotonic() + _START_SECONDS

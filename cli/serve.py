@@ -25,6 +25,7 @@ from cli.machine import (
     hold_standard_streams,
     memory_bytes,
     share_heaps,
+    usable_cores,
     waiting_tasks,
     wake_threads_gently,
 )
@@ -157,10 +158,10 @@ class _Running:
         self._say(
             "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives), workers=process.workers
         )  # fmt: skip
-        cores = len(os.sched_getaffinity(0))
+        cores = usable_cores()
         fitting = fitting_workers(cores, memory_bytes())
-        if node.plan.is_new and process.workers is None and fitting > 1:
-            advice = f"one worker uses one or two of them: start the node with --workers {fitting}"
+        if node.plan.is_new and not self._config.workers and fitting > 1:
+            advice = f"one worker uses one or two of them: start all nodes with --workers {fitting}"
             self._say("idle_cores", cores=cores, advice=advice)
 
     def _say(self, what: str, **facts: object) -> None:

@@ -9,12 +9,12 @@ from typing import Any
 import trio
 
 from cli.failures import exit_on_error
-from cli.machine import memory_bytes
+from cli.machine import fitting_workers, memory_bytes, usable_cores
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
 from cluster.joining.admission import Invitation, StartOptions
-from cluster.joining.worker_folders import count_workers
+from cluster.joining.worker_folders import count_workers, is_new_store, undo_failed_first_start
 from cluster.node import find_state_folder
 from cluster.secrets import check_private
 
@@ -34,7 +34,8 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)
         state = find_state_folder(config, expand_drives(config.drives))
-        workers = _choose_workers(config, state)
+        undo_failed_first_start(config, state)
+        workers = _choose_workers(config, options, state)
         if workers > 1:
             from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
 
@@ -42,9 +43,13 @@ def start_node(
         trio.run(serve, config, options)
 
 
-def _choose_workers(config: Config, state: Path) -> int:
+def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
     """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
     present, wanted = count_workers(config, state), config.workers
+    # The nodes of a cluster need the same number, and a port for each worker: that is for the operator to choose.
+    is_alone = not (config.peer_listen or config.peer_sockets or options.wants_peers)
+    if not wanted and is_alone and is_new_store(config, state):
+        return fitting_workers(usable_cores(), memory_bytes())
     if not wanted or wanted == present:
         return present
     if wanted < present:

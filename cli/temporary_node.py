@@ -31,7 +31,7 @@ def main() -> None:
     threading.Thread(target=_end_with_parent, args=(folder,), daemon=True).start()
     (folder / "drive").mkdir()
     flags = {"drives": (str(folder / "drive"),), "state": str(folder / "state"), "listen": listen}
-    start_node(None, flags, bootstrap=None, seeds=(), token_file=None)
+    start_node(None, flags | {"workers": 1}, bootstrap=None, seeds=(), token_file=None)
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ def run_workers(config: Config, options: StartOptions, state: Path, workers: int
 
 async def _open_team(config: Config, options: StartOptions, state: Path, workers: int) -> Team:
     with open_log(as_json=config.log_format == "json", requests="none") as log:
-        machine = Machine(log)
+        machine, listeners = Machine(log), await open_port(config.address)
 
         def prepare() -> tuple[NodeId, ...]:
             # This thread, and those that it starts, may outlive the preparation. One that does not block a signal could
@@ -49,7 +49,7 @@ async def _open_team(config: Config, options: StartOptions, state: Path, workers
 
         nodes = await machine.offload_io(prepare)
         configs = [configure_worker(config, state, worker, nodes) for worker in range(workers)]
-        return Team(configs, nodes, await open_port(config.address))
+        return Team(configs, nodes, listeners)
 
 
 class _Supervisor:

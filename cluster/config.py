@@ -51,7 +51,7 @@ class Config:
     workers: int = _setting(
         "node.workers",
         0,
-        "processes of this node, each for a core of its own; 0: as many as its store has, one for a new store",
+        "processes of this node, each for a core of its own; 0: as many as its store has; a new one without peers gets one for each core",
         most=1024,
     )
     transport: str = _setting(

@@ -29,6 +29,9 @@ AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with it
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
+FORMING_FILE = (
+    "forming"  # workers form a store without peers, and their first start is not finished
+)
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,

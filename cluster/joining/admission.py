@@ -16,7 +16,7 @@ from cluster.ids import DriveId, NodeId
 from cluster.joining.tokens import TokenUse
 from cluster.layout.document import Layout, decode_layout
 from cluster.secrets import write_private
-from cluster.state_folder import ADMISSION_FILE, StateFolder
+from cluster.state_folder import ADMISSION_FILE, FORMING_FILE, StateFolder
 
 if TYPE_CHECKING:
     from cluster.joining.desk import JoinDesk
@@ -64,6 +64,7 @@ def read_admission(state: StateFolder) -> Admission | None:
 
 def forget_admission(state: StateFolder) -> None:
     """Removes the admission, once the drives are formatted."""
+    (state.path / FORMING_FILE).unlink(missing_ok=True)
     (state.path / ADMISSION_FILE).unlink(missing_ok=True)
 
 

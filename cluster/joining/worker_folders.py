@@ -1,11 +1,13 @@
-"""Names the folders of a node's workers, and counts the workers by them."""
+"""Names the folders of a node's workers, and tells by them whether there is a store, and of how many workers."""
 
 from itertools import count
 from pathlib import Path
 
 from cluster.config import WORKER_PREFIX, Config, expand_drives
 from cluster.drives.local.folder_calls import call_for_folders
-from cluster.state_folder import CERTIFICATE_KEY_FILE, NODE_FILE
+from cluster.drives.local.format import FolderContent
+from cluster.drives.local.start_plan import inspect_folders
+from cluster.state_folder import CERTIFICATE_KEY_FILE, FORMING_FILE, NODE_FILE, StateFolder
 
 
 def worker_folder(folder: Path, worker: int) -> Path:
@@ -29,6 +31,34 @@ def count_workers(config: Config, state: Path) -> int:
     # The state folder is new, or was lost. Then the drives know.
     found = call_for_folders(_count_parts, expand_drives(config.drives))
     return max(found.values(), default=1)
+
+
+def is_new_store(config: Config, state: Path) -> bool:
+    """Whether neither the state folder nor any drive has been used. Blocking."""
+    folder = StateFolder(state)
+    is_used = folder.has_key or folder.is_joining or folder.read_record() is not None
+    return not is_used and _are_drives_unused(config)
+
+
+def undo_failed_first_start(config: Config, state: Path) -> None:
+    """Sets aside what a first start of several workers has prepared, if it ended before it used a drive. Blocking.
+
+    So the next one may have other drives, another code or another number of workers.
+    """
+    marker = state / FORMING_FILE
+    if marker.exists() and not (state / NODE_FILE).exists() and _are_drives_unused(config):
+        StateFolder(state).archive_former_store()
+        marker.unlink()
+
+
+def _are_drives_unused(config: Config) -> bool:
+    def has_parts(drive: Path) -> bool:
+        return any(drive.glob(f"{WORKER_PREFIX}*"))
+
+    paths = expand_drives(config.drives)
+    contents = {found.content for found in inspect_folders(paths)}
+    is_empty = contents <= {FolderContent.EMPTY, FolderContent.ABSENT}
+    return is_empty and not any(call_for_folders(has_parts, paths).values())
 
 
 def _count_parts(drive: Path) -> int:

@@ -41,9 +41,11 @@ from cluster.joining.worker_parts import drive_ids, with_addresses
 from cluster.layout.document import Layout, NodeEntry, encode_layout
 from cluster.preparation import find_clusters, open_state_folder
 from cluster.runtime import Runtime
+from cluster.secrets import write_private
 from cluster.state_folder import (
     CERTIFICATE_FILE,
     CERTIFICATE_KEY_FILE,
+    FORMING_FILE,
     KEY_FILE,
     SOCKETS,
     StateFolder,
@@ -103,6 +105,7 @@ def prepare_workers(
         )  # refuses what no set can be made of
         if not first.is_joining:
             first.archive_former_store()
+        write_private(state / FORMING_FILE, b"")
         found_identity(first, runtime)
     folders = [open_state_folder(worker_folder(state, worker)) for worker in range(workers)]
     identities = _identify(folders, paths, runtime)

@@ -9,9 +9,9 @@ from cli.machine import fitting_workers, waiting_tasks
 
 @pytest.mark.parametrize(
     ("cores", "gib", "workers"),
-    [(1, 64, 1), (2, 24, 1), (4, 8, 2), (16, 64, 8), (16, 8, 4), (8, 1, 1)],
+    [(1, 64, 1), (2, 24, 2), (4, 8, 4), (64, 512, 16), (16, 8, 4), (8, 1, 1)],
 )
-def test_a_worker_has_two_cores_and_two_gib(cores, gib, workers):
+def test_a_worker_has_a_core_and_two_gib(cores, gib, workers):
     assert fitting_workers(cores, gib << 30) == workers
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cli import exits
-from cli.machine import memory_bytes
+from cli.machine import fitting_workers, memory_bytes, usable_cores
 from cluster.secrets import write_private
 from cluster.state_folder import CERTIFICATE_KEY_FILE
 from tests.e2e.client import Client
@@ -262,6 +262,23 @@ def test_a_folder_that_cannot_be_written_ends_the_start_of_all_workers(tmp_path)
     node.start(wait=False)
     assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
     assert node.log.read_text().count("storectl:") == 1
+
+
+@pytest.mark.parametrize("store", ["new", "existing", "with peers"])
+def test_only_a_new_store_without_peers_gets_a_worker_for_each_core_by_itself(tmp_path, store):
+    arguments = ("--peer-listen", "127.0.0.1:0") if store == "with peers" else ()
+    node = NodeProcess(tmp_path, 6, "AK" + "A" * 18, "s" * 40, arguments)
+    try:
+        if store == "existing":
+            node.start()
+            node.stop()
+        node.settings = NO_RESERVE | {"STORECTL_NODE_WORKERS": "0"}
+        node.start()
+        wanted = fitting_workers(usable_cores(), memory_bytes()) if store == "new" else 1
+        assert len(said(node, "node", "list")) == wanted
+    finally:
+        if node.process is not None:
+            node.kill()
 
 
 def test_a_fault_that_is_tried_out_hits_the_whole_disk(tmp_path):

@@ -273,6 +273,11 @@ def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
 def _plan_first_start(
     founds: Sequence[FoundFolder], names: AssignedNames, places: Sequence[tuple[int, int]]
 ) -> Plan:
+    if len(founds) != len(names.drives):
+        raise ConfigError(
+            f"this node's first start began with {len(names.drives)} drives, and {len(founds)} are named now: "
+            "name the same ones. `storectl drive add` adds others later"
+        )
     members = tuple(
         NodeDrive(drive=drive, path=str(found.path), set_id=set_id, position=position)
         for found, drive, (set_id, position) in zip(founds, names.drives, places, strict=True)
