@@ -13,6 +13,7 @@ _SHARE = (
 )
 _MOST_WRITERS = 16  # that count: in a larger batch an object costs hardly less
 _FADING = 0.9  # of the number of writers, with each commit
+_FADING_IN_VAIN = 0.25  # with the second in a row that has waited in vain
 _COMMIT_TIMES, _MOST_SECONDS = 4, 0.025  # the longest wait
 
 
@@ -21,16 +22,22 @@ class CommitDelay:
 
     def __init__(self) -> None:
         self._writers = 0.0  # the most at a time, lately
+        self._is_in_vain = False  # the last commit has waited for writers who did not come
 
     def decide(self, waiting: int, commit_seconds: float) -> float:
         """Seconds for which a batch with so many objects waits for more."""
-        if waiting + 1 > self._writers * _SHARE:
+        if not self._expects_more(waiting):
             return 0.0
         return min(_COMMIT_TIMES * commit_seconds, _MOST_SECONDS)
 
     def note_commit(self, writers: int) -> None:
         """A commit has ended. `writers`: the objects in it, and those that wait for the next one."""
-        self._writers = max(min(writers, _MOST_WRITERS), self._writers * _FADING)
+        was_in_vain, self._is_in_vain = self._is_in_vain, self._expects_more(writers)
+        fading = _FADING_IN_VAIN if was_in_vain and self._is_in_vain else _FADING
+        self._writers = max(min(writers, _MOST_WRITERS), self._writers * fading)
+
+    def _expects_more(self, writers: int) -> bool:
+        return writers + 1 <= self._writers * _SHARE
 
 
 class SharedAlarm:

@@ -85,3 +85,9 @@ async def test_a_drive_that_fails_meanwhile_answers_at_once_and_commits_nothing(
             drive.commits.fail("it is pulled")
     await trio.sleep(1)
     assert drive.sizes == []
+
+
+async def test_the_last_of_many_writers_waits_in_vain_twice_at_most(autojump_clock, drive):
+    await drive.put()
+    await drive.put()
+    assert await drive.put() == pytest.approx(COMMIT_SECONDS)
