@@ -100,6 +100,7 @@ class SparesDriver:
             layout = self._agreement.current
             if not (self._settings.auto_replace or _retired_positions(layout)):
                 self._absences = Absences()
+                await self._agreement.wait_changed()
                 continue
             positions = [p for one in layout.sets for p in one.positions if p.learner is None]
             states = {p.drive: self._layout_drives.drive(p.ref).state for p in positions}

@@ -64,6 +64,7 @@ class HttpServer:
         self._addresses: Counter[str] = Counter()
         self._accepting = trio.CancelScope()
         self._refused = 0  # since the last sweep
+        self._no_clients = trio.lowlevel.ParkingLot()  # the sweep waits there
 
     async def serve(
         self,
@@ -151,6 +152,7 @@ class HttpServer:
         self, sock: trio.socket.SocketType, received: bytes, connections: trio.Nursery
     ) -> bool:
         """Serves a client or refuses it. False: all places are taken until other tasks have run."""
+        self._no_clients.unpark_all()
         remote = _peer(sock)
         settings = self._settings
         is_full = len(self._connections) >= settings.max_connections
@@ -234,6 +236,8 @@ class HttpServer:
     async def _sweep(self) -> None:
         settings = self._settings
         while True:
+            if not self._connections:
+                await self._no_clients.park()
             await trio.sleep(settings.sweep_seconds)
             now = trio.current_time()
             if self._refused:
