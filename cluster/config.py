@@ -16,6 +16,7 @@ from cluster.errors import ConfigError
 ENVIRONMENT_PREFIX = "STORECTL_"
 # Of the subfolders in drives and in the state folder that belong to a node's further worker processes.
 WORKER_PREFIX = "worker"
+BUFFERS_MIB = 64  # of a worker, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
 
 
@@ -127,9 +128,8 @@ class Config:
     )
     buffer_mib: int = _setting(
         "memory.buffer_mib",
-        64,
-        "chunk buffers of all requests together; slow uploads may keep as much again",
-        least=MIN_BUFFERS_MIB,
+        0,
+        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} for each worker",
     )
     row_cache_mib: int = _setting(
         "memory.row_cache_mib", 8, "cached records of each drive; 0: none"
@@ -170,6 +170,10 @@ class Config:
         _one_of("node.transport", self.transport, "auto", "quic", "tcp")
         _one_of("log.format", self.log_format, "human", "json")
         _one_of("log.requests", self.log_requests, "none", "errors", "all")
+        if 0 < self.buffer_mib < MIN_BUFFERS_MIB:
+            raise ConfigError(
+                f"memory.buffer_mib must be at least {MIN_BUFFERS_MIB}, not {self.buffer_mib}"
+            )
         if bool(self.tls_certificate) != bool(self.tls_key):
             raise ConfigError("s3.tls_certificate and s3.tls_key belong together: set both or none")
         for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):

@@ -17,7 +17,7 @@ from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
-from cluster.config import Config, expand_drives
+from cluster.config import BUFFERS_MIB, Config, expand_drives
 from cluster.core import Core, CoreSettings
 from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
@@ -327,7 +327,9 @@ def _core_settings(config: Config) -> CoreSettings:
     peers = PeerSettings(ping_timeout_seconds=10.0) if config.peer_sockets else PeerSettings()
     return CoreSettings(
         objects=ObjectSettings(
-            ack=ack, buffer_budget=config.buffer_mib << 20, recent_bytes=config.row_cache_mib << 20
+            ack=ack,
+            buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,
+            recent_bytes=config.row_cache_mib << 20,
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),

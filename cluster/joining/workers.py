@@ -73,7 +73,7 @@ def configure_worker(config: Config, state: Path, worker: int, nodes: Sequence[N
         state=str(worker_folder(state, worker)),
         machine=config.machine or str(nodes[0]),
         peer_sockets=str(state / SOCKETS),
-        buffer_mib=max(MIN_BUFFERS_MIB, config.buffer_mib // len(nodes)),
+        buffer_mib=config.buffer_mib and max(MIN_BUFFERS_MIB, config.buffer_mib // len(nodes)),
         workers=len(nodes),
         requests_per_address=config.requests_per_address * share,
         requests_per_key=config.requests_per_key * share,

@@ -26,6 +26,11 @@ def test_workers_share_what_the_operator_allows(tmp_path):
     assert many.buffer_mib == MIN_BUFFERS_MIB
 
 
+def test_without_a_budget_for_the_node_each_worker_has_the_default(tmp_path):
+    config = Config(drives=(f"{tmp_path}/d",))
+    assert configure_worker(config, tmp_path / "state", 0, range(4)).buffer_mib == config.buffer_mib
+
+
 def test_workers_are_counted_by_their_keys_or_where_these_are_lost_by_their_drives(tmp_path):
     config, state = Config(drives=(f"{tmp_path}/d{{1...2}}",)), tmp_path / "state"
     assert count_workers(config, state) == 1
