@@ -10,7 +10,7 @@ from cluster.ids import DataId
 
 
 class HostedDrive(Drive, Protocol):
-    """A drive of this node. The properties are None while the drive is out of service."""
+    """A drive of this node. The properties are None or False while the drive is out of service."""
 
     @property
     def layout(self) -> LayoutCopy | None:
@@ -20,6 +20,11 @@ class HostedDrive(Drive, Protocol):
     @property
     def reference_checks(self) -> ReferenceChecks | None:
         """The checks that the drive keeps, of bodies in other sets than their registers."""
+        ...
+
+    @property
+    def is_in_sync(self) -> bool:
+        """Whether the drive knows of no row that it or another drive has missed, and of none that is undecided."""
         ...
 
     @property

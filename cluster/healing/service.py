@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.drives.drive import VOTING, Drive
+from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.errors import ClusterError
 from cluster.healing.clients_first import ClientsFirst
@@ -66,7 +67,7 @@ class Healing:
         table: Table,
         layout_drives: LayoutDrives,
         is_routable: Callable[[NodeId], bool],
-        own: Callable[[], Mapping[DriveId, Drive]],
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
         emit: Callable[[object], None],
         settings: HealingSettings,
         count_requests: Callable[[], int] = lambda: 0,
@@ -165,8 +166,14 @@ class Healing:
             return True
 
         voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
-        await for_each(voting, self._settings.at_once, work)
+        behind = {set_id for set_id in dict(voting) if not self._is_in_sync(set_id)}
+        await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
         return 0.0 if has_more else None
+
+    def _is_in_sync(self, set_id: int) -> bool:
+        """Whether this node has all drives of a set, and a round over them would find nothing."""
+        own, members = self._own(), self._table.members_of(set_id).drives
+        return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
     async def _walk_rows(self) -> float | None:
         """Goes on with the walk over the rows of each drive.

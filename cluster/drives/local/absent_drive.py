@@ -19,6 +19,7 @@ class AbsentDrive:
     layout = None
     reference_checks = None
     watermark = None
+    is_in_sync = False
     fenced = BALLOT_ZERO
 
     def __init__(self, status: DriveStatus) -> None:

@@ -211,6 +211,11 @@ class LocalDrive:
         return self._registers.reference_checks
 
     @property
+    def is_in_sync(self) -> bool:
+        """See HostedDrive."""
+        return self._registers.is_in_sync
+
+    @property
     def watermark(self) -> CommitWatermark:
         """See HostedDrive."""
         return self._commits.watermark

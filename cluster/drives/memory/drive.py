@@ -227,6 +227,11 @@ class MemoryDrive:
         return self._registers.reference_checks
 
     @property
+    def is_in_sync(self) -> bool:
+        """See HostedDrive."""
+        return self._registers.is_in_sync
+
+    @property
     def watermark(self) -> CommitWatermark:
         """See HostedDrive."""
         return self._commits.watermark

@@ -18,12 +18,12 @@ class HintedHandoff:
         self._dropping = 0  # reads under way for `drop`
         self._put_meanwhile: set[RowKey] = set()  # what these reads show of such rows is outdated
         self._last_put = 0  # the batch with the newest hint of this process
-        self._is_empty = False  # known from a read: there are no hints, as on most days
+        self.is_empty = False  # known from a read: there are no hints, as on most days
 
     def put(self, row: RowKey, missed: int) -> None:
         """Replace the hint of a row, with the next batch."""
         self._commits.batch.hints[row] = missed
-        self._last_put, self._is_empty = self._commits.seq, False
+        self._last_put, self.is_empty = self._commits.seq, False
         self._commits.schedule()
         if self._dropping:
             self._put_meanwhile.add(row)
@@ -36,7 +36,7 @@ class HintedHandoff:
         Such a row may have been written again just before a crash. `on_undecided` gets it: until a quorum has said what
         became of that, the hint can be neither shown nor dropped.
         """
-        if self._is_empty:
+        if self.is_empty:
             reply(RowPage([], None))
             return
         durable = self._commits.durable
@@ -50,7 +50,7 @@ class HintedHandoff:
                 reply(Failed(error))
                 return
             page, undecided, has_hints = found
-            self._is_empty = not has_hints and self._last_put <= durable
+            self.is_empty = not has_hints and self._last_put <= durable
             for row in undecided:
                 on_undecided(row)
             reply(page)
@@ -78,7 +78,7 @@ class HintedHandoff:
                 if row not in batch.hints and row not in outdated:
                     batch.hints[row] = missed & all_places & ~(1 << request.position)
                     self._commits.schedule()
-                    self._last_put, self._is_empty = self._commits.seq, False
+                    self._last_put, self.is_empty = self._commits.seq, False
             reply(Done())  # a hint that comes back after a crash is dropped again
 
         self._reads.submit(lambda index: index.hints_of(stored), on_read)

@@ -20,6 +20,9 @@ class KnownMissingRows:
         self._limit = limit
         self._rows: dict[RowKey, Ballot | None] = {}
 
+    def __len__(self) -> int:
+        return len(self._rows)
+
     def add(self, row: RowKey, ballot: Ballot | None) -> None:
         """The drive lacks the state that was chosen at `ballot`; None: the row is corrupt."""
         known = self._rows.get(row)

@@ -90,6 +90,11 @@ class Registers:
         self._debts = ShardDebts(acceptor, commits, reads, self.rows.reply_when_durable)
         self._comparison = RowComparison(self.rows, self._deleted_buckets, acceptor, commits, reads)
 
+    @property
+    def is_in_sync(self) -> bool:
+        """See HostedDrive."""
+        return self.rows.hints.is_empty and not self.rows.missing and not self.rows.undecided
+
     def handle(self, request: Request, reply: ReplyTo) -> None:
         """Decide one message and answer it, now or when what the answer shows is durable."""
         if self._commits.is_full or self._reads.is_full:

@@ -20,6 +20,9 @@ class UndecidedRows:
         self._limit = limit
         self._rows: dict[RowKey, tuple[float, Ballot]] = {}
 
+    def __len__(self) -> int:
+        return len(self._rows)
+
     def add(self, row: RowKey, ballot: Ballot, now: float) -> None:
         """The row was accepted at this ballot, or found in the index without the chosen flag."""
         self._rows.pop(row, None)
