@@ -14,6 +14,7 @@ from typing import Self
 
 import pytest
 
+from cluster.drives.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, lose_folder, running_node
 
@@ -282,6 +283,23 @@ def _flip(path, rng):
         file.write(bytes([byte ^ 1 << rng.randrange(8)]))
 
 
+def fill_small_drives(node, client, size):
+    """Puts /full/0, /full/1, … until drives of 24 MiB refuse, also once their logs have given space back."""
+    logs = [node.drive(number) / f"{INDEX_FILE}-wal" for number in range(1, 7)]
+    count, deadline = 0, time.monotonic() + 120
+    while True:
+        before = count
+        while (answer := client.ask("PUT", f"/full/{count}", body_of(str(count), size)))[0] == 200:
+            count += 1
+        assert answer[0] in {503, 507}, answer
+        if count == before:
+            return range(count)
+        time.sleep(2.5)  # for the last flags to be committed, and the space to be measured
+        while any(log.stat().st_size > 192 << 10 for log in logs):
+            assert time.monotonic() < deadline, "a log keeps its space"
+            time.sleep(0.5)
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs takes root")
 def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", settings={})
@@ -298,13 +316,7 @@ def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
         stack.callback(lambda: node.process and node.kill())
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/full")[0] == 200
-        stored = []
-        for n in range(200):
-            status, _, body = client.ask("PUT", f"/full/{n}", body_of(str(n), 1_000_000))
-            if status != 200:
-                assert status in {503, 507}, (status, body)
-                break
-            stored.append(n)
+        stored = fill_small_drives(node, client, 1_000_000)
         assert 10 < len(stored) < 200
         (one_set,) = json.loads(node.storectl("cluster", "status", "--json").stdout)["sets"]
         assert one_set["room_for_bytes"] < 1_000_000

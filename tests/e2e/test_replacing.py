@@ -10,11 +10,10 @@ import time
 import pytest
 
 from cli import exits
-from cluster.drives.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, lose_folder, running_node
-from tests.e2e.test_chaos import body_of
+from tests.e2e.test_chaos import body_of, fill_small_drives
 from tests.e2e.test_growing import id_of, refused, said, wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -133,14 +132,9 @@ def test_a_full_store_heals(tmp_path):
             stack.callback(unmount, number)
         node.start()
         stack.callback(lambda: node.process and node.kill())
-        stored, logs = [], [node.drive(number) / f"{INDEX_FILE}-wal" for number in range(1, 7)]
         with client_of(node) as client:
             assert client.ask("PUT", "/full")[0] == 200
-            for _ in range(2):  # also into the space that the logs give back
-                while client.ask("PUT", f"/full/{len(stored)}", body_of("full", 300_000))[0] == 200:
-                    stored.append(f"/full/{len(stored)}")
-                wait_for(lambda: all(log.stat().st_size < 200_000 for log in logs), 30)
-                time.sleep(1.5)  # until the drives have measured it
+            stored = fill_small_drives(node, client, 300_000)
         assert len(stored) > 50
         for number in (1, 2):
             unmount(number)
@@ -148,8 +142,8 @@ def test_a_full_store_heals(tmp_path):
             wait_for(lambda: any(row["state"] == "missing" for row in said(node, "drive", "list")))
             replace(node, str(node.drive(number)))
         with client_of(node) as client:
-            for path in stored:
-                assert client.ask("GET", path)[2] == body_of("full", 300_000)
+            for n in stored:
+                assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
         wait_for(lambda: said(node, "heal", "status")["heal_debt"] == 0, 60)
 
 

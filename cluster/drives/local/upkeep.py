@@ -148,6 +148,7 @@ class Upkeep:
             partial(self._folder.checkpoint, limit, file_limit), may_take_long=True
         ):
             self._checkpointed = durable
+            await self.measure()  # the log may have given space back
 
     def discard_later(self, discard: Callable[[], None]) -> None:
         """Remove the file of an aborted stage, soon."""
