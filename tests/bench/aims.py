@@ -6,6 +6,7 @@ from collections.abc import Mapping
 MORE_IS_BETTER = frozenset({"ratio", "ops", "mib_s"})
 NONE_SET = "none set"
 _RSS = {"rss_mib": 250}
+_WORKER_RSS = {"rss_mib": 200}
 _START = {"seconds": 5}
 _PAGE = {"p50_ms": 15}
 _CALLS = {"ops": 15_000}
@@ -25,8 +26,8 @@ AIMS: Mapping[str, Aim] = {
     "streamed.put-1m": {},
     "list.page": _PAGE,
     "list.delete": {"ops": 1.5},  # 1,500 keys a second
-    "memory.put": _RSS,
-    "memory.get": _RSS,
+    "memory.put": _WORKER_RSS,
+    "memory.get": _WORKER_RSS,
     "permissions.get": {"ratio": 0.95},
     "permissions.put": {"ratio": 0.95},
     "idle.node": {"rss_mib": 60, "cpu_us": 5000},
