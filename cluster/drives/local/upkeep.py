@@ -71,7 +71,9 @@ class Upkeep:
     async def _repeat(self, seconds: float, chore: Chore) -> None:
         while self._health.state in ANSWERING:
             # Spread over the period, so that the drives of a node do not checkpoint at the same moment.
-            await trio.sleep(seconds * (0.75 + self._runtime.rng.random() / 2))
+            due = trio.current_time() + seconds * (0.85 + self._runtime.rng.random() / 2)
+            # But over five moments only: on an idle node a wake-up costs more than the chores that share it.
+            await trio.sleep_until(due - due % (seconds / 5))
             await self._run_chore(chore)
 
     async def _run_chore(self, chore: Chore) -> None:
