@@ -52,7 +52,7 @@ class Config:
     workers: int = _setting(
         "node.workers",
         0,
-        "processes of this node, each for a core of its own; 0: as many as its store has; a new one without peers gets one for each core",
+        "processes of this node; 0: as many as its store has; a new one without peers gets one for each core",
         most=1024,
     )
     transport: str = _setting(
@@ -129,7 +129,7 @@ class Config:
     buffer_mib: int = _setting(
         "memory.buffer_mib",
         0,
-        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} for each worker",
+        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} per worker",
     )
     row_cache_mib: int = _setting(
         "memory.row_cache_mib", 8, "cached records of each drive; 0: none"
