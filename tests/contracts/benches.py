@@ -23,6 +23,7 @@ from cluster.drives.local.shard_files import shard_path
 from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.upkeep_switch import UpkeepSwitch
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
 from cluster.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
 from cluster.register.age_rule import Limits
@@ -81,6 +82,7 @@ class LocalBench:
             cache_bytes=cache_bytes, read_grace_ms=GRACE_MS, free_seconds=0.05,
             min_free_bytes=0, min_free_ratio=0.0, ballast_bytes=0,
             limits=Limits(ceiling_lease_ms=1000),
+            upkeep=UpkeepSwitch(),  # without orders the scrubber changes nothing behind a test's back
         )  # fmt: skip
         self.plan = plan_drives(
             [inspect_folder(self.root)],

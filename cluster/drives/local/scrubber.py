@@ -164,6 +164,8 @@ class Scrubber:
             await self._reach((leg, row.data_id))
             begun = trio.current_time()
         if not found:
+            # Whoever sees that the check is over finds its flaws in the index.
+            await self._commits.committed(self._commits.newest)
             await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, _BEFORE_ALL))
 
     async def _check_file(self, row: ShardRow) -> None:

@@ -1,9 +1,10 @@
 """The scrubber finds every kind of damage by itself, keeps its place over restarts, and obeys operators."""
 
+import time
+
 import attrs
 import pytest
 import trio
-from msgspec.structs import replace
 
 from cluster.drives.index.sqlite import Index
 from cluster.drives.local.shard_files import shard_path
@@ -26,6 +27,7 @@ from tests.contracts.benches import (
     stage,
     stored,
 )
+from tests.waiting import until
 
 LARGE = [bytes(BLOCK)] * 70 + [b"the rest"]  # more than one piece
 SMALL = [b"small"]
@@ -37,16 +39,10 @@ def bench(tmp_path):
     return LocalBench(tmp_path)
 
 
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - what happens in a thread sets no event
-            await trio.sleep(0.01)
-
-
 async def scrub(bench, drive):
     """Ask for a check of everything, as operators do, and wait for its end. Returns how many flaws it found."""
     switch, plan = bench.settings.upkeep, drive._scrubber._plan
-    switch.obey(replace(switch.orders, scrub_request=switch.scrub_request + 1))
+    switch.obey(UpkeepOrders(scrub_request=switch.scrub_request + 1))
     await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
     return status_of(drive).flaws
 
@@ -124,6 +120,21 @@ async def test_a_damaged_shard_file_becomes_heal_debt(bench, name):
         await stage(drive, header(1), LARGE)
         await stage(drive, header(2), LARGE)
         DAMAGES[name](shard_path(bench.root, header(1).data_id, 0))
+        assert await scrub(bench, drive) == 1
+        assert await debts(drive) == [header(1).data_id]
+
+
+async def test_a_check_is_not_over_before_a_slow_disk_has_its_findings(bench):
+    async with bench.open() as drive:
+        await stage(drive, header(1), LARGE)
+        bench.lose_shard(header(1))
+        apply = drive.folder.writer.apply
+
+        def apply_late(batch):
+            time.sleep(0.1)
+            apply(batch)
+
+        drive.folder.writer.apply = apply_late
         assert await scrub(bench, drive) == 1
         assert await debts(drive) == [header(1).data_id]
 
@@ -248,6 +259,7 @@ async def test_without_a_request_the_check_takes_its_time(bench):
     async with bench.open() as drive:
         for number in range(1, 13):
             await stage(drive, header(number), [bytes(BLOCK)])
+        bench.settings.upkeep.obey(UpkeepOrders())
         await until(lambda: status_of(drive) is not None)
         await trio.sleep(0.5)
         assert len(opened) <= 1
@@ -286,6 +298,7 @@ async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_
 async def test_the_drives_of_a_node_rest_one_after_the_other(tmp_path):
     """Else the work of many drives would add up."""
     one, other = LocalBench(tmp_path / "one"), LocalBench(tmp_path / "other")
+    one.settings.upkeep.obey(UpkeepOrders())
     other.settings = attrs.evolve(other.settings, upkeep=one.settings.upkeep)
     async with one.open() as first, other.open() as second:
         begun = trio.current_time()
