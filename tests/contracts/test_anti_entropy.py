@@ -531,6 +531,16 @@ async def test_hints_are_durable_and_name_chosen_rows(bench):
         assert (await expect(drive, hints, RowPage)).rows == [RowAt(OTHER, first)]
 
 
+async def test_a_hint_without_its_row_is_dropped(bench):
+    """It came after the row was deleted. Else the status could never say again that nothing is missing."""
+    hints = ListHints(position=2, after=FIRST, stop=None, limit=10, epoch=1)
+    async with bench.open() as drive:
+        await expect(drive, Learn(row=ROW, ballot=at(bench, 1), acceptors=0b011), Done)
+        for _ in range(2):  # each waits for the commits before it
+            assert (await expect(drive, hints, RowPage)).rows == []
+        assert not (await drive.status()).holds_hints
+
+
 async def test_a_late_hint_does_not_replace_that_of_a_newer_state(
     bench,
 ):

@@ -1,6 +1,9 @@
 """Hinted handoff: a drive keeps durable hints on which rows other drives missed, until these drives have them."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
+
+import msgspec
 
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
@@ -8,6 +11,15 @@ from cluster.drives.index.rows import IndexReads
 from cluster.ids import RowKey
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
+
+
+class _FoundHints(msgspec.Struct, frozen=True):
+    """A page of the hints for one drive."""
+
+    page: RowPage
+    undecided: list[RowAt]
+    rowless: list[RowKey]  # the hint came after its row was deleted
+    is_empty: bool  # there are no hints for any drive
 
 
 class HintedHandoff:
@@ -41,21 +53,19 @@ class HintedHandoff:
             return
         durable = self._commits.durable
 
-        def read(index: IndexReads) -> tuple[RowPage, list[RowAt], bool]:
-            has_hints = bool(index.hints_after(RowKey(b""), None, 1))
-            return *_find_missed(request, index), has_hints
-
-        def on_read(found: tuple[RowPage, list[RowAt], bool] | None, error: str) -> None:
+        def on_read(found: _FoundHints | None, error: str) -> None:
             if found is None:
                 reply(Failed(error))
                 return
-            page, undecided, has_hints = found
-            self.is_empty = not has_hints and self._last_put <= durable
-            for row in undecided:
+            is_current = self._last_put <= durable
+            self.is_empty = found.is_empty and is_current
+            for key in found.rowless if is_current else ():
+                self.put(key, 0)
+            for row in found.undecided:
                 on_undecided(row)
-            reply(page)
+            reply(found.page)
 
-        self._reads.submit(read, on_read)
+        self._reads.submit(partial(_find_hints, request), on_read)
 
     def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
         """Remove one drive from the hints of these rows."""
@@ -84,7 +94,7 @@ class HintedHandoff:
         self._reads.submit(lambda index: index.hints_of(stored), on_read)
 
 
-def _find_missed(request: ListHints, index: IndexReads) -> tuple[RowPage, list[RowAt]]:
+def _find_hints(request: ListHints, index: IndexReads) -> _FoundHints:
     hints = index.hints_after(request.after, request.stop, request.limit)
     missed = [row for row, bitmap in hints if bitmap >> request.position & 1]
     heads = index.heads(missed)
@@ -94,4 +104,8 @@ def _find_missed(request: ListHints, index: IndexReads) -> tuple[RowPage, list[R
         head = heads.get(row)
         if head is not None:
             (rows if head.flags & CHOSEN else undecided).append(RowAt(row, head.ballot))
-    return RowPage(rows, hints[-1][0] if len(hints) == request.limit else None), undecided
+    page = RowPage(rows, hints[-1][0] if len(hints) == request.limit else None)
+    rowless = [row for row in missed if row not in heads]
+    return _FoundHints(
+        page, undecided, rowless, is_empty=not index.hints_after(RowKey(b""), None, 1)
+    )
