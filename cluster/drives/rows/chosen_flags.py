@@ -19,15 +19,19 @@ class ChosenFlags:
         self._commits = commits
         self._rows: dict[RowKey, Row] = {}
         self._idle = trio.lowlevel.ParkingLot()
-        self.has_dead = (
-            False  # a listing would show a deleted object, and its readers would have to look at it
-        )
+        self._holds_dead = False
+        self._dead_seq = 0  # the last batch with the flag of a deleted object
+
+    @property
+    def has_dead(self) -> bool:
+        """Whether the index lacks the flag of a deleted object: a listing would have to look at its row."""
+        return self._holds_dead or self._dead_seq > self._commits.durable
 
     def add(self, key: RowKey, row: Row) -> None:
         """The row is known to be chosen. It stays in the cache until its flag is durable."""
         row.lacks_flag = True
         if row.register is not None and row.register.state.live is None:
-            self.has_dead = True
+            self._holds_dead = True
         if not self._rows:
             self._idle.unpark_all()
         self._rows[key] = row
@@ -47,7 +51,9 @@ class ChosenFlags:
 
     def write(self) -> None:
         """Put all collected flags into the next commit."""
-        rows, self._rows, self.has_dead = self._rows, {}, False
+        if self._holds_dead and self._rows:
+            self._dead_seq = self._commits.seq
+        rows, self._rows, self._holds_dead = self._rows, {}, False
         for row in rows.values():
             row.lacks_flag, row.flag_seq = False, self._commits.seq
         if rows:
