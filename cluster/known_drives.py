@@ -65,6 +65,7 @@ async def known_drives(node: Node) -> list[KnownDrive]:
         for ref in find_others() - listed:
             nursery.start_soon(ask, ref)
     listed |= find_others()  # a peer may have answered that it has let the drive go
+    listed |= {ref for ref in node.layout.all_drives() if ref.drive not in named}  # no longer free
     return [one for one in found if one.ref in listed]
 
 

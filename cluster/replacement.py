@@ -18,12 +18,10 @@ from cluster.ids import DriveId
 from cluster.known_drives import KnownDrive, find_known_drive, known_drives, most_used, roomy_spares
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.node import Node
-from cluster.topology.agreement import LayoutRacedError
 from cluster.topology.changes import PositionRef, begin_replacement, find_place, position_at
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 
-_TRIES = 8  # to change the layout
 _ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that is yet to be formatted
 
 
@@ -187,13 +185,7 @@ async def replace(node: Node, planned: Replacement) -> DriveRef:
     else:
         assert planned.folder is not None
         new = DriveRef(await node.node_drives.add(planned.folder), node.core.me)
-    for left in reversed(range(_TRIES)):
-        try:
-            await node.core.agreement.propose(node.table, lambda now: planned.change(now, new))
-            break
-        except LayoutRacedError:  # by the steps of another replacement: `change` checks all again
-            if not left:
-                raise
+    await node.core.agreement.propose(node.table, lambda now: planned.change(now, new))
     if planned.old.status.state not in ANSWERING:
         with suppress(ConfigError):  # then it is let go when the new drive has everything
             await node.node_drives.remove(planned.old.ref.drive)  # if it is one of this node

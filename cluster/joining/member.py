@@ -101,17 +101,16 @@ class ClusterMember:
         if address:
             address = peer_address(self._config, split_address(address)[1])
         fingerprint = key_fingerprint(self._identity.credentials.certificate)
+        facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
+        core = self._core
         while True:
-            for now in self._core.layout.nodes:
-                entry = replace(
-                    now, address=address, fingerprint=fingerprint, machine=self._config.machine
-                )
-                if now.node == self._identity.name.node and entry != now:
-                    change = partial(change_node, entry=entry)
-                    with suppress(
-                        ClusterError
-                    ):  # no quorum, or another change: the next look does it
-                        await self._core.agreement.propose(self._core.table, change)
+            if any(
+                now.node == core.me and replace(now, **facts) != now for now in core.layout.nodes
+            ):
+                with suppress(ClusterError):  # no quorum: the next look does it
+                    await core.agreement.propose(
+                        core.table, partial(change_node, node=core.me, **facts)
+                    )
             await trio.sleep(_LOOK_SECONDS)
 
     async def renew(self) -> None:

@@ -21,6 +21,7 @@ from cluster.topology.history import add_to_history
 LAYOUT_DOCUMENT = b"layout"
 UPDATE_SECONDS = 5.0
 KEEP_SECONDS = 5.0
+_TRIES = 8  # of a change that others overtake
 
 
 class LayoutConflictError(ClusterError):
@@ -28,7 +29,7 @@ class LayoutConflictError(ClusterError):
 
 
 class LayoutRacedError(ConfigError):
-    """Another change of the layout was chosen at the same time."""
+    """Other changes of the layout were chosen first, again and again."""
 
 
 class LayoutAgreement:
@@ -111,26 +112,38 @@ class LayoutAgreement:
     async def propose(self, table: Table, change: Callable[[Layout], Layout]) -> Layout:
         """Changes the layout from the epoch in force to the next, and returns it, durable on this node's drives.
 
+        If another change is chosen first, `change` is applied to the result of that one.
         Raises what `change` raises, LayoutRacedError, and like Table.write_document.
         """
-        version = await self._read(table)
-        base = self.current
-        changed = add_to_history(base, change(base), table.clock.tick().hlc)
-        assert changed.epoch == base.epoch + 1
-        assert changed.cluster == base.cluster
+        for _ in range(_TRIES):
+            version = await self._read(table)
+            base = self.current
+            changed = add_to_history(base, change(base), table.clock.tick().hlc)
+            assert changed.epoch == base.epoch + 1
+            assert changed.cluster == base.cluster
+            if await self._write(table, changed, version):
+                return changed
+        raise LayoutRacedError(
+            f"the layout was changed meanwhile, to epoch {self.current.epoch}: check it, and try again"
+        )
+
+    async def _write(self, table: Table, changed: Layout, version: Version | None) -> bool:
+        """Writes a layout over that version of the register, and adopts it; False: another one was chosen."""
         data = encode_layout(changed)
         expect = (HeadIs(stamp=version.stamp if version is not None else None),)
         try:
             await table.write_document(LAYOUT_DOCUMENT, data, expect=expect)
-        except PreconditionError as error:
-            await self._read(table)
-            raise _raced(self.current) from error
+        except PreconditionError:
+            return False
         except OutcomeUnknownError:
             await self._read(table)  # decides it: a read confirms what it returns
-            if self.encoded != data:
+            chosen = [one for one in self.current.history if one.epoch == changed.epoch]
+            if not chosen:
                 raise
+            is_last = self.current.epoch == changed.epoch
+            return self.encoded == data if is_last else chosen[0] == changed.history[-1]
         await self.adopt(data)
-        return changed
+        return True
 
     async def _read(self, table: Table) -> Version | None:
         epoch = self.current.epoch  # a peer may bring a newer one during the read
@@ -182,9 +195,3 @@ def read_copy(data: bytes) -> Layout | None:
         return decode_layout(data) if data else None
     except LayoutError:
         return None
-
-
-def _raced(layout: Layout) -> LayoutRacedError:
-    return LayoutRacedError(
-        f"the layout was changed meanwhile, to epoch {layout.epoch}: check it, and try again"
-    )

@@ -25,7 +25,7 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
     if entry.state == state:
         raise WrongStepError(f"node {node} is {state} already: nothing is to be done")
-    return change_node(layout, replace(entry, state=state))
+    return change_node(layout, node, state=state)
 
 
 def add_node(layout: Layout, node: NodeEntry) -> Layout:
@@ -35,11 +35,13 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
     return next_epoch(layout, nodes=(*layout.nodes, node))
 
 
-def change_node(layout: Layout, entry: NodeEntry) -> Layout:
-    """Replaces a member's address, key or machine. Raises NotInLayoutError."""
-    if all(entry.node != known.node for known in layout.nodes):
-        raise NotInLayoutError(f"no node {entry.node}: `node list` shows the nodes")
-    nodes = tuple(entry if known.node == entry.node else known for known in layout.nodes)
+def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
+    """Replaces these fields of a member's entry, and keeps the others. Raises NotInLayoutError."""
+    if all(node != known.node for known in layout.nodes):
+        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
+    nodes = tuple(
+        replace(known, **fields) if known.node == node else known for known in layout.nodes
+    )
     return next_epoch(layout, nodes=nodes)
 
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.clock import HybridClock
 from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import QuorumError, UnavailableError
+from cluster.errors import OutcomeUnknownError, QuorumError, UnavailableError
 from cluster.ids import ClusterId, NodeId
 from cluster.layout.document import LayoutError, NodeEntry, encode_layout
 from cluster.metadata.commit import TableSettings
@@ -108,6 +108,50 @@ async def test_of_two_changes_at_once_one_is_made(autojump_clock):
         await w.tell_all(winner)
         assert {a.current.epoch for a, _ in w.nodes} == {2}
         assert {a.encoded for a, _ in w.nodes} == {encode_layout(made[0])}
+
+
+class Overtaken:
+    """A table on which a fifth node joins just before the first write, or just after it."""
+
+    def __init__(self, made, *, is_before, loses_answer):
+        self._world, self._is_before, self._loses_answer = made, is_before, loses_answer
+        self._table, self._is_first = made.nodes[0][1], True
+        self.clock, self.read_document = self._table.clock, self._table.read_document
+
+    async def write_document(self, name, data, *, expect):
+        is_first, self._is_first = self._is_first, False
+        if is_first and self._is_before:
+            await self._overtake()
+        try:
+            await self._table.write_document(name, data, expect=expect)
+            if is_first:
+                await self._overtake()
+        finally:
+            if is_first and self._loses_answer:
+                raise OutcomeUnknownError("the answers were lost")
+
+    async def _overtake(self):
+        other, table = self._world.nodes[1]
+        await other.refresh(table)
+        await self._world.tell_all(other)
+        await other.propose(table, lambda layout: add_node(layout, FIFTH))
+        await self._world.tell_all(other)
+
+
+@pytest.mark.parametrize("loses_answer", [False, True])
+@pytest.mark.parametrize(("is_before", "order"), [(True, [5, 4]), (False, [4, 5])])
+async def test_a_change_that_meets_another_is_made_once(
+    autojump_clock, is_before, order, loses_answer
+):
+    async with world() as w:
+        agreement, table = (
+            w.nodes[0][0],
+            Overtaken(w, is_before=is_before, loses_answer=loses_answer),
+        )
+        await agreement.propose(table, lambda layout: add_node(layout, FOURTH))
+        assert [one.text for one in agreement.current.history] == [
+            f"node {n} joined" for n in order
+        ]
 
 
 async def test_a_refused_change_changes_nothing(autojump_clock):

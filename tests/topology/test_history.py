@@ -22,7 +22,7 @@ SYSTEM = begin_system_change(LAYOUT, 3)
     [
         (LAYOUT, JOINED, "node 9 joined"),
         (JOINED, remove_node(JOINED, NodeId(9)), "node 9 was removed"),
-        (JOINED, change_node(JOINED, NodeEntry(NodeId(9), "n9:2")), "node 9 has another address, key, machine or state"),
+        (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has another address, key, machine or state"),
         (LAYOUT, add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "pool-2 was formed: set 1"),
         (LAYOUT, MOVING, "position 2 of set 0 is about to move"),
         (MOVING, cancel_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 does not move any more"),
