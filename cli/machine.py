@@ -22,8 +22,6 @@ _T = TypeVar("_T")
 _THREADS = 8  # mostly for work that needs the processor: drives have their own threads
 _CALLS_SHOWN = 6
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
-_WORKER_BYTES = 2 << 30  # of memory, with which a worker has room for the page cache, too
-_MOST_WORKERS = 16  # unless operators ask for more: each pings all others
 _FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -62,28 +60,6 @@ def files_for_clients(drives: int) -> int:
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = limit - len(list(Path("/proc/self/fd").iterdir()))
     return max(1, free - min(free // 2, drives * _FILES_OF_A_DRIVE))
-
-
-def memory_bytes() -> int:
-    """Finds how much memory this process and its children may use: the machine's, or what its container allows."""
-    total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    with suppress(OSError, ValueError):  # no limit, or another version of cgroups
-        total = min(total, int(Path("/sys/fs/cgroup/memory.max").read_text()))
-    return total
-
-
-def usable_cores() -> int:
-    """Finds how many cores this process and its children may keep busy: the machine's, or what its container allows."""
-    cores = len(os.sched_getaffinity(0))
-    with suppress(OSError, ValueError):  # as above
-        quota, period = map(int, Path("/sys/fs/cgroup/cpu.max").read_text().split())
-        cores = min(cores, max(1, quota // period))
-    return cores
-
-
-def fitting_workers(cores: int, memory: int) -> int:
-    """Computes how many workers suit a machine."""
-    return max(1, min(cores, memory // _WORKER_BYTES, _MOST_WORKERS))
 
 
 def calm_collector() -> None:

@@ -32,7 +32,7 @@ def make_token(desk: "JoinDesk", arguments: Arguments) -> dict[str, str]:
 
 
 async def _token(node: Node, arguments: Arguments) -> Any:
-    if node.member is None:
+    if node.member is None or not node.member.transport.address:
         raise ConfigError(
             "no other node can reach this one: start it with --peer-listen HOST:PORT first"
         )

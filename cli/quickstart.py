@@ -9,6 +9,7 @@ import sys
 import time
 from pathlib import Path
 
+from cli.capacity import usable_cores
 from cluster.secrets import write_private
 from cluster.state_folder import CREDENTIALS_FILE, ENDPOINT_FILE
 
@@ -25,7 +26,7 @@ def main() -> int:
     root.mkdir(mode=0o700, exist_ok=True)
     (state / ENDPOINT_FILE).unlink(missing_ok=True)
     command = [sys.executable, "-m", "cli.main", "node", "start", "--listen", listen]
-    if not state.exists() and len(os.sched_getaffinity(0)) <= _FEW_CORES:
+    if not state.exists() and usable_cores() <= _FEW_CORES:
         os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     signal.signal(signal.SIGTERM, lambda *_: node.terminate())

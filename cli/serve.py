@@ -14,6 +14,7 @@ import attrs
 import trio
 
 from cli import admin_socket
+from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.log import Log, open_log
 from cli.machine import (
     Machine,
@@ -21,11 +22,7 @@ from cli.machine import (
     calm_collector,
     deadline,
     files_for_clients,
-    fitting_workers,
-    hold_standard_streams,
-    memory_bytes,
     share_heaps,
-    usable_cores,
     waiting_tasks,
     wake_threads_gently,
 )
@@ -63,7 +60,6 @@ async def serve(
     `process`: this one among the workers of the node; None: it has no others.
     """
     os.umask(0o077)  # small objects lie in the index in the clear
-    hold_standard_streams()
     share_heaps()
     wake_threads_gently()
     allow_many_files()
@@ -158,9 +154,18 @@ class _Running:
         self._say(
             "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives), workers=process.workers
         )  # fmt: skip
-        cores = usable_cores()
+        self._advise_on_workers(node)
+
+    def _advise_on_workers(self, node: Node) -> None:
+        cores, own = usable_cores(), self._process.workers or 1
         fitting = fitting_workers(cores, memory_bytes())
-        if node.plan.is_new and not self._config.workers and fitting > 1:
+        most = 1 + max(entry.worker for entry in node.layout.nodes)
+        if own < most:
+            advice = (
+                f"only some sets can move to this node's drives: start it with --workers {most}"
+            )
+            self._say("few_workers", workers=own, other_nodes=most, advice=advice)
+        elif node.plan.is_new and not self._config.workers and fitting > 1:
             advice = f"one worker uses one or two of them: start all nodes with --workers {fitting}"
             self._say("idle_cores", cores=cores, advice=advice)
 

@@ -8,14 +8,16 @@ from typing import Any
 
 import trio
 
+from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
-from cli.machine import fitting_workers, memory_bytes, usable_cores
+from cli.machine import hold_standard_streams
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
 from cluster.joining.admission import Invitation, StartOptions
 from cluster.joining.worker_folders import count_workers, is_new_store, undo_failed_first_start
 from cluster.node import find_state_folder
+from cluster.preparation import open_state_folder
 from cluster.secrets import check_private
 
 _WORKER_BYTES = 256 << 20  # of memory, under load
@@ -30,10 +32,12 @@ def start_node(
     token_file: Path | None,
 ) -> None:
     """Runs a node until it is stopped."""
+    hold_standard_streams()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)
         state = find_state_folder(config, expand_drives(config.drives))
+        open_state_folder(state).lock()
         undo_failed_first_start(config, state)
         workers = _choose_workers(config, options, state)
         if workers > 1:
@@ -45,10 +49,11 @@ def start_node(
 
 def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
     """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
-    present, wanted = count_workers(config, state), config.workers
+    is_new = is_new_store(config, state, bootstrap=bool(options.bootstrap))
+    present, wanted = 1 if is_new else count_workers(config, state), config.workers
     # The nodes of a cluster need the same number, and a port for each worker: that is for the operator to choose.
     is_alone = not (config.peer_listen or config.peer_sockets or options.wants_peers)
-    if not wanted and is_alone and is_new_store(config, state):
+    if not wanted and is_alone and is_new:
         return fitting_workers(usable_cores(), memory_bytes())
     if not wanted or wanted == present:
         return present

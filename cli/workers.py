@@ -17,7 +17,6 @@ from cli.only_process import open_port
 from cli.serve import serve
 from cli.team import Team, Worker, WorkerStage
 from cluster.config import Config, expand_drives
-from cluster.ids import NodeId
 from cluster.joining.admission import StartOptions
 from cluster.joining.worker_parts import with_addresses
 from cluster.joining.workers import configure_worker, is_admitted, prepare_workers
@@ -33,20 +32,13 @@ def run_workers(config: Config, options: StartOptions, state: Path, workers: int
     """Runs the node until it is stopped. Returns its exit status. Raises ConfigError, OSError."""
     with_addresses(config, workers - 1)  # refuses a port that has too few above it
     team = trio.run(_open_team, config, options, state, workers)
-    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
     return _Supervisor(team, options).run()
 
 
 async def _open_team(config: Config, options: StartOptions, state: Path, workers: int) -> Team:
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         machine, listeners = Machine(log), await open_port(config.address)
-
-        def prepare() -> tuple[NodeId, ...]:
-            # This thread, and those that it starts, may outlive the preparation. One that does not block a signal could
-            # take it from the supervisor, which then waits for ever for a worker that has ended.
-            signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
-            return prepare_workers(config, state, workers, options, machine)
-
+        prepare = partial(prepare_workers, config, state, workers, options, machine)
         nodes = await machine.offload_io(prepare)
         configs = [configure_worker(config, state, worker, nodes) for worker in range(workers)]
         return Team(configs, nodes, listeners)
@@ -63,10 +55,11 @@ class _Supervisor:
 
     def run(self) -> int:
         """Runs the workers until all have ended. Returns the exit status of the node."""
+        signals = _catch_signals()
         for worker in range(len(self._team.nodes)):
             self._start(worker)
         while self._running:
-            if signal.sigwait(_SIGNALS) == signal.SIGCHLD:
+            if os.read(signals, 1)[0] == signal.SIGCHLD:
                 self._collect()
             else:
                 self._stop()
@@ -128,15 +121,33 @@ def _work(options: StartOptions, worker: Worker, pause: float) -> None:
         trio.run(work)
 
 
+def _catch_signals() -> int:
+    """Returns a pipe that gives the number of each signal.
+
+    `sigwait` would miss those that another thread takes, and threads of the preparation may still be there.
+    """
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    for number in _SIGNALS:
+        signal.signal(number, lambda *_: None)
+    return reader
+
+
 def _fork(work: Callable[[], None]) -> int:
     """Runs `work` in a new process, which dies with this one. Returns its id."""
     parent = os.getpid()
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # until the child has its own handlers
     if pid := os.fork():
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         return pid
     status = 1
     try:
         os.setpgid(0, 0)  # Ctrl-C reaches the first process alone, which stops all workers together
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        signal.set_wakeup_fd(-1)
+        for number in _SIGNALS:
+            signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
         if os.getppid() == parent:
             work()

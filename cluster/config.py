@@ -101,10 +101,10 @@ class Config:
     requests_per_key: float = _setting("s3.requests_per_key", 0.0, "the same for each access key")
     requests_per_bucket: float = _setting("s3.requests_per_bucket", 0.0, "the same for each bucket")
     max_connections: int = _setting(
-        "s3.max_connections", 4096, "open connections, all clients together", least=1
+        "s3.max_connections", 4096, "open connections of a worker", least=1
     )
     max_connections_per_address: int = _setting(
-        "s3.max_connections_per_address", 2048, "open connections of one address", least=1
+        "s3.max_connections_per_address", 2048, "the same, of one address", least=1
     )
     head_seconds: float = _setting(
         "s3.head_seconds", 10.0, "from the first to the last byte of a request head", least=1

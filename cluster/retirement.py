@@ -79,7 +79,10 @@ async def _choose(
         places = ", ".join(map(str, found.lacking[:3])) + (" and others" if count > 3 else "")
         where = "`storectl drive add FOLDER`"
         if len(node.layout.nodes) > 1:
-            where += f" on other nodes, or let another node join; at most {node.layout.m} drives of a set may be on one machine"
+            where += " on other nodes, or let another node join"
+            if last := max(entry.worker for entry in node.layout.nodes):
+                where += f", with --workers {last + 1}"
+            where += f"; at most {node.layout.m} drives of a set may be on one machine"
         raise ConfigError(f"there is no free drive for {places}: add {more} by {where}")
     return dict(found.chosen)
 

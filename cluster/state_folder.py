@@ -5,8 +5,11 @@ Everything here blocks.
 Each drive stores its own identity. But when all drives are missing, only the state folder shows that there was a store.
 """
 
+import fcntl
 import hmac
 import json
+import os
+import time
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -29,9 +32,8 @@ AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with it
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
-FORMING_FILE = (
-    "forming"  # workers form a store without peers, and their first start is not finished
-)
+FORMING_FILE = "forming"  # the first start of workers without peers is not finished
+_LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
     NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
@@ -52,6 +54,21 @@ class StateFolder(msgspec.Struct, frozen=True):
     """The files of a state folder. Each is written atomically."""
 
     path: Path
+
+    def lock(self) -> None:
+        """Keep other nodes out until this process and those that it forks have ended. Raises ConfigError.
+
+        It waits a moment for the lock: the workers of a node that was killed end a little later than the node.
+        """
+        fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        for _ in range(_LOCK_TRIES):
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return
+            except BlockingIOError:
+                time.sleep(_LOCK_PAUSE_SECONDS)  # noqa: TID251 - no event loop runs yet
+        os.close(fd)
+        raise ConfigError(f"{self.path} is in use by another storectl process: stop that one first")
 
     def read_record(self) -> NodeRecord | None:
         """Read the node's record; None: no node has finished a start with this folder.
@@ -142,13 +159,13 @@ class StateFolder(msgspec.Struct, frozen=True):
         authority = self.read_authority()
         return None if authority is None else hmac.digest(authority[1], b"sealing key", "sha256")
 
-    def archive_former_store(self) -> None:
+    def archive_former_store(self, subfolder: str = "former") -> None:
         """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""
         files = [self.path / name for name in _FILES_OF_A_STORE]
         present = [path for path in files if path.exists()]
         present += self.path.glob(f"{WORKER_PREFIX}[0-9]*")
         if present:
-            aside = _unused(self.path / "former")
+            aside = _unused(self.path / subfolder)
             aside.mkdir(mode=0o700)
             for path in present:
                 path.rename(aside / path.name)

@@ -1,5 +1,6 @@
 """Names the folders of a node's workers, and tells by them whether there is a store, and of how many workers."""
 
+import shutil
 from itertools import count
 from pathlib import Path
 
@@ -8,6 +9,8 @@ from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.local.format import FolderContent
 from cluster.drives.local.start_plan import inspect_folders
 from cluster.state_folder import CERTIFICATE_KEY_FILE, FORMING_FILE, NODE_FILE, StateFolder
+
+_FAILED_START = "failed-start"
 
 
 def worker_folder(folder: Path, worker: int) -> Path:
@@ -33,11 +36,14 @@ def count_workers(config: Config, state: Path) -> int:
     return max(found.values(), default=1)
 
 
-def is_new_store(config: Config, state: Path) -> bool:
-    """Whether neither the state folder nor any drive has been used. Blocking."""
+def is_new_store(config: Config, state: Path, *, bootstrap: bool) -> bool:
+    """Whether neither the state folder nor any drive has been used. Blocking.
+
+    `bootstrap`: the operator wants a new store in the place of the one that the state folder belongs to.
+    """
     folder = StateFolder(state)
-    is_used = folder.has_key or folder.is_joining or folder.read_record() is not None
-    return not is_used and _are_drives_unused(config)
+    has_store = not bootstrap and (folder.has_key or folder.read_record() is not None)
+    return not (has_store or folder.is_joining) and _are_drives_unused(config)
 
 
 def undo_failed_first_start(config: Config, state: Path) -> None:
@@ -47,7 +53,9 @@ def undo_failed_first_start(config: Config, state: Path) -> None:
     """
     marker = state / FORMING_FILE
     if marker.exists() and not (state / NODE_FILE).exists() and _are_drives_unused(config):
-        StateFolder(state).archive_former_store()
+        # Only the last one is kept: a service manager may try again every second.
+        shutil.rmtree(state / _FAILED_START, ignore_errors=True)
+        StateFolder(state).archive_former_store(_FAILED_START)
         marker.unlink()
 
 

@@ -1,18 +1,9 @@
 """What this machine tells of a process."""
 
-import pytest
 import trio
 import trio.testing
 
-from cli.machine import fitting_workers, waiting_tasks
-
-
-@pytest.mark.parametrize(
-    ("cores", "gib", "workers"),
-    [(1, 64, 1), (2, 24, 2), (4, 8, 4), (64, 512, 16), (16, 8, 4), (8, 1, 1)],
-)
-def test_a_worker_has_a_core_and_two_gib(cores, gib, workers):
-    assert fitting_workers(cores, gib << 30) == workers
+from cli.machine import waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import free_port, running_cluster
+from tests.e2e.cluster import ClusterOfProcesses, free_port, running_cluster
+from tests.e2e.node import running_node
 from tests.e2e.test_growing import id_of, said, wait_for
-from tests.e2e.test_workers import check, fill, is_whole, until, workers_of
+from tests.e2e.test_workers import TWO, check, fill, is_whole, until, workers_of
 
 pytestmark = pytest.mark.e2e
 
@@ -79,3 +80,20 @@ def test_the_nodes_of_a_cluster_get_further_workers(tmp_path):
         until(lambda: is_filled(cluster.nodes[0], "new"))
         for node in cluster.nodes:
             until(lambda node=node: is_whole(node, "old") and is_whole(node, "new"))
+
+
+def test_a_node_of_several_workers_says_what_it_takes_to_become_a_cluster(tmp_path):
+    with running_node(tmp_path / "first", drives=2, arguments=TWO) as first:
+        refused = first.storectl("node", "token")
+        assert refused.returncode != 0
+        assert "--peer-listen" in refused.stderr
+        assert first.stop() == 0
+        cluster = ClusterOfProcesses([first], [free_port(2)])
+        first.arguments = (f"--peer-listen=127.0.0.1:{cluster.peer_ports[0]}",)
+        first.start()
+        second = cluster.join(tmp_path / "second", 2, cluster.token())
+        try:
+            second.wait_logged("few_workers")
+            second.wait_logged("start it with --workers 2")
+        finally:
+            second.kill()

@@ -1,9 +1,9 @@
 """A node of several workers looks like any other: one port, one status, one log, one stop."""
 
 import contextlib
+import ctypes
 import json
 import os
-import re
 import shutil
 import signal
 import threading
@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from cli import exits
-from cli.machine import fitting_workers, memory_bytes, usable_cores
+from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cluster.secrets import write_private
 from cluster.state_folder import CERTIFICATE_KEY_FILE
 from tests.e2e.client import Client
@@ -123,12 +123,11 @@ def test_maintenance_is_that_of_all_workers(tmp_path):
 def test_no_thread_takes_a_signal_from_the_first_process(tmp_path):
     """It would wait for ever for a worker that has ended."""
     with running_node(tmp_path, drives=1, arguments=TWO) as node:
-        for thread in Path(f"/proc/{node.process.pid}/task").iterdir():
-            blocked = re.search(r"SigBlk:\s*(\w+)", (thread / "status").read_text())
-            if thread.name != str(
-                node.process.pid
-            ):  # that one unblocks a signal while it waits for it
-                assert int(blocked[1], 16) >> signal.SIGCHLD - 1 & 1
+        pid = node.process.pid
+        newest = max(int(thread.name) for thread in Path(f"/proc/{pid}/task").iterdir())
+        if ctypes.CDLL(None).tgkill(pid, newest, signal.SIGTERM):  # that thread has just ended
+            node.process.send_signal(signal.SIGTERM)
+        assert node.process.wait(timeout=PATIENCE) == 0
 
 
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
