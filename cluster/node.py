@@ -309,9 +309,10 @@ class _Start(msgspec.Struct, frozen=True):
 
 def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSettings:
     """The settings of all drives. Blocking: reads the state of the file systems."""
+    workers = max(1, config.workers)  # each has its share of the keys, and an index on each disk
     return DriveSettings(
-        cache_bytes=(config.row_cache_mib << 20)
-        // max(1, config.workers),  # each has its share of the keys
+        cache_bytes=(config.row_cache_mib << 20) // workers,
+        workers=workers,
         read_grace_ms=int(config.read_grace_seconds * 1000),
         min_free_bytes=config.min_free_mib << 20,
         min_free_ratio=config.min_free_ratio,

@@ -251,6 +251,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
     with running_node(tmp_path, arguments=("--config", str(_no_cache(tmp_path)))) as node:
         with Load(node) as load:
             time.sleep(1.0)
+        assert node.storectl("heal", "pause").returncode == 0  # the debt is to be seen
         assert node.stop() == 0
         for number in (1, 6):
             for path in sorted((node.drive(number) / "shards").rglob("*.*")):
@@ -260,6 +261,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)
         assert status["heal_debt"] > 0
         assert status["tolerates"]["drives"] < 2
+        assert node.storectl("heal", "resume").returncode == 0
         assert node.stop() == 0
         for _ in range(50):
             _flip(node.drive(6) / "meta.db", rng)
@@ -285,7 +287,7 @@ def _flip(path, rng):
 
 def fill_small_drives(node, client, size):
     """Puts /full/0, /full/1, … until drives of 24 MiB refuse, also once their logs have given space back."""
-    logs = [node.drive(number) / f"{INDEX_FILE}-wal" for number in range(1, 7)]
+    logs = list(node.root.rglob(f"{INDEX_FILE}-wal"))
     count, deadline = 0, time.monotonic() + 120
     while True:
         before = count
@@ -294,8 +296,8 @@ def fill_small_drives(node, client, size):
         assert answer[0] in {503, 507}, answer
         if count == before:
             return range(count)
-        time.sleep(2.5)  # for the last flags to be committed, and the space to be measured
-        while any(log.stat().st_size > 192 << 10 for log in logs):
+        time.sleep(3)  # for the last flags to be committed, and the space to be measured
+        while any(log.stat().st_size > (6 * 192 << 10) // len(logs) for log in logs):
             assert time.monotonic() < deadline, "a log keeps its space"
             time.sleep(0.5)
 

@@ -115,8 +115,11 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs takes root")
-def test_a_full_store_heals(tmp_path):
-    node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", settings={})
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_full_store_heals(tmp_path, workers):
+    node = NodeProcess(
+        tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", (f"--workers={workers}",), {}
+    )
     with contextlib.ExitStack() as stack:
 
         def mount(number):

@@ -121,8 +121,8 @@ class LocalDrive:
             bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,
         )  # fmt: skip
         self._space = FreeSpace(
-            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
-        )
+            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio, workers=settings.workers
+        )  # fmt: skip
         # Shards that have a writer, or are being removed again:
         self._writing: set[ShardKey] = set()
         self._reconciler = Reconciler(

@@ -11,7 +11,9 @@ class FreeSpace:
     have filled takes records again after deletions, though its file system shows no more free space.
     """
 
-    def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
+    def __init__(self, *, min_free_bytes: int, min_free_ratio: float, workers: int = 1) -> None:
+        """`workers`: processes that fill the disk. Between two measurements each may take its share of the room."""
+        self._workers = workers
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # for stages, since the last measurement
         self._spare_bytes = 0
@@ -29,16 +31,16 @@ class FreeSpace:
     def reserve(self, size: int, *, is_owed: bool = False) -> bool:
         """Reserve `size` bytes for a stage; False: they are not free.
 
-        A shard that the drive owes may take a quarter of the reserve: the other drives of its set have room for theirs,
-        and a new drive in a full set needs as much.
+        A shard that the drive owes may take three quarters of the reserve: records may have taken half of it on the
+        other drives of a full set, and a new drive has to hold as much as they do.
         """
         if self.usage is None:
             return True
         free = self.usage.free + (self._spare_bytes if size <= ROW_SHARD_BYTES else 0)
         kept = self._reserve(self.usage.total)
         if is_owed:
-            kept = kept * 3 // 4
-        if self._reserved_bytes + size > free - kept:
+            kept //= 4
+        if self._reserved_bytes * self._workers + size > free - kept:
             return False
         self._reserved_bytes += size
         return True

@@ -25,6 +25,7 @@ class DriveSettings:
     )
     hung_seconds: float = 30.0  # a commit or a system call that takes longer hangs
     checkpoint_bytes: int = 32 << 20  # of the log; less on a small file system
+    workers: int = 1  # each has a drive on this disk
     ballast_bytes: int = 8 << 20  # of the file ballast.py keeps; at most 1 % of a file system
     min_free_bytes: int = 1 << 30  # at most a tenth of a small file system
     min_free_ratio: float = 0.02

@@ -22,7 +22,7 @@ from cluster.runtime import Runtime
 from cluster.supervision import run_isolated
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
-_LOG_SHARE = 128  # the file system is so many times as large as the index's log may stay
+_LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
 
 
 class Upkeep:
@@ -141,7 +141,7 @@ class Upkeep:
         if self._space.usage is None:
             return
         # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
-        file_limit = self._space.usage.total // _LOG_SHARE
+        file_limit = self._space.usage.total // _LOG_SHARE // self._settings.workers
         limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
             limit = 0  # every page of the log counts now

@@ -15,10 +15,20 @@ def room(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
     return made
 
 
-def test_a_shard_that_the_drive_owes_may_take_a_quarter_of_the_reserve():
+def test_a_shard_that_the_drive_owes_may_take_more_of_the_reserve_than_records_do():
     assert not room(2 * GIB).reserve(1)
-    assert not room(2 * GIB).reserve(GIB // 2 + 1, is_owed=True)
-    assert room(2 * GIB).reserve(GIB // 2, is_owed=True)
+    crowded = room(GIB - 1)
+    assert crowded.decide_state(ACTIVE) is CROWDED
+    assert not crowded.reserve(GIB // 2, is_owed=True)
+    assert crowded.reserve(GIB // 2 - 1, is_owed=True)
+
+
+def test_workers_do_not_each_take_all_room_of_their_disk():
+    space = FreeSpace(min_free_bytes=1000, min_free_ratio=0.0, workers=4)
+    space.update(100_000, 1400, 0)
+    assert sum(space.reserve(1) for _ in range(400)) == 100
+    space.update(100_000, 1400, 0)
+    assert space.reserve(400)  # a shard that fits is not refused for ever
 
 
 @pytest.mark.parametrize(
