@@ -1,5 +1,6 @@
 """Options of our own, and the order of the tests."""
 
+import gc
 import os
 import signal
 from contextlib import suppress
@@ -63,3 +64,9 @@ def pytest_collection_modifyitems(items):
         size = (len(items) - len(ordered)) // (workers - number)
         ordered += [*part, *islice(rest, max(0, size - len(part)))]
     items[:] = [*ordered, *rest]
+
+
+def pytest_collection_finish():
+    """Keeps the cycle collector off the modules and the list of tests: it would hold up a test that takes the time."""
+    gc.collect()
+    gc.freeze()

@@ -133,6 +133,9 @@ async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench
         # Both at once: a row that leaves the cache between them leaves its old list to the walk over all data.
         drive.submit(accept(moved, KeyState(versions=(made,)), bodies=bodies), lambda _: None)
         await expect(drive, learn(moved), Done)
+        with trio.fail_after(60):
+            while await is_left(drive, shards[1]):
+                pass
         assert [await is_left(drive, shard) for shard in shards] == [True, False, True]
 
 

@@ -2,6 +2,8 @@
 
 import contextlib
 import http.client
+import itertools
+import os
 import random
 import secrets
 import socket
@@ -15,6 +17,18 @@ from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess
 
 READY_SECONDS = 120.0
+_PORTS_OF_A_NODE = 16
+
+
+def _share_of_ports() -> Iterator[int]:
+    """First ports of nodes, of which other processes of this test run get none: a port is not bound at once."""
+    process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    own = range(12_000, 32_000, _PORTS_OF_A_NODE)[process::processes]
+    return itertools.cycle(random.sample(own, len(own)))
+
+
+_ports = _share_of_ports()
 
 
 def free_port(count: int = 1) -> int:
@@ -24,7 +38,7 @@ def free_port(count: int = 1) -> int:
     again.
     """
     while True:
-        first = random.randrange(12_000, 32_000)
+        first = next(_ports)
         if all(_is_free(first + number) for number in range(count)):
             return first
 

@@ -101,6 +101,16 @@ class NodeProcess:
             assert time.monotonic() < deadline, f"{text!r} is missing:\n{self.log.read_text()}"
             time.sleep(0.02)
 
+    def wait_for_shards(self, path: str) -> None:
+        """Until /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
+        deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
+        while (
+            '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout
+            or json.loads(self.storectl("cluster", "status", "--json").stdout)["heal_debt"] != 0
+        ):
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+
     def learn_keys(self) -> None:
         """Take the root key pair from the state folder."""
         pair = json.loads((self.state / "root-credentials.json").read_text())

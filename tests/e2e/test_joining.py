@@ -1,6 +1,7 @@
 """What operators do wrong when they form a cluster or let a node in: each start says what to do, and changes nothing."""
 
 import contextlib
+import re
 import shutil
 import signal
 import sys
@@ -129,7 +130,7 @@ def test_a_clock_that_is_far_off_is_refused(tmp_path, first, token_file):
     node.wrapper = (sys.executable, str(script))
     status, log = refused(node)
     assert status == exits.CONFIG
-    assert "clock is 100 s ahead" in log
+    assert re.search(r"clock is (9\d|100) s ahead", log)  # less by the time of the handshake
     assert "NTP" in log
 
 

@@ -15,6 +15,7 @@ def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
         client = Client(node.endpoint, node.access_key, node.secret_key)
         assert client.ask("PUT", "/bucket")[0] == 200
         assert client.ask("PUT", "/bucket/key", bytes(1 << 20))[0] == 200
+        node.wait_for_shards("/bucket/key")
         for number in (1, 2, 3):
             for shard in node.drive(number).glob("shards/**/*"):
                 if shard.is_file():

@@ -20,6 +20,7 @@ def test_an_object_that_cannot_be_read_to_its_end_costs_one_connection(tmp_path)
         client = Client(node.endpoint, node.access_key, node.secret_key)
         client.ask("PUT", "/bucket")
         assert client.ask("PUT", "/bucket/photo", os.urandom(16 << 20))[0] == 200
+        node.wait_for_shards("/bucket/photo")
         shards = [p for n in range(1, 4) for p in node.drive(n).glob("shards/*/*") if p.is_file()]
         assert len(shards) == 3
         for path in shards:  # of six, four are needed; the first chunk stays readable

@@ -64,9 +64,11 @@ def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
         bodies = {f"/bucket/{size}": random.Random(size).randbytes(size) for size in SIZES}
         for path, body in bodies.items():
             assert client.ask("PUT", path, body)[0] == 200
+            node.wait_for_shards(path)
         assert check_all(node) == 0
         damage(node, 1, 2)
-        assert check_all(node) == 2 * len(SIZES)
+        # The repair of what one drive has found may come upon the other's damage before that drive's check does.
+        assert len(SIZES) <= check_all(node) <= 2 * len(SIZES)
         wait_healed(node)
         assert check_all(node) == 0
         damage(node, 3, 4)  # now the repaired shards are needed
@@ -83,6 +85,7 @@ def test_what_is_beyond_repair_is_named_until_it_comes_back(tmp_path):
         client.ask("PUT", "/photos")
         body = random.Random(1).randbytes(300_000)
         assert client.ask("PUT", "/photos/summer/1.jpg", body)[0] == 200
+        node.wait_for_shards("/photos/summer/1.jpg")
         files = [path for number in (1, 2, 3) for path in shard_files(node, number)]
         sound = [path.read_bytes() for path in files]
         damage(node, 1, 2, 3)

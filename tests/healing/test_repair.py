@@ -49,6 +49,7 @@ class World:
         with trio.fail_after(60):
             while self.local.used or any(drive.unanswered for drive in self.drives):  # noqa: ASYNC110 - nobody tells
                 await trio.sleep(0.005)
+            await self.local.wait_for_commits()
 
     async def debt(self) -> int:
         await self.wait_for_writes()

@@ -68,6 +68,11 @@ class LocalStore:
     table: Table
     open_another: Callable[[], ObjectStore]  # as another process has it, over the same drives
 
+    async def wait_for_commits(self) -> None:
+        """Waits until the indexes show what the drives have decided, such as heal debt."""
+        for drive in self.drives:
+            await drive._commits.drain()
+
     @property
     def used(self) -> int:
         """Bytes of the buffer budget that are taken."""

@@ -10,29 +10,41 @@ from cluster.ids import NodeId
 from cluster.objects.model import Versioning
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import Query
+from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import make_layout, open_store
+from tests.waiting import until
 
 
 class Counting:
-    """A drive that counts the questions that it gets."""
+    """Counts the questions that the drives of a store get."""
 
-    def __init__(self, drive, asked):
-        self._drive, self._asked = drive, asked
+    def __init__(self):
+        self.asked, self._drives = [], []
 
-    def __getattr__(self, name):
-        return getattr(self._drive, name)
+    def wrap(self, _, inner):
+        asked = self.asked
 
-    def submit(self, request, reply):
-        if isinstance(request, Query):
-            self._asked.append(request.row)
-        self._drive.submit(request, reply)
+        class Drive(FaultyDrive):
+            def submit(self, request, reply):
+                if isinstance(request, Query):
+                    asked.append(request.row)
+                super().submit(request, reply)
+
+        self._drives.append(Drive(inner))
+        return self._drives[-1]
+
+    async def wait_for_writes(self):
+        """A write returns with a quorum. Each late drive makes what was read until then look old."""
+        await until(lambda: not any(drive.unanswered for drive in self._drives))
 
 
 def test_a_known_bucket_is_found_without_asking_drives(tmp_path):
     async def main():
-        asked = []
-        async with open_store(tmp_path, wrap=lambda _, drive: Counting(drive, asked)) as local:
+        counting = Counting()
+        asked = counting.asked
+        async with open_store(tmp_path, wrap=counting.wrap) as local:
             await local.store.create_bucket("b", "me", b"")
+            await counting.wait_for_writes()
             found = await local.store.get_bucket("b")
             asked.clear()
             assert await local.store.get_bucket("b") == found

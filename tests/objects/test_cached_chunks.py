@@ -14,6 +14,7 @@ from cluster.drives.local.file_ops import CachedFileOps
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import noise, open_store, put_request, read_all, read_range
+from tests.waiting import until
 
 MI = 1 << 20
 
@@ -49,6 +50,7 @@ async def open_cached(
     root: Path, *, cached_seconds: float = 60.0, **settings: float
 ) -> AsyncIterator[Cached]:
     settings["cached_seconds"] = cached_seconds  # a busy machine is no hung disk
+    settings |= {"straggler_min_seconds": 60.0, "straggler_max_seconds": 60.0}
     drives: list[CountingDrive] = []
 
     def wrap(_, drive):
@@ -136,7 +138,7 @@ async def test_a_hung_disk_delays_one_read_and_is_avoided_by_the_next(
                 for _ in range(5):
                     assert await read_all(cached.local.store, cached.bucket, b"key") == data
             running = cached.drives[1].inner._threads.running
-            assert running.count == 1
+            await until(lambda: running.count == 1)  # chores come and go
             assert running.oldest(0.0)[1] == "a read of a file"
             assert len(opened) == 1
         finally:

@@ -143,6 +143,7 @@ def flip(path: Path, offset: int) -> None:
 
 
 async def debts(local: LocalStore) -> list[int]:
+    await local.wait_for_commits()
     return [(await drive.status()).heal_debt for drive in local.drives]
 
 
@@ -238,7 +239,7 @@ async def test_buffers_of_a_body_are_gone_before_the_next_are_waited_for(tmp_pat
 async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
     tmp_path: Path, share: float
 ) -> None:
-    settings = attrs.evolve(QUICK, stall_seconds=0.6, hedge_share=share)
+    settings = attrs.evolve(PATIENT, stall_seconds=30.0 if share else 0.6, hedge_share=share)
     async with open_faulty(tmp_path, settings) as faulty:
         data = noise(MI)
         await faulty.local.store.put(faulty.bucket, b"key", put_request(data))
@@ -246,7 +247,7 @@ async def test_a_hedged_read_does_not_wait_for_a_stalled_drive(
             faulty.set("hung-reads", position)
             began = trio.current_time()
             assert await read_all(faulty.local.store, faulty.bucket, b"key") == data
-            assert (trio.current_time() - began < 0.5) == (share > 0)
+            assert (trio.current_time() - began < settings.stall_seconds) == (share > 0)
 
 
 async def test_a_slow_drive_is_left_out_and_owed_its_shard(tmp_path: Path) -> None:

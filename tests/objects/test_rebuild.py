@@ -21,10 +21,6 @@ async def put(cached, size):
     await store.put(cached.bucket, b"key", put_request(noise(size)))
     ref = store.context.key_ref(cached.bucket, b"key")
     (part,) = (await cached.local.table.read(ref)).state.live.parts
-    for position, drive in enumerate(cached.drives):
-        while await drive.stat_shard(part.data_id, position) is None:  # noqa: ASYNC110 - a straggler
-            await trio.sleep(0.01)
-        drive.reads = 0
     return (
         ref,
         part,
@@ -61,7 +57,7 @@ async def test_a_damaged_source_is_left_out_and_becomes_debt(tmp_path, is_cut):
         ref, part, files = await put(cached, MI)
         good = files[1].read_bytes()
         files[1].write_bytes(good[:100_000] + (b"" if is_cut else b"rotten" + good[100_006:]))
-        await lose_and_rebuild(cached, ref, replace(part, staged=0b111111), files, [0])
+        await lose_and_rebuild(cached, ref, part, files, [0])
         with trio.fail_after(60):
             while not (await cached.drives[1].status()).heal_debt:  # noqa: ASYNC110 - a commit
                 await trio.sleep(0.01)

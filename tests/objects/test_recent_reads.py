@@ -27,12 +27,14 @@ HOT = 4  # reads after which no drive is asked
 
 def test_a_hot_key_is_read_without_asking_drives_until_any_process_writes_to_it(tmp_path):
     async def main():
-        asked = []
-        async with open_store(tmp_path, wrap=lambda _, drive: Counting(drive, asked)) as local:
+        counting = Counting()
+        asked = counting.asked
+        async with open_store(tmp_path, wrap=counting.wrap) as local:
             here, there = local.store, local.open_another()
             bucket = await here.create_bucket("b", "me", b"")
             for data in (b"first", b"second", b"third"):
                 await here.put(bucket, b"key", put_request(data))
+                await counting.wait_for_writes()
                 for _ in range(HOT):
                     assert await read_all(there, bucket, b"key") == data
                 asked.clear()

@@ -13,6 +13,7 @@ from cluster.drives.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, 
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.threads import ReaderThread, WriterThread
 from cluster.drives.running import RunningCalls
+from tests.waiting import until
 
 
 class Disk:
@@ -76,12 +77,6 @@ def write(group, name, told):
     group.batch.ctl[name] = b""
     group.schedule()
     group.when_durable(group.seq, lambda durable: told.append((name, durable)))
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - what happens in a thread sets no event
-            await trio.sleep(0.001)
 
 
 async def test_a_tick_is_one_batch_and_what_comes_during_the_commit_is_the_next(commits, disk):

@@ -49,6 +49,7 @@ from tests.contracts.benches import (
     tombstone,
     uploading,
 )
+from tests.waiting import until
 
 LARGE = [bytes(BLOCK), b"the rest"]
 OUT = {DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG}
@@ -57,12 +58,6 @@ OUT = {DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG}
 @pytest.fixture
 def bench(tmp_path):
     return LocalBench(tmp_path)
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - what happens in a thread sets no event
-            await trio.sleep(0.005)
 
 
 def files_of(bench):
@@ -241,8 +236,7 @@ async def test_a_read_of_a_shard_that_is_being_collected_leaves_no_debt(bench):
         bench.tools.unlink = slow
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drive.collect)
-            await until(lambda: drive._rows._removing)
-            await trio.sleep(0.05)
+            await until(lambda: not files_of(bench))
             with pytest.raises(DriveError):
                 await drive.read_blocks(shard, 0, [len(block) for block in LARGE])
             await drive._commits.drain()
@@ -532,6 +526,7 @@ async def discard(drive, count):
         for shard in shards:
             nursery.start_soon(stage, drive, shard, [b"small"])
     drive._registers.rows.superseded.discard({shard.data_id for shard in shards})
+    await drive._commits.drain()
 
 
 async def test_garbage_goes_at_once_where_the_drive_would_soon_be_full(bench):

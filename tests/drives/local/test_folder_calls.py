@@ -15,13 +15,13 @@ from cluster.drives.local.start_plan import mark_formed
 from tests.drives.folders import plan_for
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def impatient(monkeypatch):
-    monkeypatch.setattr(folder_calls, "PATIENCE_SECONDS", 0.5)
+    monkeypatch.setattr(folder_calls, "PATIENCE_SECONDS", 1.0)
 
 
 @pytest.fixture
-def hung(formed):
+def hung(formed, impatient):
     """The second folder. Opening a copy of its format.json hangs until the test ends."""
     copies = [formed[1] / name for name in ("format.json", "format.json.1", "format.json.2")]
     for copy in copies:
@@ -38,7 +38,7 @@ def test_what_a_call_raises_is_raised_and_the_folder_can_be_asked_again(tmp_path
     assert call_for_folders(str, [tmp_path]) == {tmp_path: str(tmp_path)}
 
 
-def test_behind_a_call_that_hangs_no_others_pile_up(tmp_path):
+def test_behind_a_call_that_hangs_no_others_pile_up(tmp_path, impatient):
     hangs, works = tmp_path / "hangs", tmp_path / "works"
     gate, calls = threading.Event(), []
 

@@ -17,9 +17,10 @@ from cluster.errors import ConfigError
 from cluster.ids import DriveId
 from cluster.register.messages import Failed
 from tests.contracts.benches import BLOCK, LocalBench, ask, header, query, stage
+from tests.waiting import until
 
 LARGE = [bytes(BLOCK), b"the rest"]
-QUICK = {"guard_seconds": 0.02, "hung_seconds": 0.1}
+QUICK = {"guard_seconds": 0.02, "hung_seconds": 1.0}  # longer than a healthy call on a busy machine
 
 
 @pytest.fixture
@@ -46,12 +47,6 @@ def hang(tools, verb, gate):
 
     setattr(tools, verb, hanging)
     return arrived
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - what happens in a thread sets no event
-            await trio.sleep(0.005)
 
 
 @pytest.mark.parametrize("verb", ["append", "sync_file", "sync_directory"])
@@ -257,17 +252,17 @@ async def test_work_returns_its_result_or_its_error():
 
 async def test_the_age_of_work_counts_from_when_it_runs_and_not_from_when_it_waits(gate):
     threads = FileThreads()
-    second = threading.Event()
+    begun, second = threading.Event(), threading.Event()
     async with trio.open_nursery() as nursery:
         for _ in range(THREADS):
             nursery.start_soon(threads.run, lambda: gate.wait(120))
         await until(lambda: threads.running.count == THREADS)
         assert threads.running.oldest(10.0)[0] == 0
         assert threads.running.oldest(13.0)[0] == 3
-        nursery.start_soon(threads.run, lambda: second.wait(120))
+        nursery.start_soon(threads.run, lambda: begun.set() or second.wait(120))
         assert threads.running.oldest(14.0)[0] == 4
         gate.set()
-        await until(lambda: threads.running.count == 1)
+        await until(lambda: begun.is_set() and threads.running.count == 1)
         assert threads.running.oldest(15.0)[0] == 0
         assert threads.running.oldest(16.0)[0] == 1
         second.set()

@@ -15,13 +15,14 @@ class Named:
     """A handler that tells who it is, and what it got."""
 
     def __init__(self, name):
-        self.name, self.may_answer = name, trio.Event()
+        self.name, self.asked, self.may_answer = name, trio.Event(), trio.Event()
         self.may_answer.set()
 
     async def handle(self, head, body):
         got, buffer = b"", memoryview(bytearray(1000))
         while count := await body.readinto(buffer):
             got += buffer[:count]
+        self.asked.set()
         await self.may_answer.wait()
         return Response(status=200, body=self.name + b" " + head.path + b" " + got)
 
@@ -157,7 +158,7 @@ def test_clients_that_wait_when_the_node_stops_are_answered():
         async with open_pair() as (pair, connect), await connect() as client:
             pair.handlers[1].may_answer = trio.Event()
             await client.send_all(request(b"/b/b1"))
-            await trio.sleep(0.05)
+            await pair.handlers[1].asked.wait()
             pair.stop()
             pair.handlers[1].may_answer.set()
             answer = await read_answer(client, b"second /b/b1 ")

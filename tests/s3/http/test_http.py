@@ -22,6 +22,7 @@ from s3.http.server import (
     open_listeners,
 )
 from s3.messages import Response
+from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
 
@@ -192,12 +193,6 @@ async def serving(**settings):
         for stream in opened:
             stream.socket.close()
         nursery.cancel_scope.cancel()
-
-
-async def until(condition):
-    with trio.fail_after(60):
-        while not condition():  # noqa: ASYNC110 - the server tells nobody
-            await trio.sleep(0.01)
 
 
 async def until_closed(stream):
@@ -505,7 +500,7 @@ async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections()
         await ask(idle, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
         handler.gate = trio.Event()
         await working.send_all(b"GET /2 HTTP/1.1\r\nHost: h\r\n\r\n")
-        await trio.sleep(0.05)
+        await until(lambda: handler.waiting == 1)
         server.stop()
         assert await until_closed(idle) == b""
         handler.gate.set()
