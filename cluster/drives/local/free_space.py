@@ -3,6 +3,8 @@
 from cluster.drives.drive import FULL, DriveState, DriveUsage
 from cluster.drives.local.stage import ROW_SHARD_BYTES
 
+_COMMIT_BYTES = 64 << 10  # by which the commit of a shard may lengthen the log of the index
+
 
 class FreeSpace:
     """Compares the free space with the drive's reserve. Before the first measurement nothing is refused.
@@ -42,7 +44,8 @@ class FreeSpace:
             kept //= 4
         if self._reserved_bytes * self._workers + size > free - kept:
             return False
-        self._reserved_bytes += size
+        # What is left beside owed shards may be too little for the log of a second's commits.
+        self._reserved_bytes += size + is_owed * _COMMIT_BYTES
         return True
 
     def decide_state(self, state: DriveState) -> DriveState:

@@ -122,16 +122,17 @@ class Upkeep:
 
     async def measure(self) -> None:
         """Measure the free space, and set the drive's state by it. See FreeSpace."""
-        root = self._folder.root
-        try:
+        root, spare = self._folder.root, None
+        with suppress(DriveError):  # the index is busy: the next measurement will tell
+            spare = await self._rows.read(lambda index: index.spare_bytes())
+        try:  # last: what is written between this and the update is not counted
             total, free = await self._threads.run(lambda: self._files.free_bytes(root))
         except OSError as error:
             if not is_shortage(error):  # after a shortage the next measurement will tell
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
-        with suppress(DriveError):  # the index is busy: the next measurement will tell
-            spare = await self._rows.read(lambda index: index.spare_bytes())
+        if spare is not None:
             self._space.update(total, free, spare)
         state = self._space.decide_state(self._health.state)
         if state is not self._health.state:

@@ -23,6 +23,11 @@ def test_a_shard_that_the_drive_owes_may_take_more_of_the_reserve_than_records_d
     assert crowded.reserve(GIB // 2 - 1, is_owed=True)
 
 
+def test_owed_shards_leave_room_for_their_commits():
+    space = room(GIB // 2 + (1 << 20))
+    assert sum(space.reserve(1000, is_owed=True) for _ in range(1000)) == 16
+
+
 def test_workers_do_not_each_take_all_room_of_their_disk():
     space = FreeSpace(min_free_bytes=1000, min_free_ratio=0.0, workers=4)
     space.update(100_000, 1400, 0)
