@@ -13,7 +13,6 @@ import msgspec
 from cluster.clock import BALLOT_ZERO
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.index.rows import CheckKind
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.rows.reference_checks import CHECKS_AT_A_TIME
 from cluster.errors import ClusterError
@@ -28,7 +27,6 @@ from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes import PositionRef, complete_data
 
 _BEFORE_ALL = DataId(bytes(16))
-_UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
 
 
 def incomplete_positions(layout: Layout, node: NodeId) -> list[tuple[PositionRef, Position]]:
@@ -126,11 +124,10 @@ class Completion:
         self, place: PositionRef, drive: HostedDrive, unnamed: Collection[DataId]
     ) -> bool:
         """Whether the drive lacks a shard, or may be found to lack one."""
+        # In this order: a check that is decided meanwhile becomes debt.
+        if drive.reference_checks is None or await drive.reference_checks.has_undecided():
+            return True
         copier = Copier(self._table, place.set_id, self._settings)
         request = ListDebts(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
-        if not isinstance(page, DebtPage) or drive.reference_checks is None:
-            return True
-        if any(debt.data_id not in unnamed for debt in page.debts):
-            return True
-        return bool(await drive.reference_checks.due(CheckKind.OWN, 1, within_ms=_UNDECIDED_MS))
+        return not isinstance(page, DebtPage) or any(d.data_id not in unnamed for d in page.debts)

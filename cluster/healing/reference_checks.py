@@ -160,6 +160,7 @@ class ReferenceCheckWorker:
         settings = self._settings
         again = {
             BodyVerdict.OPEN: settings.reference_open_ms,
+            BodyVerdict.UNNAMED: settings.reference_later_ms,
             BodyVerdict.LATER: settings.reference_later_ms,
         }
         try:

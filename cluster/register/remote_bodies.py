@@ -54,6 +54,7 @@ class BodyVerdict(enum.Enum):
     FENCE = (
         "fence"  # the state is too old to tell: write it back at a fresh ballot, and check again
     )
+    UNNAMED = "unnamed"  # its PUT has failed, or is not over: check again later
     LATER = "later"  # nothing can be decided yet
 
 
@@ -192,4 +193,4 @@ def decide_body(
     if is_collectable(chosen, data_id, seen_chosen=check.seen, limits=limits):
         return BodyVerdict.COLLECT
     is_old = now_ms > data_id_hlc(data_id) + limits.max_put_ms + limits.op_ttl_ms
-    return BodyVerdict.FENCE if is_old else BodyVerdict.LATER
+    return BodyVerdict.FENCE if is_old else BodyVerdict.UNNAMED

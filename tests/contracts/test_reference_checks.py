@@ -194,6 +194,21 @@ async def test_an_old_body_that_no_record_names_gets_a_check(bench, monkeypatch)
         assert found == [shard.data_id for shard in (orphan, young, undecided)]
 
 
+@pytest.mark.parametrize("verdict", [BodyVerdict.UNNAMED, BodyVerdict.LATER])
+async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_failed_puts(
+    bench, verdict
+):
+    async with bench.open() as drive:
+        await drive.check_references([check(header(1), at(bench, 1))])
+        checks = checks_of(bench)
+        assert await checks.has_undecided()
+        (due,) = await checks.due(CheckKind.OWN)
+        checks.apply_verdict(due, verdict, 60_000)
+        assert await checks.has_undecided() == (verdict is BodyVerdict.LATER)
+        await drive.check_references([check(header(1), at(bench, 2))])  # a record has come
+        assert await checks.has_undecided()
+
+
 async def test_a_body_of_another_set_keeps_the_check_that_knows_its_home(bench):
     mine, remote = header(1), replace(header(2), home=HOME)
     async with bench.open() as drive:

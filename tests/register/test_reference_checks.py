@@ -122,8 +122,8 @@ def test_a_body_of_a_long_part_list_is_referred_to():
     [
         (check(), held(state(removed=[ID])), 2, BodyVerdict.COLLECT),
         (check(seen=True), held(state()), 2, BodyVerdict.COLLECT),
-        (check(), held(state()), 2, BodyVerdict.LATER),
-        (check(), held(state(), ms=AGE), 2, BodyVerdict.LATER),
+        (check(), held(state()), 2, BodyVerdict.UNNAMED),
+        (check(), held(state(), ms=AGE), 2, BodyVerdict.UNNAMED),
         (check(), held(state(), ms=AGE + 1), 2, BodyVerdict.COLLECT),
         (check(), held(state()), AGE + 1, BodyVerdict.FENCE),
         (check(), Register(BALLOT_ZERO, KeyState(), chosen=True), AGE + 1, BodyVerdict.FENCE),

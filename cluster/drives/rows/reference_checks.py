@@ -43,6 +43,8 @@ RECHECK_MS = 30 * 24 * 3_600_000
 _SPILLS_READ = 64  # of a key, for a page of bodies
 _SOON_MS = 60_000  # a version is committed that soon after its data came, as a rule
 _CHOICE_MS = 2_000  # an accepted state is chosen by then, as a rule
+_UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
+_UNNAMED_KEPT = 10_000
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 _encoder = msgspec.msgpack.Encoder()
 
@@ -69,6 +71,7 @@ class ReferenceChecks:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._now_ms, self._grace_ms = now_ms, grace_ms
         self._no_checks = {kind: NoWork(commits) for kind in CheckKind}
+        self._unnamed: set[DataId] = set()  # by their last verdict
 
     # -- outgoing checks: written with the registers' changes
 
@@ -105,6 +108,7 @@ class ReferenceChecks:
     def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
         batch, key = self._commits.batch, (int(kind), DataId(check.data_id))
         known = batch.checks.get(key)
+        self._unnamed.discard(key[1])
         if known is None or check.rank >= known.rank:
             row = CheckRow(self._now_ms() + delay_ms, check.rank, _encoder.encode(check))
             batch.checks[key] = row
@@ -170,6 +174,12 @@ class ReferenceChecks:
         end_read(not first)
         return [DueCheck(self._read(row), row) for row in rows]
 
+    async def has_undecided(self) -> bool:
+        """Whether a check may yet find that the drive lacks a shard which a record names now. Raises DriveError."""
+        limit = len(self._unnamed) + 1
+        found = await self.due(CheckKind.OWN, limit, within_ms=_UNDECIDED_MS)
+        return len(found) == limit or any(one.check.data_id not in self._unnamed for one in found)
+
     def _read(self, row: bytes) -> ReferenceCheck:
         check = _decoder.decode(row)
         is_dead = bucket_of(RowKey(check.owner)) in self._acceptor.control.dead
@@ -189,7 +199,10 @@ class ReferenceChecks:
         """
         batch, check = self._commits.batch, due.check
         data_id = DataId(check.data_id)
-        if verdict is BodyVerdict.COLLECT:
+        self._unnamed.discard(data_id)
+        if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
+            self._unnamed.add(data_id)
+        elif verdict is BodyVerdict.COLLECT:
             batch.garbage[data_id] = self._now_ms() + self._grace_ms
         elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN}:
             batch.debt[data_id, self._acceptor.position] = RowKey(check.owner)
