@@ -57,6 +57,7 @@ class CoreSettings:
     table: TableSettings | None = None
     objects: ObjectSettings | None = None
     access: LeaseSettings | None = None
+    is_restart: bool = True  # False: the drives are new
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     peers: PeerSettings | None = None
     server: ServingSettings | None = None
@@ -130,6 +131,7 @@ class Core:
         self.healing = Healing(
             me, self.agreement, self.table, self.layout_drives, self.membership.detector.is_routable, own, runtime.emit,
             settings.healing, lambda: self.store.requests,
+            count_outages=lambda: settings.is_restart + sum(peer.outages for peer in self.peers.known()),
         )  # fmt: skip
         completion = Completion(
             me, self.agreement, self.table, self.layout_drives, own, settings.healing

@@ -216,7 +216,7 @@ async def open_node(
         stack.callback(nursery.cancel_scope.cancel)
         core = Core(
             plan.node, layout, own=lambda: slots.by_id, transport=transport,
-            runtime=runtime, nursery=nursery, settings=_core_settings(config), upkeep=upkeep,
+            runtime=runtime, nursery=nursery, settings=_core_settings(config, plan), upkeep=upkeep,
             writes=counted,
         )  # fmt: skip
         await core.agreement.open()
@@ -322,11 +322,12 @@ def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSe
     )
 
 
-def _core_settings(config: Config) -> CoreSettings:
+def _core_settings(config: Config, plan: Plan) -> CoreSettings:
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
     # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
     peers = PeerSettings(ping_timeout_seconds=10.0) if config.peer_sockets else PeerSettings()
     return CoreSettings(
+        is_restart=not plan.is_new,
         objects=ObjectSettings(
             ack=ack,
             buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,

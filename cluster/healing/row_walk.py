@@ -4,10 +4,11 @@
     old tombstones               are purged on all drives once all hold them
     parts of closed uploads      are dropped on this drive
 
-The pace follows the work: the next page comes soon after one that found some, and otherwise after a long rest.
+The pace follows the work (healing.walk_pace). A row is missed without a hint only where a process has died, or could not
+be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -18,6 +19,7 @@ from cluster.drives.drive import ANSWERING, VOTING, Drive
 from cluster.errors import ClusterError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of
+from cluster.healing.walk_pace import WalkPace
 from cluster.ids import RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef
@@ -35,8 +37,8 @@ from cluster.register.keys import owner_row, part_upload
 from cluster.register.messages import Done, Learn, Query, Value
 from cluster.register.records import BOTTOM
 
-# Rests after a page, relative to its time. Some work stays: a full drive lacks rows until it has room again.
-_REST, _REST_AFTER_WORK = 100.0, 3.0
+# The time of a pass that expects no work, in units of `cleanup_seconds`: a day, or ten minutes.
+_PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
 
 
 class Walked(msgspec.Struct, frozen=True):
@@ -49,7 +51,11 @@ class Walked(msgspec.Struct, frozen=True):
 class RowWalk:
     """The walk over the rows of one set on one drive."""
 
-    def __init__(self) -> None:
+    def __init__(self, longest_rest: float, count_outages: Callable[[], int]) -> None:
+        self._paces = {
+            kind: WalkPace(n * longest_rest, longest_rest) for kind, n in _PERIODS.items()
+        }
+        self._count_outages, self._outages = count_outages, 0
         self._places: dict[RowKind, RowKey | None] = {}
         self._due: dict[RowKind, float] = {}  # Trio time of the next page
 
@@ -65,7 +71,11 @@ class RowWalk:
                 return await purge(copier, layout, drive, start, after_ms=purge_after_ms)
             return await drop_closed_parts(copier, drive, start)
 
-        longest = copier.settings.cleanup_seconds
+        before, self._outages = self._outages, self._count_outages()
+        members = copier.table.members_of(copier.set_id).drives
+        if self._outages != before or any(one.state not in VOTING for one in members):
+            for pace in self._paces.values():
+                pace.hurry()
         for kind in RowKind:
             begun, start = trio.current_time(), self._places.get(kind)
             if begun < self._due.get(kind, 0.0):
@@ -74,10 +84,11 @@ class RowWalk:
             if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # it has no uploads
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
-            now, rest = trio.current_time(), longest
-            if done.next not in {None, start}:
-                rest = (_REST_AFTER_WORK if done.rows else _REST) * (now - begun)
-            self._places[kind], self._due[kind] = done.next, now + min(rest, longest)
+            now, rest = trio.current_time(), copier.settings.cleanup_seconds
+            if done.next is None or done.next != start:
+                pace = self._paces[kind]
+                rest = pace.rest(now - begun, had_work=done.rows > 0, is_last=done.next is None)
+            self._places[kind], self._due[kind] = done.next, now + rest
         return max(0.0, min(self._due.values()) - trio.current_time())
 
 

@@ -3,6 +3,7 @@
 Each loop does one bounded round after the other: upkeep is not urgent, and must not slow down requests.
 """
 
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -71,8 +72,12 @@ class Healing:
         emit: Callable[[object], None],
         settings: HealingSettings,
         count_requests: Callable[[], int] = lambda: 0,
+        count_outages: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`count_requests`: how many requests of clients this node has begun."""
+        """`count_requests`: how many requests of clients this node has begun.
+
+        `count_outages`: how often this node or a peer was away, as far as this process knows.
+        """
         self._me, self._agreement, self._table = me, agreement, table
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
@@ -82,7 +87,9 @@ class Healing:
         )
         self.growth = GrowthDriver(me, agreement, table, layout_drives, is_routable, settings)
         self.spares = SparesDriver(agreement, table, layout_drives, self.growth, settings)
-        self._walks: dict[tuple[DriveId, int], RowWalk] = {}
+        self._walks: dict[tuple[DriveId, int], RowWalk] = defaultdict(
+            partial(RowWalk, settings.cleanup_seconds, count_outages)
+        )
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
         self._vanished: dict[int, VanishedBuckets] = {}
 
@@ -186,7 +193,7 @@ class Healing:
             if drive.state not in VOTING:
                 continue
             copier = Copier(self._table, set_id, self._settings)
-            walk = self._walks.setdefault((drive.drive_id, set_id), RowWalk())
+            walk = self._walks[drive.drive_id, set_id]
             is_first = self._is_first(layout, set_id, drive.drive_id)
             after_ms = self._settings.purge_after_ms * (1 if is_first else 2)
             pauses.append(await walk.step(copier, drive, layout, after_ms))

@@ -11,23 +11,22 @@ from tests.e2e.client import Client
 
 
 def idle(bench):
-    """One worker with six drives, some seconds after its start."""
-    seconds = 10 if bench.quick else 60
+    """One worker with six drives: some seconds after its start, and when it has objects to look after."""
     with bench.fresh_node() as node:
-        pid = node.node.process.pid
-        time.sleep(10)
-        reset_peak_rss(pid)
-        before = cpu_seconds(pid)
-        time.sleep(seconds)
-        cpu_us = round((cpu_seconds(pid) - before) / seconds * 1e6)
-        bench.add(
-            Row(
-                row="idle.node",
-                case="CPU for each second",
-                cpu_us=cpu_us,
-                rss_mib=peak_rss_mib(pid),
-            )
-        )
+        _measure_idle(bench, node, "idle.node", "CPU for each second")
+        count = 1000 if bench.quick else 20_000
+        node.put_many("idle-", count, 100)
+        _measure_idle(bench, node, "idle.filled", f"the same with {count:,} objects")
+
+
+def _measure_idle(bench, node, row, case):
+    pid, seconds = node.node.process.pid, 10 if bench.quick else 60
+    time.sleep(10)
+    reset_peak_rss(pid)
+    before = cpu_seconds(pid)
+    time.sleep(seconds)
+    cpu_us = round((cpu_seconds(pid) - before) / seconds * 1e6)
+    bench.add(Row(row=row, case=case, cpu_us=cpu_us, rss_mib=peak_rss_mib(pid)))
 
 
 def start(bench):

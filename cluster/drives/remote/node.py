@@ -103,6 +103,7 @@ class RemoteNode:
         self.dropped: set[DriveId] = set()  # drives that we asked for, and the peer has let go
         self._watermarks: rpc.Watermarks = {}
         self.is_up, self.reason = False, f"node {peer} has not answered yet"
+        self.outages = 0  # how often it has stopped to answer
         self.clock_ahead_ms: int | None = None  # of ours, as the last ping found; None: not known
         self._latency = SmoothedLatency()
         self._while_up: set[trio.CancelScope] = set()
@@ -163,6 +164,7 @@ class RemoteNode:
         is_new = reason != self.reason
         self.reason = reason
         if is_up is not self.is_up or (is_refused and is_new):
+            self.outages += self.is_up and not is_up
             self.is_up = is_up
             if not is_up:
                 for scope in self._while_up:

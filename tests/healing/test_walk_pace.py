@@ -1,0 +1,46 @@
+"""The walk over rows costs next to nothing until there is a reason to expect work."""
+
+import pytest
+import trio
+
+from cluster.healing.row_walk import RowWalk
+from cluster.healing.walk_pace import WalkPace
+from tests.healing.world import world
+
+DAY, PAGE = 86_400.0, 0.01
+
+
+def walk(pace, pages):
+    """The seconds of a pass without work, until its last page."""
+    seconds = sum(pace.rest(PAGE, had_work=False, is_last=False) for _ in range(pages))
+    assert pace.rest(PAGE, had_work=False, is_last=True) == 60
+    return seconds
+
+
+@pytest.mark.parametrize(("pages", "seconds"), [(10, 600), (10_000, DAY), (100_000, 100_000)])
+def test_a_pass_takes_its_period_unless_it_is_very_short_or_very_long(pages, seconds):
+    pace = WalkPace(DAY, 60)
+    assert walk(pace, pages) < 6 * seconds  # the first does not know how long it is
+    assert walk(pace, pages) == pytest.approx(seconds, rel=0.01)
+
+
+def test_after_work_the_walk_hurries_until_a_whole_pass_has_found_none():
+    pace = WalkPace(DAY, 60)
+    assert pace.rest(PAGE, had_work=True, is_last=False) == 3 * PAGE
+    assert [walk(pace, 10) for _ in range(3)] == [10, 10, 600]
+
+
+@pytest.mark.parametrize("trouble", ["none", "outage", "drive"])
+async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
+    async with world(rows=2) as w:
+        for number in range(9):
+            await w.put(b"%d" % number)
+        outages = []
+        rows = RowWalk(60.0, lambda: len(outages))
+        assert await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50
+        if trouble == "outage":
+            outages.append("a peer")
+        elif trouble == "drive":
+            w.drives[1].fail("broken")
+        await trio.sleep(60)
+        assert (await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50) == (trouble == "none")
