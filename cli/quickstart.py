@@ -24,19 +24,27 @@ def main() -> int:
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     root.mkdir(mode=0o700, exist_ok=True)
-    (state / ENDPOINT_FILE).unlink(missing_ok=True)
     command = [sys.executable, "-m", "cli.main", "node", "start", "--listen", listen]
     if not state.exists() and usable_cores() <= _FEW_CORES:
         os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     signal.signal(signal.SIGTERM, lambda *_: node.terminate())
     deadline = time.monotonic() + _START_SECONDS
-    while not (state / ENDPOINT_FILE).exists():
+    while not (endpoint := _find_endpoint(state, node.pid)):
         if node.poll() is not None or time.monotonic() > deadline:
             return _end(node)
         time.sleep(0.05)
-    _explain(json.loads((state / ENDPOINT_FILE).read_text())["s3"], state)
+    _explain(endpoint, state)
     return _end(node)
+
+
+def _find_endpoint(state: Path, pid: int) -> str:
+    """Finds where that node listens; empty: not yet. The file may be that of another one, running or killed."""
+    try:
+        found = json.loads((state / ENDPOINT_FILE).read_text())
+    except FileNotFoundError:
+        return ""
+    return str(found["s3"]) if found["pid"] == pid else ""
 
 
 def write_environment(folder: Path, state: Path, endpoint: str) -> Path:
