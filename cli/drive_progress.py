@@ -2,6 +2,7 @@
 
 import sys
 import time
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ from cli.exits import fail
 from cli.table import paragraph
 
 _LOOK_SECONDS = 1.0
+_STALLED_LOOKS = 10  # with the same number of missing shards: then the command asks why
 _LINE_SECONDS = 30.0  # between two lines where the output is no terminal
 
 
@@ -47,7 +49,7 @@ class Filling:
 
 def follow_filling(state: Path | None, drive: str, *, quiet: bool) -> bool:
     """Waits until a drive votes and has all shards of its position. False: the operator has left it to itself."""
-    filling = Filling(_now())
+    filling, debts = Filling(_now()), deque[int | None](maxlen=_STALLED_LOOKS)
 
     def look() -> str | None:
         row = next((one for one in ask(state, "/drives") if one["drive"] == drive), None)
@@ -55,9 +57,22 @@ def follow_filling(state: Path | None, drive: str, *, quiet: bool) -> bool:
             fail(
                 "the drive has no place any more: `storectl layout history` shows why", exits.FAILED
             )
+        debts.append(row["heal_debt"])
+        if debts[-1] and debts.count(debts[-1]) == _STALLED_LOOKS:
+            debts.clear()
+            _fail_for_lost_data(state)
         return None if row["is_complete"] else filling.describe(row, _now())
 
     return follow(look, "the new drive has all its data", quiet=quiet)
+
+
+def _fail_for_lost_data(state: Path | None) -> None:
+    if ask(state, "/heal")["lost"]:
+        fail(
+            "some objects are beyond repair now: `storectl heal status` names them. The new drive gets all other data by "
+            "itself. It is complete when their drives are back, or they are deleted",
+            exits.FAILED,
+        )
 
 
 def follow(look: Callable[[], str | None], end: str, *, quiet: bool) -> bool:

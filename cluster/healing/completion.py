@@ -24,7 +24,8 @@ from cluster.layout.quorum import Quorum, durable_shards
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import CheckPage, DebtPage, ListChecks, ListDebts
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.changes import PositionRef, complete_data
+from cluster.topology.changes import PositionRef, complete_data, position_at
+from cluster.topology.refusals import WrongStepError
 
 _BEFORE_ALL = DataId(bytes(16))
 
@@ -44,6 +45,12 @@ def others_know_all_bodies(layout: Layout, set_id: int, silent: Collection[int])
     positions = enumerate(layout.erasure_set(set_id).positions)
     unknown = sum(number in silent or not one.data_complete for number, one in positions)
     return unknown < min(durable_shards(layout.k, layout.n), Quorum(layout.n).accept)
+
+
+def _complete(layout: Layout, place: PositionRef, drive: DriveId) -> Layout:
+    if position_at(layout, place).drive != drive:
+        raise WrongStepError(f"{place} has gone to another drive meanwhile")
+    return complete_data(layout, place)
 
 
 class Completion:
@@ -80,7 +87,7 @@ class Completion:
                 if len(layout.sets) > 1 and not await self._take_over_checks(place, new):
                     continue
                 if not await self._owes(place, new, unnamed):
-                    change = partial(complete_data, place=place)
+                    change = partial(_complete, place=place, drive=position.drive)
                     await self._agreement.propose(self._table, change)
             except (ClusterError, DriveError):
                 continue  # the next step tries again

@@ -2,13 +2,12 @@
 
 import attrs
 
-from cluster.ids import SYSTEM_BUCKET, RowKey
+from cluster.ids import RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.age_rule import Limits
 from cluster.register.eras import ANY_EPOCH
-
-_AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")
+from cluster.register.keys import AFTER_SYSTEM
 
 
 @attrs.frozen(kw_only=True)
@@ -52,7 +51,7 @@ class HealingSettings:
 
 def span_of(set_id: int) -> tuple[RowKey, RowKey | None]:
     """The range of a set's rows in the index of its drives; SYSTEM: the system registers."""
-    return (RowKey(b""), _AFTER_SYSTEM) if set_id == SYSTEM else (_AFTER_SYSTEM, None)
+    return (RowKey(b""), AFTER_SYSTEM) if set_id == SYSTEM else (AFTER_SYSTEM, None)
 
 
 def healing_ref(row: RowKey, set_id: int) -> RegisterRef:

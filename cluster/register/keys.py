@@ -18,6 +18,7 @@ BUCKET_ID_BYTES = 16
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"
 KINDS = frozenset({_OBJECT, _PART, _SYSTEM, _SPILL})
 SPILL_ROW_BYTES = BUCKET_ID_BYTES + 1 + 16 + 2 * BALLOT_BYTES  # without the key
+AFTER_SYSTEM = RowKey(SYSTEM_BUCKET + b"t")  # behind the system registers, and before all others
 
 
 def object_row(bucket: BucketId, key: bytes) -> RowKey:

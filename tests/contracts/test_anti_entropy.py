@@ -541,6 +541,17 @@ async def test_a_hint_without_its_row_is_dropped(bench):
         assert not (await drive.status()).holds_hints
 
 
+async def test_a_hint_on_a_system_register_puts_no_shard_in_doubt(bench):
+    """It may stay for ever: the drive that missed the row may have left the system set."""
+    first, hints = at(bench, 1), ListHints(position=2, after=FIRST, stop=None, limit=10, epoch=1)
+    async with bench.open() as drive:
+        for row in (system_row(b"layout"), ROW):
+            await expect(drive, accept(first, live(first), row), Accepted)
+            await expect(drive, Learn(row=row, ballot=first, acceptors=0b011), Done)
+            assert RowAt(row, first) in (await expect(drive, hints, RowPage)).rows
+            assert (await drive.status()).holds_hints == (row == ROW)
+
+
 async def test_a_late_hint_does_not_replace_that_of_a_newer_state(
     bench,
 ):

@@ -207,6 +207,8 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
         assert await checks.has_undecided() == (verdict is BodyVerdict.LATER)
         await drive.check_references([check(header(1), at(bench, 2))])  # a record has come
         assert await checks.has_undecided()
+        await stage(drive, header(1), SMALL)  # on a busy store some check is always due
+        assert not await checks.has_undecided()
 
 
 async def test_a_body_of_another_set_keeps_the_check_that_knows_its_home(bench):

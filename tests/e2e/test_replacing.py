@@ -15,6 +15,7 @@ from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, lose_folder, running_node
 from tests.e2e.test_chaos import body_of, fill_small_drives
 from tests.e2e.test_growing import id_of, refused, said, wait_for
+from tests.e2e.test_upkeep import damage
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = {
@@ -148,6 +149,21 @@ def test_a_full_store_heals(tmp_path, workers):
             for n in stored:
                 assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
         wait_for(lambda: said(node, "heal", "status")["heal_debt"] == 0, 60)
+
+
+def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        with client_of(node) as client:
+            assert client.ask("PUT", "/bucket")[0] == 200
+            assert client.ask("PUT", "/bucket/lost", bytes(1 << 20))[0] == 200
+        node.wait_for_shards("/bucket/lost")
+        damage(node, 2)
+        pull(node, 1, put_in=True)
+        status, why = refused(node, "drive", "replace", "--yes")
+        assert (status, "beyond repair" in why) == (exits.FAILED, True)
+        with client_of(node) as client:
+            assert client.ask("DELETE", "/bucket/lost")[0] == 204
+        wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
 
 
 def test_a_disk_is_replaced_for_all_workers_of_a_node(tmp_path):

@@ -218,6 +218,10 @@ class IndexReads(Protocol):
         """Reference checks of a kind that are due, the oldest first, at most limit, as stored."""
         ...
 
+    def due_without_shard(self, until_ms: int, limit: int) -> list[DataId]:
+        """Bodies whose own check is due by then, and which have no shard here; at most limit."""
+        ...
+
     def checks_after(self, kind: int, after: DataId, limit: int) -> list[bytes]:
         """Reference checks of a kind for the bodies after this one, in order, at most limit, as stored."""
         ...

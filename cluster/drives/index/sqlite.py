@@ -350,6 +350,14 @@ class Index:
         sql = "SELECT packed FROM note WHERE kind=? AND due_ms <= ? ORDER BY due_ms LIMIT ?"
         return [packed for (packed,) in self._db.execute(sql, (kind, now_ms, limit))]
 
+    def due_without_shard(self, until_ms: int, limit: int) -> list[DataId]:
+        """See IndexReads."""
+        sql = (
+            f"SELECT data_id FROM note WHERE kind={CheckKind.OWN:d} AND due_ms <= ? AND NOT EXISTS "
+            "(SELECT 1 FROM shard WHERE data_id = note.data_id) ORDER BY due_ms LIMIT ?"
+        )
+        return [data_id for (data_id,) in self._db.execute(sql, (until_ms, limit))]
+
     def checks_after(self, kind: int, after: DataId, limit: int) -> list[bytes]:
         """See IndexReads."""
         sql = "SELECT packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"

@@ -38,6 +38,7 @@ from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.ids import DataId, DriveId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.age_rule import Limits
+from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Failed, Reply, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.runtime import Runtime
@@ -375,7 +376,7 @@ class MemoryDrive:
             drive=self.drive_id, path="memory", set_id=self._set_id, position=self._position, state=self.state,
             reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, room=1 << 39),
             heal_debt=self.disk.index.count_debt(self._forgiven),
-            holds_hints=self.disk.index.count("hint") > 0,
+            holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
         )  # fmt: skip
 
 

@@ -120,6 +120,12 @@ class MemoryIndex:
         )
         return [packed for _, _, packed in due[:limit]]
 
+    def due_without_shard(self, until_ms: int, limit: int) -> list[DataId]:
+        """See IndexReads."""
+        checks = self.checks.items()
+        due = {key[1] for key, row in checks if key[0] == CheckKind.OWN and row.due_ms <= until_ms}
+        return sorted(due - {data_id for data_id, _ in self.shards})[:limit]
+
     def checks_after(self, kind: int, after: DataId, limit: int) -> list[bytes]:
         """See IndexReads."""
         found = sorted(

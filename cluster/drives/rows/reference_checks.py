@@ -158,13 +158,11 @@ class ReferenceChecks:
 
     # -- due checks, and their results
 
-    async def due(
-        self, kind: CheckKind, limit: int = CHECKS_AT_A_TIME, *, within_ms: int = 0
-    ) -> list[DueCheck]:
-        """The checks that are due, or will be within a time; the oldest first. Raises DriveError."""
+    async def due(self, kind: CheckKind, limit: int = CHECKS_AT_A_TIME) -> list[DueCheck]:
+        """The checks that are due, the oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
-        now, end_read = self._now_ms() + within_ms, self._no_checks[kind].begin_read()
+        now, end_read = self._now_ms(), self._no_checks[kind].begin_read()
         rows, first = await self._reads.run(
             lambda index: (
                 index.due_checks(int(kind), now, limit),
@@ -176,9 +174,9 @@ class ReferenceChecks:
 
     async def has_undecided(self) -> bool:
         """Whether a check may yet find that the drive lacks a shard which a record names now. Raises DriveError."""
-        limit = len(self._unnamed) + 1
-        found = await self.due(CheckKind.OWN, limit, within_ms=_UNDECIDED_MS)
-        return len(found) == limit or any(one.check.data_id not in self._unnamed for one in found)
+        limit, until_ms = len(self._unnamed) + 1, self._now_ms() + _UNDECIDED_MS
+        found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
+        return len(found) == limit or not self._unnamed.issuperset(found)
 
     def _read(self, row: bytes) -> ReferenceCheck:
         check = _decoder.decode(row)

@@ -15,6 +15,7 @@ from cluster.drives.rows.no_work import NoWork
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import DataId, RowKey
+from cluster.register.keys import AFTER_SYSTEM
 
 _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
@@ -111,12 +112,13 @@ class ShardRows:
     async def count_debt(self, without: Collection[DataId]) -> tuple[int, bool]:
         """Count the shards that are owed, and tell whether there are hints for other drives.
 
-        Shards of the bodies in `without` do not count. Raises DriveError.
+        Shards of the bodies in `without` do not count, nor do hints on system registers: these have no shards, and
+        nobody asks for the hints of a former system set. Raises DriveError.
         """
         return await self.read(
             lambda index: (
                 index.count_debt(without),
-                bool(index.hints_after(RowKey(b""), None, 1)),
+                bool(index.hints_after(AFTER_SYSTEM, None, 1)),
             )
         )
 
