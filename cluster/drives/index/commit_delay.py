@@ -8,13 +8,11 @@ from collections.abc import Callable
 
 import trio
 
-_SHARE = (
-    0.75  # of the writers are waited for: the others give the event loop work during the commit
-)
+_SHARE = 0.75  # of the writers are waited for: the others keep the event loop busy meanwhile
 _MOST_WRITERS = 16  # that count: in a larger batch an object costs hardly less
 _FADING = 0.9  # of the number of writers, with each commit
-_FADING_IN_VAIN = 0.25  # with the second in a row that has waited in vain
-_COMMIT_TIMES, _MOST_SECONDS = 4, 0.025  # the longest wait
+_FADING_IN_VAIN = 0.6  # with the second in a row that has waited in vain
+_COMMIT_TIMES, _MOST_SECONDS = 4, 0.06  # the longest wait
 
 
 class CommitDelay:
