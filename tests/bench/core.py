@@ -80,8 +80,13 @@ class LoadedNode:
         assert 200 <= status < 300, f"{method} {path} was answered with {status}: {answer[:300]!r}"
         return answer
 
-    def put_many(self, prefix, count, size, clients=32, bucket="bench", *, in_chunks=False):
-        """Store `count` objects PREFIX0, PREFIX1, … of the same random bytes; `in_chunks`: as SDKs send them."""
+    def put_many(
+        self, prefix, count, size, clients=32, bucket="bench", *, in_chunks=False, seconds=ALL
+    ):
+        """Store `count` objects PREFIX0, PREFIX1, … of the same random bytes; `in_chunks`: as SDKs send them.
+
+        `seconds`: only as many as that time allows.
+        """
         body = os.urandom(size)
         if in_chunks:
             keys = self.node.access_key, self.node.secret_key
@@ -93,8 +98,10 @@ class LoadedNode:
             [put(path=f"/{bucket}/{prefix}{n}") for n in range(c, count, clients)]
             for c in range(min(clients, count))
         ]
-        measured = self.measure(batches, seconds=ALL)
-        assert measured.result.operations == count, "time was over before all was stored"
+        measured = self.measure(batches, seconds=seconds)
+        assert seconds != ALL or measured.result.operations == count, (
+            "time was over before all was stored"
+        )
         return measured
 
     def get_again(self, requests, clients, **more):

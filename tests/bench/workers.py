@@ -11,8 +11,8 @@ from tests.bench.report import Row
 
 COUNTS = (1, 2, 4)
 LARGE = 16
-SMALL = 1280
-GET_SECONDS = 0.7
+SMALL = 4000  # in a turn, at most
+GET_SECONDS, PUT_SECONDS = 0.7, 1.5
 
 
 def workers(bench):
@@ -20,14 +20,16 @@ def workers(bench):
     rounds = 4 if bench.quick else 16
     # In this order: the GETs read what was put.
     loads = {
-        "put-4k": (rounds, lambda node, n: node.put_many(f"small-{n}-", SMALL, 4 * KIB)),
-        "get-4k": (rounds, lambda node, _: _get(node, "small-0-", 1000, 16)),
+        "put-4k": (rounds, _put),
+        "get-4k": (rounds, lambda node, _: _get(node, "hot-", 1000, 16)),
         "put-16m": (rounds // 4, lambda node, n: node.put_many(f"large-{n}-", LARGE, 16 * MIB, 4)),
         "get-16m": (rounds, lambda node, _: _get(node, f"large-{rounds // 4 - 1}-", LARGE, 4)),
     }
     room, fours = len(COUNTS) * rounds // 4 * coded(LARGE * 16 * MIB), {}
     with contextlib.ExitStack() as stack:
         nodes = {n: stack.enter_context(bench.fresh_node(room, NODE_WORKERS=n)) for n in COUNTS}
+        for node in nodes.values():
+            node.put_many("hot-", 1000, 4 * KIB)
         for name, (times, load) in loads.items():
             found = {count: [] for count in COUNTS}
             for number in range(times):
@@ -52,6 +54,11 @@ def workers(bench):
             baseline="two workers",
         )
     )
+
+
+def _put(node, turn):
+    """All clients write until the turn is over. With a count for each, its last part would have only a few of them."""
+    return node.put_many(f"small-{turn}-", SMALL, 4 * KIB, seconds=PUT_SECONDS)
 
 
 def _get(node, prefix, count, clients):
