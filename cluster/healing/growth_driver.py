@@ -50,10 +50,10 @@ class GrowthDriver:
             now = self._agreement.current, self._layout_drives.free_drives()
             if now != seen:
                 seen, since = now, trio.current_time()
+            elif len(now[0].nodes) == 1 and not any(now[1].values()):
+                continue  # there is nothing to grow on
             elif trio.current_time() - since >= self._settings.grow_after_seconds:
-                with suppress(
-                    ClusterError
-                ):  # no quorum, or another change: the next check tries again
+                with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._grow(now[1])
 
     async def plan(self) -> Growth:

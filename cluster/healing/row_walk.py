@@ -20,7 +20,7 @@ from cluster.errors import ClusterError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of
 from cluster.healing.walk_pace import WalkPace
-from cluster.ids import RowKey
+from cluster.ids import DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.anti_entropy import (
@@ -51,13 +51,12 @@ class Walked(msgspec.Struct, frozen=True):
 class RowWalk:
     """The walk over the rows of one set on one drive."""
 
-    def __init__(self, longest_rest: float, count_outages: Callable[[], int]) -> None:
-        self._paces = {
-            kind: WalkPace(n * longest_rest, longest_rest) for kind, n in _PERIODS.items()
-        }
+    def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
+        """`pause`: seconds between two passes."""
+        now, phase = trio.current_time(), drive[0] / 256
+        self._paces = {kind: WalkPace(n * pause, pause, now, phase) for kind, n in _PERIODS.items()}
         self._count_outages, self._outages = count_outages, 0
         self._places: dict[RowKind, RowKey | None] = {}
-        self._due: dict[RowKind, float] = {}  # Trio time of the next page
 
     async def step(
         self, copier: Copier, drive: Drive, layout: Layout, purge_after_ms: int
@@ -76,20 +75,20 @@ class RowWalk:
         if self._outages != before or any(one.state not in VOTING for one in members):
             for pace in self._paces.values():
                 pace.hurry()
-        for kind in RowKind:
+        for kind, pace in self._paces.items():
             begun, start = trio.current_time(), self._places.get(kind)
-            if begun < self._due.get(kind, 0.0):
+            if begun < pace.due:
                 continue
             done = Walked(next=start)
             if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # it has no uploads
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
-            now, rest = trio.current_time(), copier.settings.cleanup_seconds
-            if done.next is None or done.next != start:
-                pace = self._paces[kind]
-                rest = pace.rest(now - begun, had_work=done.rows > 0, is_last=done.next is None)
-            self._places[kind], self._due[kind] = done.next, now + rest
-        return max(0.0, min(self._due.values()) - trio.current_time())
+            now, self._places[kind] = trio.current_time(), done.next
+            if start is not None and done.next == start:
+                pace.note_failure(now)
+            else:
+                pace.note_page(now - begun, now, had_work=done.rows > 0, is_last=done.next is None)
+        return max(0.0, min(pace.due for pace in self._paces.values()) - trio.current_time())
 
 
 async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> Walked:

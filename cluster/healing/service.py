@@ -3,7 +3,6 @@
 Each loop does one bounded round after the other: upkeep is not urgent, and must not slow down requests.
 """
 
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -81,15 +80,13 @@ class Healing:
         self._me, self._agreement, self._table = me, agreement, table
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
-        self._count_requests = count_requests
+        self._count_requests, self._count_outages = count_requests, count_outages
         self.layout_driver = LayoutDriver(
             me, agreement, table, layout_drives, is_routable, settings
         )
         self.growth = GrowthDriver(me, agreement, table, layout_drives, is_routable, settings)
         self.spares = SparesDriver(agreement, table, layout_drives, self.growth, settings)
-        self._walks: dict[tuple[DriveId, int], RowWalk] = defaultdict(
-            partial(RowWalk, settings.cleanup_seconds, count_outages)
-        )
+        self._walks: dict[tuple[DriveId, int], RowWalk] = {}
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
         self._vanished: dict[int, VanishedBuckets] = {}
 
@@ -193,7 +190,10 @@ class Healing:
             if drive.state not in VOTING:
                 continue
             copier = Copier(self._table, set_id, self._settings)
-            walk = self._walks[drive.drive_id, set_id]
+            walk = self._walks.get((drive.drive_id, set_id))
+            if walk is None:
+                walk = RowWalk(drive.drive_id, self._settings.cleanup_seconds, self._count_outages)
+                self._walks[drive.drive_id, set_id] = walk
             is_first = self._is_first(layout, set_id, drive.drive_id)
             after_ms = self._settings.purge_after_ms * (1 if is_first else 2)
             pauses.append(await walk.step(copier, drive, layout, after_ms))

@@ -30,7 +30,7 @@ class HealingSettings:
     replace_away_seconds: float = 3600.0  # ... or when it does not answer so long
     layout_seconds: float = 30.0  # between two reads of layout and orders, if no peer tells of news
     catch_up_seconds: float = 2.0  # between two rounds that bring missed rows to this node's drives
-    cleanup_seconds: float = 60.0  # the longest pause of the walk over rows
+    cleanup_seconds: float = 60.0  # between two passes of the walk over rows
     gone_buckets_seconds: float = (
         3600.0  # between two searches for deleted buckets of which drives do not know
     )

@@ -65,6 +65,8 @@ class Detector:
 
     def set_members(self, now: float, nodes: Collection[NodeId]) -> list[PeerStateChanged]:
         """Sets the nodes of the layout, this one included. A peer that is no longer among them has left."""
+        if not self.peers:
+            self._ticked_at = now  # a node that is alone ticks seldom, and is not late
         gone = [peer for node, peer in self.peers.items() if node not in nodes]
         changes = [change for peer in gone for change in self._apply(now, peer, PeerInput.REMOVED)]
         for peer in gone:
@@ -108,7 +110,9 @@ class Detector:
 
     def next_deadline(self, now: float) -> float:
         """The time by which `tick` and `due_pings` must be called again."""
-        soonest = min((peer.ping_at for peer in self.peers.values()), default=now + 1e9)
+        if not self.peers:
+            return now + 10 * self.settings.tick
+        soonest = min(peer.ping_at for peer in self.peers.values())
         return max(now, min(soonest, now + self.settings.tick))
 
     def heartbeat(self, now: float, epoch: int, layout: bytes = b"") -> Heartbeat:
@@ -199,7 +203,7 @@ class Detector:
         """Adjusts the health score. A late tick is this node's fault: the delay does not count as a peer's silence."""
         late = now - self._ticked_at - self.settings.tick
         self._ticked_at = now
-        if late > self.settings.lag:
+        if late > self.settings.lag and self.peers:
             self.score = min(self.score + 1, self.settings.max_score)
             self._better_at = now + self.settings.ping
             for peer in self.peers.values():

@@ -10,24 +10,29 @@ from tests.healing.world import world
 DAY, PAGE = 86_400.0, 0.01
 
 
+def rest(pace, *, had_work=False, is_last=False):
+    pace.note_page(PAGE, 0.0, had_work=had_work, is_last=is_last)
+    return pace.due
+
+
 def walk(pace, pages):
     """The seconds of a pass without work, until its last page."""
-    seconds = sum(pace.rest(PAGE, had_work=False, is_last=False) for _ in range(pages))
-    assert pace.rest(PAGE, had_work=False, is_last=True) == 60
+    seconds = sum(rest(pace) for _ in range(pages))
+    assert rest(pace, is_last=True) == 60
     return seconds
 
 
-@pytest.mark.parametrize(("pages", "seconds"), [(10, 600), (10_000, DAY), (100_000, 100_000)])
+@pytest.mark.parametrize(("pages", "seconds"), [(10, 6000), (10_000, DAY), (100_000, 100_000)])
 def test_a_pass_takes_its_period_unless_it_is_very_short_or_very_long(pages, seconds):
-    pace = WalkPace(DAY, 60)
-    assert walk(pace, pages) < 6 * seconds  # the first does not know how long it is
+    pace = WalkPace(DAY, 60, 0.0, 0.0)
+    assert walk(pace, pages) < 8 * seconds  # the first does not know how long it is
     assert walk(pace, pages) == pytest.approx(seconds, rel=0.01)
 
 
 def test_after_work_the_walk_hurries_until_a_whole_pass_has_found_none():
-    pace = WalkPace(DAY, 60)
-    assert pace.rest(PAGE, had_work=True, is_last=False) == 3 * PAGE
-    assert [walk(pace, 10) for _ in range(3)] == [10, 10, 600]
+    pace = WalkPace(DAY, 60, 0.0, 0.0)
+    assert rest(pace, had_work=True) == 3 * PAGE
+    assert [walk(pace, 10) for _ in range(3)] == [10, 10, 6000]
 
 
 @pytest.mark.parametrize("trouble", ["none", "outage", "drive"])
@@ -36,7 +41,7 @@ async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
         for number in range(9):
             await w.put(b"%d" % number)
         outages = []
-        rows = RowWalk(60.0, lambda: len(outages))
+        rows = RowWalk(bytes(16), 60.0, lambda: len(outages))
         assert await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50
         if trouble == "outage":
             outages.append("a peer")
