@@ -88,7 +88,7 @@ async def test_a_change_is_chosen_then_durable_then_in_force(autojump_clock):
         assert told == [(2, "node 4 joined"), (3, "node 5 joined")]
 
 
-async def test_of_two_changes_at_once_one_is_made(autojump_clock):
+async def test_two_changes_at_once_never_get_the_same_epoch(autojump_clock):
     async with world() as w:
         outcomes = []
 
@@ -102,12 +102,12 @@ async def test_of_two_changes_at_once_one_is_made(autojump_clock):
             for (agreement, table), node in zip(w.nodes[:2], (FOURTH, FIFTH), strict=True):
                 nursery.start_soon(propose, agreement, table, node)
         made = [o for o in outcomes if not isinstance(o, Exception)]
-        assert len(made) == 1
-        assert made[0].epoch == 2
+        # The loser tries again, and has a quorum if the winner's drive holds the new layout by then.
+        assert [layout.epoch for layout in made] in ([2], [2, 3])
+        assert len(made[-1].nodes) == len(LAYOUT.nodes) + len(made)
         winner = max((a for a, _ in w.nodes), key=lambda a: a.current.epoch)
         await w.tell_all(winner)
-        assert {a.current.epoch for a, _ in w.nodes} == {2}
-        assert {a.encoded for a, _ in w.nodes} == {encode_layout(made[0])}
+        assert {a.encoded for a, _ in w.nodes} == {encode_layout(made[-1])}
 
 
 class Overtaken:
