@@ -4,8 +4,8 @@
     old tombstones               are purged on all drives once all hold them
     parts of closed uploads      are dropped on this drive
 
-The pace follows the work (healing.walk_pace). A row is missed without a hint only where a process has died, or could not
-be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
+The pace follows the work (healing.walk_pace). A row is missed without a hint only where a process has died, or could
+not be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
 """
 
 from collections.abc import Callable, Sequence
