@@ -69,8 +69,8 @@ def follow_filling(state: Path | None, drive: str, *, quiet: bool) -> bool:
 def _fail_for_lost_data(state: Path | None) -> None:
     if ask(state, "/heal")["lost"]:
         fail(
-            "some objects are beyond repair now: `storectl heal status` names them. The new drive gets all other data by "
-            "itself. It is complete when their drives are back, or they are deleted",
+            "some objects are beyond repair now: `storectl heal status` names them. The new drive gets all other data "
+            "by itself. It is complete when their drives are back, or they are deleted",
             exits.FAILED,
         )
 
