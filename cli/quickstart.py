@@ -42,7 +42,7 @@ def _find_endpoint(state: Path, pid: int) -> str:
     """Finds where that node listens; empty: not yet. The file may be that of another one, running or killed."""
     try:
         found = json.loads((state / ENDPOINT_FILE).read_text())
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
         return ""
     return str(found["s3"]) if found["pid"] == pid else ""
 
