@@ -66,9 +66,12 @@ def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
             assert client.ask("PUT", path, body)[0] == 200
             node.wait_for_shards(path)
         assert check_all(node) == 0
+        for number in (1, 2):  # one at a time: else a repair may find damage before the check does
+            damage(node, number)
+            assert check_all(node) == len(SIZES)
+            wait_healed(node)
         damage(node, 1, 2)
-        # The repair of what one drive has found may come upon the other's damage before that drive's check does.
-        assert len(SIZES) <= check_all(node) <= 2 * len(SIZES)
+        assert check_all(node) >= len(SIZES)
         wait_healed(node)
         assert check_all(node) == 0
         damage(node, 3, 4)  # now the repaired shards are needed
