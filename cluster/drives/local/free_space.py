@@ -44,7 +44,7 @@ class FreeSpace:
             kept //= 4
         if self._reserved_bytes * self._workers + size > free - kept:
             return False
-        # What is left beside owed shards may be too little for the log of a second's commits.
+        # An owed shard also reserves room for its commit: else the index's log could fill the disk.
         self._reserved_bytes += size + is_owed * _COMMIT_BYTES
         return True
 

@@ -164,7 +164,7 @@ class Scrubber:
             await self._reach((leg, row.data_id))
             begun = trio.current_time()
         if not found:
-            # Whoever sees that the check is over finds its flaws in the index.
+            # The findings must be in the index before the status says that the check is over.
             await self._commits.committed(self._commits.newest)
             await self._reach((OVER, b"") if is_early else (EARLY_SHARDS, _BEFORE_ALL))
 

@@ -125,7 +125,7 @@ class Upkeep:
         root, spare = self._folder.root, None
         with suppress(DriveError):  # the index is busy: the next measurement will tell
             spare = await self._rows.read(lambda index: index.spare_bytes())
-        try:  # last: what is written between this and the update is not counted
+        try:  # the disk is asked last: the update forgets all reservations
             total, free = await self._threads.run(lambda: self._files.free_bytes(root))
         except OSError as error:
             if not is_shortage(error):  # after a shortage the next measurement will tell

@@ -158,14 +158,14 @@ class ReferenceChecks:
 
     # -- due checks, and their results
 
-    async def due(self, kind: CheckKind, limit: int = CHECKS_AT_A_TIME) -> list[DueCheck]:
-        """The checks that are due, the oldest first. Raises DriveError."""
+    async def due(self, kind: CheckKind) -> list[DueCheck]:
+        """A page of the checks that are due, the oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
         now, end_read = self._now_ms(), self._no_checks[kind].begin_read()
         rows, first = await self._reads.run(
             lambda index: (
-                index.due_checks(int(kind), now, limit),
+                index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
                 index.due_checks(int(kind), _NEVER_MS, 1),
             )
         )
