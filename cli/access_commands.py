@@ -8,8 +8,9 @@ from typing import IO
 import click
 
 from cli import exits, render
-from cli.asking import JSON, STATE, ask, show, tell
+from cli.asking import ask, show, tell
 from cli.exits import fail
+from cli.options import JSON, STATE
 from cli.quota_options import quota_options, set_quota
 
 

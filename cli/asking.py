@@ -5,21 +5,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import click
-
 from cli import admin_client, exits
 from cli.exits import fail
 
-STATE = click.option(
-    "--state",
-    envvar="STORECTL_STATE",
-    type=click.Path(path_type=Path),
-    help="The node's state folder (or STORECTL_STATE).",
-)
-JSON = click.option("--json", "as_json", is_flag=True, help="For scripts: JSON on standard output.")
-CONFIG_FILE = click.option(
-    "--config", "config_file", type=click.Path(path_type=Path), help="TOML file with settings."
-)
 _STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}
 
 

@@ -13,8 +13,9 @@ from cli import (
     render,
     sealing_key_commands,
 )
-from cli.asking import CONFIG_FILE, JSON, STATE, ask, show
+from cli.asking import ask, show
 from cli.exits import fail
+from cli.options import CONFIG_FILE, JSON, STATE
 from cluster.config import describe_settings, expand_drives, load_config
 from cluster.erasure.profile import parse_profile
 from cluster.errors import ConfigError

@@ -5,10 +5,11 @@ from pathlib import Path
 import click
 
 from cli import exits, render_drives
-from cli.asking import JSON, STATE, ask, show, tell
+from cli.asking import ask, show, tell
 from cli.disks import name_disk, workers_of
 from cli.drive_progress import follow_filling
 from cli.exits import fail
+from cli.options import JSON, STATE
 
 YES = click.option("--yes", is_flag=True, help="Do not ask.")
 NO_WAIT = click.option(

@@ -5,7 +5,8 @@ from pathlib import Path
 import click
 
 from cli import render_topology
-from cli.asking import JSON, STATE, ask, show, tell
+from cli.asking import ask, show, tell
+from cli.options import JSON, STATE
 
 
 @click.group()

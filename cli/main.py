@@ -17,30 +17,46 @@ _GROUPS = {
     "heal": ("cli.upkeep_commands", "heal"),
     "key": ("cli.access_commands", "key"),
     "layout": ("cli.layout_commands", "layout"),
-    "node": ("cli.node_commands", "node"),
+    "node": (__name__, "node"),
     "object": ("cli.cluster_commands", "object_group"),
     "policy": ("cli.access_commands", "policy"),
     "scrub": ("cli.upkeep_commands", "scrub"),
     "user": ("cli.access_commands", "user"),
 }
+_NODE_COMMANDS = {
+    "list": ("cli.node_commands", "node_list"),
+    "maintenance": ("cli.node_commands", "node_maintenance"),
+    "remove": ("cli.node_commands", "node_remove"),
+    "retire": ("cli.node_commands", "node_retire"),
+    "start": ("cli.start_command", "node_start"),
+    "token": ("cli.node_commands", "node_token"),
+}
 
 
-class _Groups(Mapping[str, click.Command]):
-    """Loads a group of commands when it is used: a node would keep the others in memory for all its life."""
+class _Commands(Mapping[str, click.Command]):
+    """Loads a command when it is used: a node would keep the others in memory for all its life."""
 
-    def __getitem__(self, group: str) -> click.Command:
-        module, name = _GROUPS[group]
+    def __init__(self, places: Mapping[str, tuple[str, str]]) -> None:
+        self._places = places
+
+    def __getitem__(self, word: str) -> click.Command:
+        module, name = self._places[word]
         command: click.Command = getattr(importlib.import_module(module), name)
         return command
 
     def __iter__(self) -> Iterator[str]:
-        return iter(_GROUPS)
+        return iter(self._places)
 
     def __len__(self) -> int:
-        return len(_GROUPS)
+        return len(self._places)
 
 
-@click.group(commands=_Groups(), context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(commands=_Commands(_NODE_COMMANDS))
+def node() -> None:
+    """Run a node, let others join, and see who is there."""
+
+
+@click.group(commands=_Commands(_GROUPS), context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(package_name="storectl")
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.

@@ -8,8 +8,9 @@ from typing import Any
 import click
 
 from cli import exits, render
-from cli.asking import JSON, STATE, ask, show, tell
+from cli.asking import ask, show, tell
 from cli.exits import fail
+from cli.options import JSON, STATE
 from cluster.errors import ConfigError, SealedError
 from cluster.secrets import check_private, open_backup, seal_backup, write_private
 from cluster.state_folder import StateFolder

@@ -15,10 +15,11 @@ import click
 
 from cli import exits
 from cli.admin_client import AdminError
-from cli.asking import JSON, STATE, ask, show
+from cli.asking import ask, show
 from cli.chaos import faults
 from cli.disks import name_disk, workers_of
 from cli.exits import fail
+from cli.options import JSON, STATE
 from cluster.state_folder import ENDPOINT_FILE
 
 _OWN_STORE = click.option(

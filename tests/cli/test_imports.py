@@ -14,9 +14,15 @@ def modules_with(module: str, then: str = "pass") -> set[str]:
 
 
 def test_a_command_does_not_wait_until_a_node_is_loaded():
-    loaded = modules_with("cli.main", "dict(cli.main.main.commands)")
+    loaded = modules_with("cli.main", "dict(cli.main.main.commands), dict(cli.main.node.commands)")
     assert "cli.access_commands" in loaded
     assert not loaded & {"trio", "apsw", "cluster.node", "cli.serve"}
+
+
+def test_the_start_of_a_node_loads_no_other_command():
+    loaded = modules_with("cli.main", "cli.main.node.commands['start']")
+    assert "cli.start_command" in loaded
+    assert not loaded & {"cli.node_commands", "cli.asking", "storectl.testing"}
 
 
 def test_a_node_loads_no_command_line():
