@@ -176,7 +176,7 @@ class Attempt:
         if isinstance(step, Send):
             assert isinstance(step.message, Accept)
             self._sent = step.message
-            self._round.shielded = True
+            self._round.shielded, self._round.on_hedge = True, None
             self._broadcast(step.message, range(len(self._members.drives)))
         else:
             self._ended = step

@@ -5,6 +5,7 @@ has enough answers. There is no nursery and no cancel scope per operation: at th
 would cost more than the operation.
 """
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -14,7 +15,8 @@ import trio
 from cluster.drives.drive import Drive
 from cluster.register.messages import Reply, Request
 
-TICK_SECONDS = 0.02
+TICK_SECONDS = 0.02  # between two checks of all rounds, at least
+_LATENESS = 0.25  # of their delay, that calls may wait for later ones
 
 OnReply = Callable[
     [int, Reply], bool
@@ -73,6 +75,11 @@ class Round:
         """Whether there are enough answers."""
         return self._done
 
+    @property
+    def due(self) -> float:
+        """When the timer has to hedge or end the round."""
+        return self.deadline if self.on_hedge is None else min(self.deadline, self.hedge_at)
+
     def reopen(self) -> None:
         """Lets `wait` wait again, for further answers."""
         self._done = False
@@ -111,20 +118,26 @@ class Round:
 
 
 class RoundTimer:
-    """Ends rounds at their deadlines, and hedges those that wait too long, with one task for all."""
+    """Ends rounds at their deadlines, and hedges those that wait too long, with one task for all.
+
+    It wakes only when something is due: a wake-up costs a tenth of a small PUT.
+    """
 
     def __init__(self) -> None:
         self._rounds: dict[Round, None] = {}
         self._calls: deque[tuple[float, Callable[[], None]]] = deque()
-        self._needed = trio.Event()
+        self._slack = 0.0  # seconds that the calls may be late
+        self._sleep = trio.CancelScope()
+        self._checked_at = -math.inf
+        self._due = math.inf  # the earliest time for which a round or a call has asked
         self._is_stopped = False
 
     def add(self, waiting: Round) -> bool:
         """Serves a round until `discard`; False: the timer has stopped."""
         if self._is_stopped:
             return False
-        self._needed.set()
         self._rounds[waiting] = None
+        self._wake_by(waiting.due)
         return True
 
     def discard(self, waiting: Round) -> None:
@@ -133,34 +146,42 @@ class RoundTimer:
 
     def call_later(self, seconds: float, call: Callable[[], None]) -> None:
         """Calls `call` after about `seconds`. All callers must use the same delay, which keeps the queue in order."""
-        self._needed.set()
-        self._calls.append((trio.current_time() + seconds, call))
+        due, self._slack = trio.current_time() + seconds, seconds * _LATENESS
+        self._calls.append((due, call))
+        self._wake_by(due + self._slack)
+
+    def _wake_by(self, due: float) -> None:
+        if due < self._due:
+            self._due = due
+            self._sleep.deadline = max(due, self._checked_at + TICK_SECONDS)
 
     async def run(self) -> None:
-        """Checks every round each tick, and sleeps while there is none.
+        """Checks all rounds whenever one is due.
 
         All rounds end when this ends. Else the shielded rounds of commits would keep the node from stopping.
         """
         self._is_stopped = False
         try:
-            await self._run()
+            while True:
+                self._check(trio.current_time())
+                with self._sleep:
+                    await trio.sleep_forever()
         finally:
             self._is_stopped = True
             for waiting in list(self._rounds):
                 waiting.expire()
 
-    async def _run(self) -> None:
-        while True:
-            if not self._rounds and not self._calls:
-                self._needed = trio.Event()
-                await self._needed.wait()
-            await trio.sleep(TICK_SECONDS)
-            now = trio.current_time()
-            while self._calls and self._calls[0][0] <= now:
-                self._calls.popleft()[1]()
-            for waiting in list(self._rounds):
-                if waiting.on_hedge is not None and now >= waiting.hedge_at:
-                    hedge, waiting.on_hedge = waiting.on_hedge, None
-                    hedge()
-                if now >= waiting.deadline:
-                    waiting.expire()
+    def _check(self, now: float) -> None:
+        self._sleep, self._checked_at, self._due = trio.CancelScope(), now, math.inf
+        while self._calls and self._calls[0][0] <= now:
+            self._calls.popleft()[1]()
+        if self._calls:
+            self._wake_by(self._calls[0][0] + self._slack)
+        for waiting in list(self._rounds):
+            if waiting.on_hedge is not None and now >= waiting.hedge_at:
+                hedge, waiting.on_hedge = waiting.on_hedge, None
+                hedge()
+            if now >= waiting.deadline:
+                waiting.expire()
+            else:
+                self._wake_by(waiting.due)

@@ -4,6 +4,7 @@ A commit costs a drive five times as much CPU as one more object in it. The wait
 is short on an idle machine, and long where processes wait for cores. One or two writers never wait.
 """
 
+import math
 from collections.abc import Callable
 
 import trio
@@ -43,23 +44,27 @@ class SharedAlarm:
 
     def __init__(self) -> None:
         self._calls: dict[Callable[[], None], None] = {}
-        self._scope = trio.CancelScope()
+        self._sleep = trio.CancelScope()
+        trio.lowlevel.spawn_system_task(self._run)
 
     def add(self, call: Callable[[], None], seconds: float) -> None:
         """Calls back, once, however often it is added. `call` must not raise."""
         if not self._calls:
-            self._scope = trio.move_on_at(trio.current_time() + seconds)
-            trio.lowlevel.spawn_system_task(self._ring, self._scope)
+            self._sleep.deadline = trio.current_time() + seconds
         self._calls[call] = None
 
     def discard(self, call: Callable[[], None]) -> None:
-        """Forgets a call."""
-        self._calls.pop(call, None)
+        """Forgets a call. Mostly the writers come in time, and then the alarm wakes nobody."""
+        if call in self._calls:
+            del self._calls[call]
+            if not self._calls:
+                self._sleep.deadline = math.inf
 
-    async def _ring(self, scope: trio.CancelScope) -> None:
-        with scope:
-            await trio.sleep_forever()
-        if scope is self._scope:
+    async def _run(self) -> None:
+        while True:
+            with self._sleep:
+                await trio.sleep_forever()
+            self._sleep = trio.CancelScope()
             calls, self._calls = self._calls, {}
             for call in calls:
                 call()
