@@ -14,6 +14,7 @@ BEAT_SECONDS: Final = 0.4
 _SILENT_BEATS = 4  # a peer that has said nothing for 1.6 to 2 seconds is dead
 # On the same machine the end of a process closes its sockets at once. Silence only tells that the machine is busy.
 _SILENT_BEATS_HERE = 25
+_UNASKED_BEATS_HERE = 13  # before a ping: mostly the calls between the nodes suffice
 Key = tuple[NodeId, Traffic]
 
 
@@ -115,5 +116,5 @@ class Links:
             elif entry.spare > _SILENT_BEATS:
                 entry.is_given_up = True
                 link.close("there is another connection")
-            elif entry.silent > entry.most_silent // 5:  # on one machine, mostly the calls suffice
+            elif entry.silent > (_UNASKED_BEATS_HERE if entry.medium is Medium.UNIX else 0):
                 link.ping()
