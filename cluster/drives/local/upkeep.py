@@ -23,6 +23,7 @@ from cluster.supervision import run_isolated
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
+_MOST_LOG_SHARES = 4  # of `checkpoint_bytes`, for as many workers: a shorter log is not worth the syncs of a checkpoint
 
 
 class Upkeep:
@@ -143,7 +144,8 @@ class Upkeep:
             return
         # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
         file_limit = self._space.usage.total // _LOG_SHARE // self._settings.workers
-        limit = min(self._settings.checkpoint_bytes, file_limit // 2)
+        shares = min(self._settings.workers, _MOST_LOG_SHARES)
+        limit = min(self._settings.checkpoint_bytes // shares, file_limit // 2)
         if self._health.state in FULL:
             limit = 0  # every page of the log counts now
         durable = self._commits.durable
