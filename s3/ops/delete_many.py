@@ -22,6 +22,7 @@ DELETE, DELETE_VERSION = "s3:DeleteObject", "s3:DeleteObjectVersion"
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20
 _AT_A_TIME = 128
+_TURN_SECONDS = 0.001  # of checking permissions, before other requests go on
 _CONDITIONS: Mapping[str, Callable[[str, str], Precondition]] = {
     "ETag": lambda text, _: match(text),
     "Size": size_condition,
@@ -76,9 +77,12 @@ async def delete_objects(context: Context, request: S3Request) -> Response:
         )
     entries, quiet = await parse_long(context, parse_delete, await body.read_all(_MAX_BODY_BYTES))
     outcomes: list[S3Error | Version | None] = []
+    turn_ends = 0.0
     for entry in entries:
+        if trio.current_time() >= turn_ends:  # a long policy may take milliseconds for each key
+            await trio.lowlevel.checkpoint()
+            turn_ends = trio.current_time() + _TURN_SECONDS
         outcomes.append(_refusal(request, entry))
-        await trio.lowlevel.checkpoint()  # a long policy may take milliseconds for each key
     if not all(outcomes):
         await _delete_all(context, request, entries, outcomes)
     xml = ""

@@ -9,6 +9,7 @@ a path once and normalises nothing.
 import functools
 import hmac
 import re
+import string
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
@@ -23,6 +24,7 @@ from s3.messages import Headers, RequestHead, decode_header
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
+_PLAIN_PATH = f"{string.ascii_letters}{string.digits}/-_.~".encode()  # needs no encoding
 MAX_SKEW_SECONDS = 15 * 60
 MAX_EXPIRES_SECONDS = 7 * 24 * 3600
 EMPTY_SHA256 = sha256(b"").hexdigest()
@@ -389,9 +391,10 @@ def canonical_request(head: RequestHead, signed: Signed) -> str:
     )
 
 
-@functools.lru_cache(maxsize=4096)
 def canonical_path(path: bytes) -> str:
     """Encodes the path exactly once, whichever characters the client had encoded."""
+    if not path.strip(_PLAIN_PATH):
+        return path.decode()
     return quote(unquote_to_bytes(path), safe="/-_.~")
 
 

@@ -32,9 +32,7 @@ class HeadRow(msgspec.Struct, frozen=True, gc=False):
     @property
     def crc(self) -> int:
         """CRC32C of everything but the flags, which LEARN changes in place. Each page has a checksum as well."""
-        return crc32c.crc32c(
-            self.bodies, crc32c.crc32c(self.state, crc32c.crc32c(self.row + self.ballot.pack()))
-        )
+        return crc32c.crc32c(self.row + self.ballot.pack() + self.state + self.bodies)
 
 
 class ShardRow(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ by one statement, and the trigger for this kind of change does the rest.
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, TypeAlias
 
 import apsw
@@ -15,11 +16,11 @@ from cluster.drives.index.rows import Batch, CheckKind, HeadRow, body_crc
 from cluster.register.messages import CHOSEN
 
 (
-    _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _PUT_BODY, _DROP_HEAD, _DROP_BODY, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
+    _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
     _DROP_SHARD, _PUT_DEBT, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE,
 ) = range(23)  # fmt: skip
-_LAST_FREQUENT = _PUT_CONTROL  # a commit of small objects has the kinds up to this one
+_LAST_FREQUENT = _DROP_BODY  # writes and deletions of small objects have the kinds up to this one
 _TRIGGERS = {
     _PUT_HEAD: (  # with a new body, which most of them have
         "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f); "
@@ -77,17 +78,18 @@ def create_triggers(db: apsw.Connection) -> None:
 
     SQLite asks every trigger of a view about every row, so the rare kinds have a view of their own.
     """
-    db.execute("PRAGMA temp_store=MEMORY")  # SQLite collects the rows before the triggers run
-    db.execute(
+    run = partial(db.execute, can_cache=False)
+    run("PRAGMA temp_store=MEMORY")  # SQLite collects the rows before the triggers run
+    run(
         "CREATE TEMP VIEW change(kind, a, b, c, d, e, f, g, h, i) AS SELECT 0, 0, 0, 0, 0, 0, 0, 0, 0, 0"
     )
-    db.execute("CREATE TEMP VIEW rare_change(kind, a, b, c, d, e, f) AS SELECT 0, 0, 0, 0, 0, 0, 0")
+    run("CREATE TEMP VIEW rare_change(kind, a, b, c, d, e, f) AS SELECT 0, 0, 0, 0, 0, 0, 0")
     for kind, sql in _TRIGGERS.items():
         view = "change" if kind <= _LAST_FREQUENT else "rare_change"
-        db.execute(
+        run(
             f"CREATE TEMP TRIGGER change_{kind} INSTEAD OF INSERT ON {view} WHEN new.kind={kind} BEGIN {sql}; END"
         )
-    db.execute(
+    run(
         f"CREATE TEMP TRIGGER pass_on INSTEAD OF INSERT ON change WHEN new.kind>{_LAST_FREQUENT} "
         "BEGIN INSERT INTO rare_change VALUES (new.kind, new.a, new.b, new.c, new.d, new.e, new.f); END"
     )
