@@ -2,6 +2,7 @@
 
 import ctypes
 import gc
+import io
 import os
 import random
 import resource
@@ -21,12 +22,13 @@ from cluster.threads import run_in_thread
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for work that needs the processor: drives have their own threads
 _CALLS_SHOWN = 6
+_RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
 _FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
 def share_heaps() -> None:
-    """Lets all threads allocate from two heaps, if the C library is glibc.
+    """Lets all threads allocate from two heaps, if the C library is glibc. Must be called before threads start.
 
     By default each thread has a heap of its own, which never shrinks below its peak: that costs a fifth of the node's
     memory. And a heap gives free memory back at once. Each chunk of a PUT then had to get it again, page by page.
@@ -117,11 +119,28 @@ def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
     return found
 
 
+class BufferedRandom(random.SystemRandom):
+    """Draws the system's random bytes many at a time. For any thread, but not for both sides of a fork.
+
+    Each write needs an id or two, and each system call lets other threads take the interpreter's lock.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._unused = io.BytesIO()
+
+    def randbytes(self, n: int) -> bytes:
+        """See random.Random."""
+        while len(drawn := self._unused.read(n)) < n:
+            self._unused = io.BytesIO(os.urandom(max(n, _RANDOM_BYTES)))
+        return drawn
+
+
 class Machine:
     """Implements cluster.runtime.Runtime with the real clock, randomness and threads."""
 
     def __init__(self, listener: Callable[[object], None]) -> None:
-        self.rng: random.Random = random.SystemRandom()
+        self.rng: random.Random = BufferedRandom()
         self._listener = listener
         self._threads = trio.CapacityLimiter(_THREADS)
         self._io_threads = trio.CapacityLimiter(_THREADS)

@@ -5,7 +5,7 @@ import json
 import os
 import random
 import signal
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,6 +15,7 @@ import trio
 
 from cli import admin_socket
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
+from cli.idle_memory import free_memory_when_idle
 from cli.log import Log, open_log
 from cli.machine import (
     Machine,
@@ -22,7 +23,6 @@ from cli.machine import (
     calm_collector,
     deadline,
     files_for_clients,
-    share_heaps,
     waiting_tasks,
     wake_threads_gently,
 )
@@ -60,7 +60,6 @@ async def serve(
     `process`: this one among the workers of the node; None: it has no others.
     """
     os.umask(0o077)  # small objects lie in the index in the clear
-    share_heaps()
     wake_threads_gently()
     allow_many_files()
     options = options if options is not None else StartOptions()
@@ -126,9 +125,10 @@ class _Running:
                     gateway, settings, emit=log, certificate=certificate, handover=handover
                 )
                 self._servers = [s3_server, admin]
-                services = {
+                services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine, log).run,
                     "damaged indexes": IndexRenewal(node, log).run,
+                    "idle memory": functools.partial(free_memory_when_idle, node.core.drop_caches),
                 }
                 async with trio.open_nursery() as upkeep:
                     upkeep.start_soon(keep_all_running, services, log)

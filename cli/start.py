@@ -10,7 +10,7 @@ import trio
 
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
-from cli.machine import hold_standard_streams
+from cli.machine import hold_standard_streams, share_heaps
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
@@ -33,6 +33,7 @@ def start_node(
 ) -> None:
     """Runs a node until it is stopped."""
     hold_standard_streams()
+    share_heaps()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)

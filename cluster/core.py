@@ -205,6 +205,12 @@ class Core:
                 )
         return ""
 
+    def drop_caches(self) -> None:
+        """Free the memory that only makes requests faster."""
+        self.store.drop_caches()
+        for drive in self._own().values():
+            drive.drop_caches()
+
     def _invalidate(self, names: Sequence[bytes]) -> None:
         """Drop what this node remembers of system documents that have changed."""
         self.credentials.invalidate(names)

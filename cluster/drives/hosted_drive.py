@@ -36,6 +36,10 @@ class HostedDrive(Drive, Protocol):
         """Leaves the heal debt for these bodies out of the status: no record names them now, so nobody misses them."""
         ...
 
+    def drop_caches(self) -> None:
+        """Frees the memory that only makes requests faster. Safe at any time."""
+        ...
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """Compare the commits with a watermark that a peer has stored. A drive that was rolled back becomes FAULTY."""
         ...

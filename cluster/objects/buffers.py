@@ -82,14 +82,18 @@ class BufferPool:
             offers.pop(holder, None)
 
     def recycle(self, buffer: memoryview) -> None:
-        """Keeps a buffer for later requests. Its bytes of the budget are given back apart from this."""
+        """Keeps a buffer for later requests, if the budget has room. Its own bytes must have been given back before."""
         size = len(buffer)
         self._free[size] = [
             *self._free.pop(size, ()),
             buffer,
         ]  # the size that was used last is last
         self._kept += size
-        self._drop_free(self._budget // 2)
+        self._drop_free(min(self._budget // 2, self._left))
+
+    def drop_free_buffers(self) -> None:
+        """Drops all buffers that were kept for later requests."""
+        self._drop_free(0)
 
     def _drop_free(self, most: int) -> None:
         """Drops free buffers until `most` bytes are left. Those of a size that nobody has used for long go first."""
@@ -203,9 +207,9 @@ class Lease:
         """Removes a holder."""
         self._holders -= 1
         if not self._holders:
+            self._pool.unreserve(len(self._memory))
             if self._reusable:
                 self._pool.recycle(self._memory)
-            self._pool.unreserve(len(self._memory))
 
     def abandon(self) -> None:
         """Removes a holder that may still read the buffer, as a hanging write does: no other request gets it."""

@@ -384,9 +384,9 @@ class _Run:
     def free(self, pool: BufferPool) -> None:
         """Gives the memory back to the pool. Nobody reads the buffers any more."""
         pooled, self._loaded = self._loaded.pooled, _Loaded([])
+        pool.unreserve(self.piece.held_bytes)
         if pooled is not None:
             pool.recycle(pooled)
-        pool.unreserve(self.piece.held_bytes)
 
 
 def _content_of(part: Part) -> _Content:

@@ -82,6 +82,13 @@ class RecentReads:
             self._put(ref.row, _Kept(stamp, reading, cost))
             self._kept.move_to_end(ref.row, last=False)  # the first to go
 
+    def clear(self) -> None:
+        """Forgets all readings."""
+        self._left += sum(map(_cost, self._kept.values()))
+        self._kept.clear()
+        if self._shown is not None:
+            self._shown.clear()
+
     def serves(self, ref: RegisterRef) -> bool:
         """Whether this process can serve a key whose drives another one has.
 

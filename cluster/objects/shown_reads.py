@@ -61,13 +61,18 @@ class ShownReads:
             head = _HEAD.pack(len(data), crc32c.crc32c(data))
             self._writes.boards[self._writes.own][at : at + _HEAD.size + len(data)] = head + data
 
+    def clear(self) -> None:
+        """Shows nothing any more, and frees the memory for that."""
+        self._here.clear()
+        self._writes.clear_board()
+
     def find(self, ref: RegisterRef, stamp: Stamp) -> Reading | None:
         """Finds a reading that is shown and still true."""
         host = self._writes.host_of(ref.set_id)
         if host is None or not self._slots:
             return None
         at = self._slot_of(ref.row) * SLOT_BYTES
-        slot = bytes(self._writes.boards[host][at : at + SLOT_BYTES])
+        slot = self._writes.boards[host][at : at + SLOT_BYTES]
         length, crc = _HEAD.unpack_from(slot)
         data = slot[_HEAD.size : _HEAD.size + length]
         if not data or crc32c.crc32c(data) != crc:

@@ -71,7 +71,7 @@ class ObjectStore:
         def stamp_of(ref: RegisterRef) -> Stamp | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
-        shown = ShownReads(writes) if writes is not None and writes.boards[0] else None
+        shown = ShownReads(writes) if writes is not None and writes.boards else None
         self._buckets = Buckets(table, runtime, layout, system_writes)
         self.requests = 0  # of clients, so far: each finds its bucket first
         self.context = StoreContext(
@@ -93,6 +93,12 @@ class ObjectStore:
                 raise UnavailableError("too few drives vote")
         members_of(set_id).require_room()
         SetChoice(self.context, set_id).first()
+
+    def drop_caches(self) -> None:
+        """Frees the memory that only makes requests faster."""
+        self.context.recent.clear()
+        self.context.buffers.drop_free_buffers()
+        self.context.slow_uploads.drop_free_buffers()
 
     async def _run(
         self,

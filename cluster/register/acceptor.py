@@ -178,6 +178,11 @@ class Acceptor:
             _, forgotten = promises.popitem(last=False)
             self._promise_floor = max(self._promise_floor, forgotten)
 
+    def forget_promises(self) -> None:
+        """Keep only the highest promise, for all rows: that refuses more, and never less."""
+        self._promise_floor = max([self._promise_floor, *self._promises.values()])
+        self._promises.clear()
+
     def accept(
         self, message: Accept, held: Register | object, bodies_held: Collection[BodyId]
     ) -> WriteRow | Reply:
@@ -190,12 +195,12 @@ class Acceptor:
                 return refusal
         ballot = message.ballot
         fenced = max(self.control.gc_floor, self.boot_floor)
-        is_repair = not isinstance(held, Register)
+        is_repair = False
         if not isinstance(held, Register):
             # A corrupt row is repaired by a full state above every ballot that it can have held.
             if ballot <= max(fenced, self.corrupt_bound(message.row)):
                 return NotVoting("the row is corrupt")
-            held = Register()
+            held, is_repair = Register(), True
         promised = self._promises.get(message.row, self._promise_floor)
         if ballot < promised or ballot < held.ballot or ballot <= fenced:
             return Nack(self.low(message.row, held))
@@ -204,7 +209,7 @@ class Acceptor:
         if self.is_expired(message.state, ballot):
             return Expired()
         needed = message.body_ids
-        if needed.difference(message.bodies, bodies_held):
+        if needed and needed.difference(message.bodies, bodies_held):
             return NeedBodies()
         if promised != ballot:
             self._promise(message.row, ballot)
@@ -364,7 +369,7 @@ class Acceptor:
 
 
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
-    if not held.chosen or not any(version.parts for version in held.state.versions):
+    if not held.chosen or not held.state.names_data:
         return ()
     present = {version.stamp for version in state.versions}
     return tuple(v for v in held.state.versions if v.parts and v.stamp not in present)

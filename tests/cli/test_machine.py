@@ -1,9 +1,11 @@
 """What this machine tells of a process."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import trio
 import trio.testing
 
-from cli.machine import waiting_tasks
+from cli.machine import BufferedRandom, waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
@@ -17,3 +19,11 @@ async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
         told = await trio.to_thread.run_sync(waiting_tasks, root)
         nursery.cancel_scope.cancel()
     assert any("wait_for_godot" in line and "sleep_forever" in line for line in told)
+
+
+def test_random_bytes_are_never_handed_out_twice():
+    rng = BufferedRandom()
+    with ThreadPoolExecutor(4) as threads:
+        drawn = list(threads.map(rng.randbytes, [16, 13, 10_000] * 2000))
+    assert [len(one) for one in drawn] == [16, 13, 10_000] * 2000
+    assert len({one[:13] for one in drawn}) == len(drawn)

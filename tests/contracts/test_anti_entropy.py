@@ -238,6 +238,8 @@ async def test_a_state_that_was_read_before_a_purge_does_not_come_back(bench, cr
         await bury(drive, buried)
         await expect(drive, purge(buried), Done)
         assert await ask(drive, install(old, live(old), version)) == RowChanged()
+        bench.drive.drop_caches()
+        assert await ask(drive, install(old, live(old), version)) == RowChanged()
         if crash:
             bench.crash()
     async with bench.open() as drive:

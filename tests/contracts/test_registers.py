@@ -297,3 +297,17 @@ async def test_many_rows_at_once_keep_apart(bench):
         for number, row in enumerate(rows):
             value = await expect(drive, query(row, bodies=True), Value)
             assert value.bodies == {BodyId(b"%016d" % number): row}
+
+
+async def test_a_drive_that_drops_its_caches_keeps_its_promises_and_rows(bench):
+    low, high = at(bench, 1), at(bench, 2)
+    promised = object_row(BUCKET, b"promised")
+    async with bench.open() as drive:
+        await expect(drive, accept(low, live(low)), Accepted)
+        await expect(drive, learn(low), Done)  # no commit has the flag yet
+        await expect(drive, prepare(high, promised), Promise)
+        bench.drive.drop_caches()
+        assert await ask(drive, accept(low, live(low), promised)) == Nack(high)
+        await expect(drive, accept(high, live(high), promised), Accepted)
+        held = Register(ballot=low, state=live(low), chosen=True)
+        assert await ask(drive, query()) == Value(held)

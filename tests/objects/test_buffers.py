@@ -94,6 +94,23 @@ async def test_free_buffers_make_way_for_other_uses_of_the_budget() -> None:
     assert (await pool.lease(100)).buffer.obj is not first.buffer.obj
 
 
+async def test_a_buffer_is_not_kept_while_its_bytes_of_the_budget_serve_other_memory() -> None:
+    """So it is for a chunk that is not in the page cache."""
+    pool = BufferPool(400)
+    await pool.reserve(400)
+    buffer = pool.take_buffer(100)
+    pool.recycle(buffer)
+    assert pool.take_buffer(100).obj is not buffer.obj
+
+
+async def test_free_buffers_can_be_dropped() -> None:
+    pool = BufferPool(400)
+    first = await pool.lease(100)
+    first.release()
+    pool.drop_free_buffers()
+    assert (await pool.lease(100)).buffer.obj is not first.buffer.obj
+
+
 async def test_a_buffer_that_a_hung_write_reads_is_not_used_again() -> None:
     pool = BufferPool(400)
     first = await pool.lease(100)

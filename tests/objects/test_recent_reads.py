@@ -89,6 +89,13 @@ def test_the_budget_holds():
             memory.read(b"key %d" % number)
     kept = [number for number in reversed(range(50)) if not memory.read(b"key %d" % number)]
     assert kept == [49, 48, 47, 46]
+    memory.reads.clear()
+    assert [memory.read(b"key %d" % number) for number in (49, 48, 49, 48)] == [
+        True,
+        True,
+        False,
+        False,
+    ]
     nothing = Memory(0)
     assert all(nothing.read(b"key") for _ in range(10))
 
@@ -135,6 +142,17 @@ def test_a_process_serves_small_objects_that_another_has_read_until_somebody_wri
     processes.writes[0].add(HERE.row)
     assert not second.serves(HERE)
     assert first.find(HERE, first.stamp_of(HERE)) is None
+
+
+def test_a_process_that_forgets_its_readings_shows_them_no_more_until_it_reads_again():
+    processes = Processes()
+    first, second = processes.reads
+    processes.read(HERE, SMALL, BODIES)
+    first.clear()
+    assert not first.serves(HERE)
+    assert not second.serves(HERE)
+    processes.read(HERE, SMALL, BODIES)
+    assert second.serves(HERE)
 
 
 def test_large_objects_are_left_to_the_process_that_has_their_drives():

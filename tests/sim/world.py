@@ -58,6 +58,8 @@ class World:
             for drive in self.drives:
                 with contextlib.suppress(DriveError):
                     await drive.collect()
+            # Far more often than a node does, and in the middle of requests.
+            self.drives[int(trio.current_time() * 1000) % len(self.drives)].drop_caches()
 
     async def pass_days(self):
         """Now and then hours or days pass at once, with uploads open and requests under way."""

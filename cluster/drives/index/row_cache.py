@@ -13,7 +13,7 @@ from cluster.ids import RowKey, UploadId
 from cluster.register.messages import CHOSEN
 from cluster.register.records import BodyId, Register, Version, decode_state
 
-_ROW_OVERHEAD = 400  # bytes of Python objects around a row, measured roughly
+_ROW_OVERHEAD = 800  # bytes of Python objects around a row, measured roughly
 
 
 class Row(msgspec.Struct, eq=False, gc=False):
@@ -40,6 +40,10 @@ class Row(msgspec.Struct, eq=False, gc=False):
     def __post_init__(self) -> None:
         self.flag_seq = self.seq
 
+    def is_stored(self, durable: int) -> bool:
+        """Whether the index has the row as it is here, when batch `durable` is committed."""
+        return not self.lacks_flag and self.seq <= durable and self.flag_seq <= durable
+
 
 class RowCache:
     """Evicts the least recently used rows first, but never one whose batch is not durable."""
@@ -51,10 +55,12 @@ class RowCache:
 
     def get(self, row: RowKey) -> Row | None:
         """The row, if it is cached."""
-        found = self._rows.get(row)
-        if found is not None:
-            self._rows.move_to_end(row)
-        return found
+        return self._rows.get(row)
+
+    def note_use(self, key: RowKey) -> None:
+        """A client has read the row: it is evicted last."""
+        if key in self._rows:
+            self._rows.move_to_end(key)
 
     def put(self, key: RowKey, row: Row) -> None:
         """Cache a row. Call `trim` afterwards."""
@@ -76,6 +82,7 @@ class RowCache:
             cost += _ROW_OVERHEAD + len(key)
             self._bytes += cost - row.cost
             row.cost = cost
+            self._rows.move_to_end(key)
         else:
             row.cost = cost
             self.put(key, row)
@@ -86,18 +93,29 @@ class RowCache:
         if row is not None:
             self._bytes -= row.cost
 
+    def evict(self, key: RowKey, durable: int) -> None:
+        """Remove a row from the cache, unless the index lacks something of it."""
+        row = self._rows.get(key)
+        if row is not None and row.is_stored(durable):
+            self.drop(key)
+
     def trim(self, durable: int) -> bool:
         """Evict the oldest rows until the rest fits the budget; False: the next one waits for its chosen flag."""
         while self._bytes > self._budget and self._rows:
             key = next(iter(self._rows))
             row = self._rows[key]
-            if row.lacks_flag:
-                return False
-            if max(row.seq, row.flag_seq) > durable:
-                return True  # the next commit trims again
+            if not row.is_stored(durable):
+                return not row.lacks_flag  # the next commit trims again
             del self._rows[key]
             self._bytes -= row.cost
         return True
+
+    def clear(self, durable: int) -> None:
+        """Evict all rows but those of which the index lacks something."""
+        self._rows = OrderedDict(
+            (key, row) for key, row in self._rows.items() if not row.is_stored(durable)
+        )
+        self._bytes = sum(row.cost for row in self._rows.values())
 
 
 def decode_row(head: HeadRow | None, data: Mapping[int, bytes]) -> Row:

@@ -7,6 +7,7 @@ are appended to a rowid table, so that updating a head never rewrites them. docs
 import ctypes
 import threading
 from collections.abc import Collection, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,9 @@ INDEX_FILE = "meta.db"
 CHECKSUM_VFS = "cksmvfs"
 SCHEMA_VERSION = 1
 PAGE_BYTES = 4096  # of the file; 8,192 would hold one inline row: twice the writes
+# The upper levels of the trees fit. The system caches the file, too, and every commit empties a reader's cache.
+_CACHE_KIB = 1024
+_MOST_KEYS = 64  # in one statement
 _CHECKPOINT_PASSES = 8  # each moves fewer pages than the one before
 _LAST_PAGES = 256  # that are moved while the writer waits
 _RESTART_MS = 200  # that the writer waits for readers at most
@@ -80,7 +84,7 @@ class Index:
             restore_log(self.path)
         flags = apsw.SQLITE_OPEN_READWRITE | (apsw.SQLITE_OPEN_CREATE if writable else 0)
         self._db = apsw.Connection(str(self.path), flags=flags, vfs=vfs)
-        run = self._db.execute
+        run = partial(self._db.execute, can_cache=False)  # no memory for statements that run once
         if writable:
             self._db.reserve_bytes("main", _RESERVED_BYTES)
             run(f"PRAGMA page_size={PAGE_BYTES}")
@@ -91,7 +95,7 @@ class Index:
         run("PRAGMA wal_autocheckpoint=0")
         run("PRAGMA cell_size_check=ON")
         run("PRAGMA trusted_schema=OFF")
-        run("PRAGMA cache_size=-8000")
+        run(f"PRAGMA cache_size=-{_CACHE_KIB}")
         self._db.set_busy_timeout(10_000)
         if writable:
             self._create()
@@ -99,7 +103,7 @@ class Index:
             create_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
-        self._db.release_memory()  # SQLite begins with room for 20 pages, and some connections never read one
+        self.drop_cache()  # SQLite begins with room for 20 pages, and some connections never read one
 
     def _keep_log_file(self) -> None:
         """Leave the log's file in place at close: overwriting it costs half as much as growing it (measured)."""
@@ -124,7 +128,7 @@ class Index:
         version = self._one("PRAGMA user_version")[0]
         if version == 0:
             with transaction(self._db):
-                self._db.execute(f"{_SCHEMA} PRAGMA user_version={SCHEMA_VERSION}")
+                self._db.execute(f"{_SCHEMA} PRAGMA user_version={SCHEMA_VERSION}", can_cache=False)
         elif version != SCHEMA_VERSION:
             self.close()
             raise IndexVersionError(
@@ -132,7 +136,11 @@ class Index:
                 "start the storectl that wrote it"
             )
         with transaction(self._db):
-            self._db.execute(_LATER)
+            self._db.execute(_LATER, can_cache=False)
+
+    def drop_cache(self) -> None:
+        """Free the pages that this connection has cached."""
+        self._db.release_memory()
 
     def close(self) -> None:
         """Close the connection."""
@@ -168,14 +176,18 @@ class Index:
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """The stored rows among those asked for; None for one that fails its checksum."""
-        found: dict[RowKey, HeadRow | None] = {}
-        for at in range(0, len(rows), 64):
-            some = rows[at : at + 64]
-            marks = ",".join("?" * len(some))
-            sql = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row IN ({marks})"
-            read: list[Any] = self._db.execute(sql, some).fetchall()
-            found.update(_check_head(*row) for row in read)
-        return found
+        sql = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row IN"
+        return dict(_check_head(*row) for row in self._among(sql, rows))
+
+    def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
+        """The rows of a query that ends with IN. Lists have few lengths, because each is compiled and kept."""
+        rows: list[Any] = []
+        for at in range(0, len(keys), _MOST_KEYS):
+            some = keys[at : at + _MOST_KEYS]
+            size = 1 << (len(some) - 1).bit_length()
+            filled = (*some, *(None,) * (size - len(some)))
+            rows += self._db.execute(f"{sql} ({','.join('?' * size)})", filled).fetchall()
+        return rows
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
         """See IndexReads."""
@@ -190,16 +202,9 @@ class Index:
 
     def small_bodies(self, rowids: Sequence[int]) -> dict[int, bytes]:
         """See IndexReads."""
-        found: dict[int, bytes] = {}
-        for at in range(0, len(rowids), 64):
-            some = rowids[at : at + 64]
-            sql = (
-                f"SELECT id, data, crc FROM body WHERE id IN ({','.join('?' * len(some))}) "
-                f"AND length(data) <= {INLINE_LIMIT}"
-            )
-            rows: list[Any] = self._db.execute(sql, some).fetchall()
-            found |= {rowid: data for rowid, data, crc in rows if body_crc(rowid, data) == crc}
-        return found
+        sql = f"SELECT id, data, crc FROM body WHERE length(data) <= {INLINE_LIMIT} AND id IN"
+        rows = self._among(sql, rowids)
+        return {rowid: data for rowid, data, crc in rows if body_crc(rowid, data) == crc}
 
     def last_body(self) -> int:
         """The highest rowid in use."""
@@ -375,17 +380,12 @@ class Index:
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
         """See IndexReads."""
-        left: list[DataId] = []
-        for at in range(0, len(data), 64):
-            some = data[at : at + 64]
-            marks = ",".join("?" * len(some))
-            sql = (
-                f"SELECT data_id FROM shard WHERE data_id IN ({marks}) AND NOT EXISTS "
-                "(SELECT 1 FROM heal WHERE data_id = shard.data_id)"
-            )
-            sound = {data_id for (data_id,) in self._db.execute(sql, some).fetchall()}
-            left += [data_id for data_id in some if data_id not in sound]
-        return left
+        sql = (
+            "SELECT data_id FROM shard WHERE NOT EXISTS "
+            "(SELECT 1 FROM heal WHERE data_id = shard.data_id) AND data_id IN"
+        )
+        sound = {data_id for (data_id,) in self._among(sql, data)}
+        return [data_id for data_id in data if data_id not in sound]
 
     def count_debt(self, without: Collection[DataId]) -> int:
         """See IndexReads."""

@@ -3,7 +3,7 @@
 import queue
 import threading
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import TypeAlias, TypeVar
 
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
@@ -14,14 +14,24 @@ from cluster.drives.running import RunningCalls
 from cluster.threads import loop_calls
 
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
+_IDLE_SECONDS = (
+    5.0  # without work, after which a thread frees the pages that its connection has cached
+)
+_T = TypeVar("_T")
 
 
 class WriterThread:
     """Commits batches in order."""
 
     def __init__(
-        self, apply: Callable[[Batch], None], running: RunningCalls, on_error: OnError
+        self,
+        apply: Callable[[Batch], None],
+        running: RunningCalls,
+        on_error: OnError,
+        on_idle: Callable[[], None] = lambda: None,
     ) -> None:
+        """`on_idle` is called in the thread, and must not raise."""
+        self._on_idle = on_idle
         self._apply, self._running, self._on_error = apply, running, on_error
         self._loop = loop_calls()
         self._handed: queue.SimpleQueue[tuple[Batch, OnCommitted] | None] = queue.SimpleQueue()
@@ -35,7 +45,7 @@ class WriterThread:
         self._handed.put((batch, on_committed))
 
     def _work(self) -> None:
-        while (handed := self._handed.get()) is not None:
+        while (handed := _wait_for_work(self._handed, self._on_idle)) is not None:
             batch, on_committed = handed
             error, number = "", self._running.begin("a commit")
             try:
@@ -77,7 +87,12 @@ class ReaderThread:
 
     def _work(self) -> None:
         index: Index | None = None
-        while (handed := self._handed.get()) is not None:
+
+        def drop_cache() -> None:
+            if index is not None:
+                index.drop_cache()
+
+        while (handed := _wait_for_work(self._handed, drop_cache)) is not None:
             reads, deliver = handed
             results: list[Result] = []
             for work, done in reads:
@@ -103,3 +118,11 @@ class ReaderThread:
     def join(self) -> None:
         """Wait for the end of the thread. Call it in a worker thread: it may hang."""
         self._thread.join()
+
+
+def _wait_for_work(handed: "queue.SimpleQueue[_T]", on_idle: Callable[[], None]) -> _T:
+    try:
+        return handed.get(timeout=_IDLE_SECONDS)
+    except queue.Empty:
+        on_idle()
+        return handed.get()

@@ -82,6 +82,9 @@ class AbsentDrive:
     def forgive(self, bodies: Collection[DataId]) -> None:
         """See HostedDrive. Nobody knows what the drive owes."""
 
+    def drop_caches(self) -> None:
+        """See HostedDrive. The drive has none."""
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive. The drive is out of service already."""
 

@@ -88,7 +88,9 @@ class LocalDrive:
         self.health = DriveHealth(member.drive, folder.root, runtime.emit)
         self._forgiven: Collection[DataId] = ()
         soon = partial(loop_calls().soon, self._run_callback)
-        self._writer = WriterThread(folder.apply, threads.running, self._report_bug)
+        self._writer = WriterThread(
+            folder.apply, threads.running, self._report_bug, on_idle=folder.writer.drop_cache
+        )
         self._reader = ReaderThread(folder.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
             lambda batch, landed: self._writer.begin(batch, partial(self._run_callback, landed)),
@@ -228,6 +230,10 @@ class LocalDrive:
     def forgive(self, bodies: Collection[DataId]) -> None:
         """See HostedDrive."""
         self._forgiven = bodies
+
+    def drop_caches(self) -> None:
+        """See HostedDrive."""
+        self._registers.drop_caches()
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""

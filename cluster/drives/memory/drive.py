@@ -241,6 +241,10 @@ class MemoryDrive:
         """See HostedDrive."""
         self._forgiven = bodies
 
+    def drop_caches(self) -> None:
+        """See HostedDrive."""
+        self._registers.drop_caches()
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
         lost = self._commits.find_rollback(watermark)

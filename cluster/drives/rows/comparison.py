@@ -77,9 +77,7 @@ class RowComparison:
         self._rows, self._deleted_buckets, self._acceptor = rows, deleted_buckets, acceptor
         self._commits, self._reads = commits, reads
         self._pages = IndexPages(acceptor.control, reads)
-        self._searched_at: int | None = (
-            None  # the last batch before a search that finds no undecided row
-        )
+        self._searched_for: int | None = None  # `undecided.left_out` when the last search began
         self._next_row = FIRST_ROW  # where the search for undecided rows goes on
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # and the batch that deleted each
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
@@ -152,17 +150,20 @@ class RowComparison:
         return found
 
     async def find_undecided(self) -> None:
-        """Search a page of stored rows, the next one at every call, for rows without a LEARN. Raises DriveError."""
-        start = self._next_row
-        if start == FIRST_ROW and self._searched_at == self._commits.durable:
-            return  # the last search found none, and nothing has changed since it began
-        durable = self._commits.durable
+        """Search a page of stored rows, the next one at every call, for rows without a LEARN. Raises DriveError.
+
+        One search over all rows follows the start of the drive, and another one whenever rows did not fit into memory.
+        """
+        start, left_out = self._next_row, self._rows.undecided.left_out
+        if start == FIRST_ROW:
+            if self._searched_for == left_out:
+                return
+            await self._commits.committed(self._commits.newest)  # the index must show these rows
         rows = await self._reads.run(lambda index: index.scan_flags(start, None, _ROWS_WALKED))
         if start == FIRST_ROW:
-            self._searched_at = durable
+            self._searched_for = left_out
         for row, ballot, flags in rows:
             if not flags & CHOSEN:
-                self._searched_at = None
                 self._note_undecided(RowAt(row, ballot))
         self._next_row = RowKey(rows[-1][0] + b"\0") if len(rows) == _ROWS_WALKED else FIRST_ROW
 
@@ -217,7 +218,12 @@ class RowComparison:
             self._rows.with_row(named.row, partial(on_row, place), fail)
 
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
-        """The drive misses each row that it holds below the named ballot."""
+        """The drive misses each row that it holds below the named ballot.
+
+        The walk over rows asks for all of them in turn. They do not stay in the cache, which is for those of clients.
+        """
+        cache = self._rows.cache
+        uncached = [named.row for named in request.rows if cache.get(named.row) is None]
         ballots: list[Ballot | None] = [None] * len(request.rows)
         seq = 0
 
@@ -230,6 +236,8 @@ class RowComparison:
                     self._rows.missing.add(named.row, named.ballot)
 
         def conclude() -> None:
+            for key in uncached:
+                cache.evict(key, self._commits.durable)
             answer = HeldBallots(ballots, self._commits.durable)
             self._rows.reply_when_durable(seq, reply, answer)
 
@@ -258,6 +266,11 @@ class RowComparison:
         if len(self._purged) > PURGES_KEPT:
             _, seq = self._purged.popitem(last=False)
             self._last_other_purge = max(self._last_other_purge, seq)
+
+    def forget_purges(self) -> None:
+        """Remember only the latest batch of all purges."""
+        self._last_other_purge = max([self._last_other_purge, *self._purged.values()])
+        self._purged.clear()
 
     def _put_floor(self) -> None:
         self._commits.batch.ctl["gc_floor"] = self._acceptor.control.gc_floor.pack()

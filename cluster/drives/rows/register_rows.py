@@ -149,6 +149,11 @@ class RegisterRows:
 
         self.with_row(key, drop, lambda _: None)
 
+    def drop_caches(self) -> None:
+        """Forget the gaps, and the cached rows that the index has, too."""
+        self.cache.clear(self._commits.durable)
+        self._gaps.clear()
+
     def _trim(self) -> None:
         if not self.cache.trim(self._commits.durable):
             self.chosen_flags.write()

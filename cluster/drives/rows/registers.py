@@ -44,7 +44,7 @@ from cluster.register.messages import (
 from cluster.register.records import BodyId, Register
 
 _ALL_DRIVES = 0xFFFFFFFF
-_OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
+_OF_A_ROW = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
 
 
 class Registers:
@@ -128,10 +128,17 @@ class Registers:
         await self._comparison.find_undecided()
         return is_more
 
+    def drop_caches(self) -> None:
+        """See HostedDrive."""
+        self.rows.drop_caches()
+        self._acceptor.forget_promises()
+        self._comparison.forget_purges()
+
     def _read_body(self, request: ReadBody, reply: ReplyTo, row: Row) -> None:
         def on_read(data: bytes | None) -> None:
             self.rows.reply_when_durable(row.seq, reply, Body(data))
 
+        self._cache.note_use(request.row)
         self.rows.bodies.read(request.row, row, request.body, on_read)
 
     def _query(self, request: Query, reply: ReplyTo, row: Row) -> None:
@@ -143,6 +150,7 @@ class Registers:
         if register is None:
             reply(NotVoting("the row is corrupt"))
             return
+        self._cache.note_use(request.row)
         live = register.state.live
         if request.bodies and live is not None and live.body is not None and not live.body.count:
             body = live.body.id
@@ -176,15 +184,15 @@ class Registers:
     def _accept(self, request: Accept, reply: ReplyTo, row: Row) -> None:
         held = CORRUPT if row.register is None else row.register
         decision = self._acceptor.accept(request, held, row.body_rowids.keys())
-        if isinstance(decision, Accepted | WriteRow):
-            if isinstance(decision, WriteRow):
-                self.rows.write(request.row, row, decision)
-            seq = max(row.seq, self._commits.durable)
-            vote = Accepted(seq) if self._acceptor.voting else NotVoting("the drive is rebuilding")
-            self.rows.reply_when_durable(seq, reply, vote)
-            self._commits.launch_early()
-        else:
+        if isinstance(decision, WriteRow):
+            self.rows.write(request.row, row, decision)
+        elif not isinstance(decision, Accepted):
             reply(decision)
+            return
+        seq = max(row.seq, self._commits.durable)
+        vote = Accepted(seq) if self._acceptor.voting else NotVoting("the drive is rebuilding")
+        self.rows.reply_when_durable(seq, reply, vote)
+        self._commits.launch_early()
 
     def _learn(self, request: Learn, reply: ReplyTo, row: Row) -> None:
         held = CORRUPT if row.register is None else row.register
@@ -193,12 +201,15 @@ class Registers:
             self.rows.mark_chosen(request.row, row, decision)
         elif row.register is not None and self._acceptor.misses(request, held):
             self.rows.missing.add(request.row, request.ballot)
-        register = row.register
-        is_late = register is not None and register.chosen and register.ballot > request.ballot
-        if request.acceptors != -1 and not is_late:  # the drives that missed the later state count
-            self.rows.hints.put(request.row, ~request.acceptors & _ALL_DRIVES)
-            self.rows.chosen_flags.write()  # a hint counts for a chosen row alone
+        if request.acceptors != -1:
+            self._keep_hints(request, row.register)
         reply(Done())
+
+    def _keep_hints(self, request: Learn, register: Register | None) -> None:
+        if register is not None and register.chosen and register.ballot > request.ballot:
+            return  # the drives that missed the later state count
+        self.rows.hints.put(request.row, ~request.acceptors & _ALL_DRIVES)
+        self.rows.chosen_flags.write()  # a hint counts for a chosen row alone
 
     def _fence(self, request: Fence, reply: ReplyTo) -> None:
         if self._acceptor.fence(request):

@@ -16,9 +16,9 @@ UNDECIDED_SECONDS = 10.0  # a LEARN follows its ACCEPT within milliseconds
 class UndecidedRows:
     """In the order in which they were added."""
 
-    def __init__(self, limit: int = UNDECIDED_ROWS_KEPT) -> None:
-        self._limit = limit
+    def __init__(self) -> None:
         self._rows: dict[RowKey, tuple[float, Ballot]] = {}
+        self.left_out = 0  # how often a row did not fit
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -26,8 +26,10 @@ class UndecidedRows:
     def add(self, row: RowKey, ballot: Ballot, now: float) -> None:
         """The row was accepted at this ballot, or found in the index without the chosen flag."""
         self._rows.pop(row, None)
-        if len(self._rows) < self._limit:
+        if len(self._rows) < UNDECIDED_ROWS_KEPT:
             self._rows[row] = now, ballot
+        else:
+            self.left_out += 1
 
     def drop(self, row: RowKey) -> None:
         """The row is known to be chosen, or was deleted."""

@@ -26,12 +26,12 @@ class WriteCounts:
         nodes: Sequence[NodeId],
         system: memoryview,
         rows: memoryview,
-        boards: Sequence[memoryview],
+        boards: Sequence[mmap.mmap],
         own: int,
     ) -> None:
         self._nodes, self._system, self._rows = nodes, system, rows
         self._last, self._slot = RowKey(b""), 0  # the row that was written last, and its count
-        self.boards, self.own = boards, own  # of each node, and this one's index
+        self.boards, self.own = boards, own  # of each node or of none, and this one's index
         self._layout: Layout | None = None
         self._hosts: dict[int, int] = {}  # of sets that one of the nodes has alone: its index
 
@@ -70,6 +70,10 @@ class WriteCounts:
         """The node that has all drives of a set, by its index; None: there is none, or nobody has called `read` yet."""
         return self._hosts.get(set_id)
 
+    def clear_board(self) -> None:
+        """Fills this node's board with zeros, which take no memory."""
+        self.boards[self.own].madvise(mmap.MADV_REMOVE)
+
     def _learn_hosts(self, layout: Layout) -> None:
         self._layout, self._hosts = layout, {}
         known = set(self._nodes)
@@ -85,5 +89,5 @@ def count_writes(nodes: Sequence[NodeId], board_bytes: int = 0) -> WriteCounts:
     """New counts and boards for these nodes. Processes that are forked afterwards share them."""
     system = mmap.mmap(-1, len(nodes) * _COUNT_BYTES)
     rows = mmap.mmap(-1, len(nodes) * _SLOTS * _COUNT_BYTES)
-    boards = [memoryview(mmap.mmap(-1, board_bytes) if board_bytes else b"") for _ in nodes]
+    boards = [mmap.mmap(-1, board_bytes) for _ in nodes] if board_bytes else []
     return WriteCounts(nodes, memoryview(system).cast("Q"), memoryview(rows).cast("Q"), boards, 0)

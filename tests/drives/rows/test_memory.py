@@ -1,0 +1,72 @@
+"""A drive keeps the rows of clients in memory, and reads its index only where it has a reason."""
+
+import trio
+
+from cluster.drives.rows import undecided_rows
+from cluster.drives.rows.undecided_rows import UNDECIDED_SECONDS
+from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
+from cluster.register.keys import object_row
+from cluster.register.messages import Accepted, Done, Value
+from tests.contracts.benches import (
+    BUCKET,
+    ROW,
+    MemoryBench,
+    accept,
+    at,
+    expect,
+    learn,
+    live,
+    query,
+    tombstone,
+)
+
+OTHER = object_row(BUCKET, b"other")
+
+
+async def reads_index(drive, work):
+    """Whether the work waits for the index."""
+    before, begun = drive.faults.read_seconds, trio.current_time()
+    drive.faults.read_seconds = 4.0
+    await work
+    drive.faults.read_seconds = before
+    return trio.current_time() - begun > 1.0
+
+
+async def test_rows_that_are_compared_neither_come_into_the_cache_nor_leave_it(autojump_clock):
+    bench = MemoryBench()
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        for row in (ROW, OTHER):
+            await expect(drive, accept(ballot, live(ballot), row), Accepted)
+        drive.drop_caches()
+        assert await reads_index(drive, expect(drive, query(), Value))
+        both = GetBallots(rows=[RowAt(ROW, ballot), RowAt(OTHER, ballot)], epoch=1)
+        assert (await expect(drive, both, HeldBallots)).ballots == [ballot, ballot]
+        assert not await reads_index(drive, expect(drive, query(), Value))
+        assert await reads_index(drive, expect(drive, query(OTHER), Value))
+
+
+async def test_writes_are_no_reason_to_search_the_index_for_undecided_rows(autojump_clock):
+    bench = MemoryBench()
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        assert await reads_index(drive, drive._registers.sweep())
+        await expect(drive, accept(ballot, tombstone(ballot)), Accepted)
+        assert not await reads_index(drive, drive._registers.sweep())
+
+
+async def test_an_undecided_row_that_did_not_fit_into_memory_is_found(autojump_clock, monkeypatch):
+    monkeypatch.setattr(undecided_rows, "UNDECIDED_ROWS_KEPT", 1)
+    bench = MemoryBench()
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        await drive.collect()
+        await expect(drive, accept(ballot, live(ballot)), Accepted)
+        drive.faults.commit_seconds = 1.0  # the search begins before the index has the second row
+        drive.submit(accept(ballot, live(ballot), OTHER), lambda _: None)
+        await trio.sleep(0.1)
+        await expect(drive, learn(ballot), Done)
+        await drive.collect()
+        await trio.sleep(2 * UNDECIDED_SECONDS)
+        listed = await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)
+        assert [item.row for item in listed.rows] == [OTHER]
