@@ -1,5 +1,7 @@
 """One JSON line a row, then a table of figures, aims and verdicts; or, with --base, the ratios of two commits.
 
+With the project's first version as the base, it shows all floors of speed and memory that the project has promised.
+
 Every case has nodes of its own. The exit status is 1 where a case could not be run to its end; a missed aim is a
 finding.
 """
@@ -27,6 +29,7 @@ from tests.bench import (
     transport,
     workers,
 )
+from tests.bench.aims import FIRST_VERSION, FLOORS
 from tests.bench.baselines import measure_baselines
 from tests.bench.core import Bench
 from tests.bench.measure import OtherWork
@@ -66,6 +69,7 @@ COMPARED = [
     "streamed",
     "list",
 ]  # what shows most changes in ten minutes
+WITH_OWN_FLOORS = ["workers", "list", "memory", "idle"]  # which need no other commit
 
 
 def main(arguments):
@@ -86,7 +90,10 @@ def main(arguments):
     try:
         if options.base is not None:
             chosen = options.cases or COMPARED
-            return _compare(chosen, scratch, commit=options.base, minutes=options.minutes)
+            status = _compare(chosen, scratch, commit=options.base, minutes=options.minutes)
+            if options.base.startswith(FIRST_VERSION) and not options.cases:
+                status |= _run(WITH_OWN_FLOORS, scratch, quick=options.quick)
+            return status
         chosen = options.cases or [name for name in CASES if name not in ONLY_BY_NAME]
         return _run(chosen, scratch, quick=options.quick)
     except paired.UnknownCommitError as error:
@@ -131,7 +138,8 @@ def _compare(chosen, scratch, *, commit, minutes):
                 failed += run_cases(bench, [case])
                 rows[side] |= {row.row: row for row in bench.rows}
         found.append(paired.Pair(**rows))
-    print(f"\nbase: {name}. {paired.legend(len(found), others.share())}\n\n{paired.summary(found)}")
+    summary = paired.summary(found, FLOORS if name.startswith(FIRST_VERSION) else {})
+    print(f"\nbase: {name}. {paired.legend(len(found), others.share())}\n\n{summary}")
     return 1 if failed else 0
 
 

@@ -25,13 +25,16 @@ AIMS: Mapping[str, Aim] = {
     "large.get-16m": {"ratio": 0.6},
     "streamed.put-1m": {},
     "list.page": _PAGE,
+    "list.first": {"ratio": 0.334},
     "list.delete": {"ops": 1.5},  # 1,500 keys a second
     "memory.put": _WORKER_RSS,
     "memory.get": _WORKER_RSS,
+    "memory.get-disk": _WORKER_RSS,
     "permissions.get": {"ratio": 0.95},
     "permissions.put": {"ratio": 0.95},
     "idle.node": {"rss_mib": 60, "cpu_us": 5000},
     "idle.filled": {"cpu_us": 5000},
+    "idle.worker": {"cpu_us": 5000},
     "start.testing": {"seconds": 0.5},
     "rebuild.shared-disk": {"mib_s": 100},
     "rebuild.own-disk": {"mib_s": 100},
@@ -52,6 +55,7 @@ AIMS: Mapping[str, Aim] = {
     "workers.put-16m": {},
     "workers.get-16m": {"ratio": 1.2},
     "workers.four": {"ratio": 0.9},
+    "workers.replaced": {"seconds": 2},
     "transport.shards-tls": {},
     "transport.calls-tls": {},
     "transport.mixed-tls": {},
@@ -71,6 +75,20 @@ AIMS: Mapping[str, Aim] = {
     "written-4k.put": {"disk_kib": 100},
     "written-64k.put": {},
     "written-16m.put": {},
+}
+
+# The least rates that the project has promised, as ratios to those of its first version.
+FIRST_VERSION = "0a17def"
+FLOORS: Mapping[str, float] = {
+    "small.put": 1.35,
+    "small.get": 1.15,
+    "small.head": 1.15,
+    "large.put-1m": 1.5,
+    "large.get-1m": 1.5,
+    "large.put-16m": 1.1,
+    "large.get-16m": 1.25,
+    "list.page": 1.3,
+    "list.delete": 1.5,
 }
 
 

@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import random
+from urllib.parse import quote
 
 import attrs
 
@@ -10,9 +11,11 @@ from tests.bench.core import ALL, KIB, MIB, coded
 from tests.bench.measure import (
     disk_bytes,
     ended_bytes,
+    forget_pages,
     process_bytes,
     wait_until_quiet,
 )
+from tests.bench.report import Row
 
 ROW_BYTES = 48 * KIB  # on six drives, of an object of 4 KiB: rows, pages half full, and logs
 
@@ -99,11 +102,26 @@ def listing(bench):
             "list.page", f"LIST 1,000 of {count} keys, 1 client", node.get_again([page], 1)
         )
         keys = [f"list/{n}" for n in range(count)]
+        _list_first(bench, node, keys[:1000])
         bodies = [delete_request(node, keys[at : at + 1000]) for at in range(0, count, 1000)]
         bench.report(
             "list.delete", "DeleteObjects of 1,000 keys, 1 client",
             node.measure([bodies], seconds=ALL),
         )  # fmt: skip
+
+
+def _list_first(bench, node, keys):
+    """Programs ask for one key to find out whether a folder exists."""
+    gets = [node.request("GET", f"/bench/{key}") for key in keys]
+    asked = (f"list-type=2&max-keys=1&prefix={quote(key, safe='')}" for key in keys)
+    lists = [node.request("GET", "/bench", query=query) for query in asked]
+    get, first = node.get_again(gets, 16), node.get_again(lists, 16)
+    bench.add(
+        Row(
+            row="list.first", case="LIST with max-keys=1, 16 clients", ops=round(first.result.rate, 2),
+            cpu_us=round(first.cpu * 1e6), ratio=round(get.cpu / first.cpu, 3), baseline="CPU of a GET",
+        )
+    )  # fmt: skip
 
 
 def delete_request(node, keys):
@@ -126,6 +144,9 @@ def memory(bench):
         )
         gets = [[node.request("GET", f"/bench/memory-{n}")] for n in range(clients)]
         bench.report("memory.get", f"GET {name}", node.measure(gets, seconds=ALL), size=size)
+        forget_pages(node.folder)
+        from_disk = node.measure(gets, seconds=ALL)
+        bench.report("memory.get-disk", f"GET {name}, from the disk", from_disk, size=size)
 
 
 def amplification_4k(bench):

@@ -4,23 +4,27 @@ import contextlib
 import statistics
 import time
 
+from cli.idle_memory import LOOK_SECONDS
 from storectl.testing import running_store
-from tests.bench.measure import cpu_seconds, peak_rss_mib, reset_peak_rss
+from tests.bench.measure import cpu_seconds, family, peak_rss_mib, reset_peak_rss
 from tests.bench.report import Row
 from tests.e2e.client import Client
 
 
 def idle(bench):
-    """One worker with six drives: some seconds after its start, and when it has objects to look after."""
+    """Six drives: a new node of one worker, the same after many writes, and a new node of two workers."""
     with bench.fresh_node() as node:
         _measure_idle(bench, node, "idle.node", "CPU for each second")
         count = 1000 if bench.quick else 20_000
         node.put_many("idle-", count, 100)
-        _measure_idle(bench, node, "idle.filled", f"the same with {count:,} objects")
+        time.sleep(2 * LOOK_SECONDS)  # until it has given memory back
+        _measure_idle(bench, node, "idle.filled", f"the same after {count:,} PUTs")
+    with bench.fresh_node(NODE_WORKERS=2) as node:
+        _measure_idle(bench, node, "idle.worker", "the same of the second of two workers")
 
 
 def _measure_idle(bench, node, row, case):
-    pid, seconds = node.node.process.pid, 10 if bench.quick else 60
+    pid, seconds = family(node.node.process.pid)[-1], 10 if bench.quick else 60
     time.sleep(10)
     reset_peak_rss(pid)
     before = cpu_seconds(pid)

@@ -1,5 +1,6 @@
 """What Linux says of a process and of the disk: processor seconds, peak memory, bytes written, room."""
 
+import math
 import os
 import resource
 import shutil
@@ -40,9 +41,9 @@ class OtherWork:
 
 
 def peak_rss_mib(pid):
-    """The peak of resident memory since the start, or since reset_peak_rss."""
+    """The peak of resident memory since the start, or since reset_peak_rss; rounded up."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    return int(next(x for x in lines if x.startswith("VmHWM")).split()[1]) // 1024
+    return math.ceil(int(next(x for x in lines if x.startswith("VmHWM")).split()[1]) / 1024)
 
 
 def reset_peak_rss(pid):

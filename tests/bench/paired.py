@@ -63,16 +63,20 @@ def legend(pairs: int, others: float) -> str:
     )
 
 
-def summary(pairs: Sequence[Pair]) -> str:
-    """What all pairs say, as Markdown: a line for each row that some pair has on both sides."""
+def summary(pairs: Sequence[Pair], floors: Mapping[str, float]) -> str:
+    """What all pairs say, as Markdown: a line for each row that some pair has on both sides.
+
+    `floors`: the least ratios of the rates, by row.
+    """
     lines = [
-        "| case | ops/s base | here | ratio | least … most | CPU µs/op base | here | ratio | least … most |",
-        "|---|" + "---:|" * 8,
+        "| case | ops/s base | here | ratio | least … most | CPU µs/op base | here | ratio | least … most | floor |",
+        "|---|" + "---:|" * 8 + "---|",
     ]
     for name, case in {row.row: row.case for pair in pairs for row in pair.here.values()}.items():
         both = [(p.base[name], p.here[name]) for p in pairs if name in p.base and name in p.here]
         if both and not any(row.error for rows in both for row in rows):
             cells = [cell for column in ("ops", "cpu_us") for cell in _compared(both, column)]
+            cells.append(_against_floor(both, floors[name]) if name in floors else "")
             lines.append(f"| {case} | " + " | ".join(cells) + " |")
     failures = {
         f"{row.case} failed on {side}: {row.error}": None
@@ -91,6 +95,11 @@ def _compared(both: Sequence[tuple[Row, Row]], column: str) -> list[str]:
     ratios = [here / base for base, here in figures]
     medians = [_figure(statistics.median(side)) for side in zip(*figures, strict=True)]
     return [*medians, f"{statistics.median(ratios):.2f}", f"{min(ratios):.2f} … {max(ratios):.2f}"]
+
+
+def _against_floor(both: Sequence[tuple[Row, Row]], floor: float) -> str:
+    ratio = statistics.median(here.ops / base.ops for base, here in both)
+    return f"{floor:g}: {'reached' if ratio >= floor else 'missed'}"
 
 
 def _figure(value: float) -> str:

@@ -15,7 +15,7 @@ import pytest
 import cli
 from s3.signatures.sigv4 import signing_key
 from tests.bench.__main__ import CASES, main, run_cases
-from tests.bench.aims import AIMS, aim_text
+from tests.bench.aims import AIMS, FLOORS, aim_text
 from tests.bench.chunked import ChunkedBody
 from tests.bench.core import KIB, MIB, Bench, NoRoomError
 from tests.bench.fill import body_of, key_of
@@ -71,6 +71,7 @@ def test_a_case_that_failed_still_names_its_aims():
 
 def test_every_case_has_aims_and_every_aim_a_case_and_known_columns():
     assert {name.partition(".")[0] for name in AIMS} == set(CASES)
+    assert FLOORS.keys() <= AIMS.keys()
     assert {column for aim in AIMS.values() for column in aim} <= set(COLUMNS)
     assert aim_text("middle.put") == "none set"
 
@@ -149,17 +150,19 @@ def test_pairs_are_compared_one_by_one():
         of_pair((10, 50), (10, 50)),
         of_pair((100, 50), (150, 60)),
     ]
-    *_, line = summary(pairs).splitlines()
-    assert line == "| PUT | 100 | 150 | 1.50 | 1.00 … 2.00 | 50 | 50 | 1.00 | 0.80 … 1.20 |"
+    *_, line = summary(pairs, {}).splitlines()
+    assert line == "| PUT | 100 | 150 | 1.50 | 1.00 … 2.00 | 50 | 50 | 1.00 | 0.80 … 1.20 |  |"
+    assert summary(pairs, {"middle.put": 1.5}).endswith("| 1.5: reached |")
+    assert summary(pairs, {"middle.put": 1.51}).endswith("| 1.51: missed |")
 
 
 def test_a_run_that_failed_is_told_and_no_ratio():
     good = of_pair((1, 1), (1, 1))
     failed = {"middle": Row(row="middle", case="middle", error="EOFError: gone")}
-    *_, line, _, told = summary([good, Pair(failed, good.here)]).splitlines()
+    *_, line, _, told = summary([good, Pair(failed, good.here)], {}).splitlines()
     assert line.startswith("| PUT | 1 | 1 | 1.00 |")
     assert told == "middle failed on base: EOFError: gone"
-    assert "PUT" not in summary([Pair(failed, good.here)])
+    assert "PUT" not in summary([Pair(failed, good.here)], {})
 
 
 def test_other_versions_of_dependencies_are_named():

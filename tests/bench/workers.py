@@ -4,9 +4,13 @@ A shared machine changes its speed within seconds. So all three nodes run, and g
 """
 
 import contextlib
+import os
+import signal
 import statistics
+import time
 
-from tests.bench.core import KIB, MIB, coded
+from tests.bench.core import ALL, KIB, MIB, coded
+from tests.bench.measure import family
 from tests.bench.report import Row
 
 COUNTS = (1, 2, 4)
@@ -45,6 +49,7 @@ def workers(bench):
                     note="; ".join(f"{n}: {rates[n]:.1f}/s, {cpu[n]} µs" for n in COUNTS),
                 )
             )  # fmt: skip
+        _replace_workers(bench, nodes[2])
     worst = min(fours, key=fours.get)
     bench.add(
         Row(
@@ -54,6 +59,33 @@ def workers(bench):
             baseline="two workers",
         )
     )
+
+
+def _replace_workers(bench, node):
+    """Kills the workers in turn. One is back when keys of both can be written again."""
+    found = []
+    for _ in range(4):
+        os.kill(family(node.node.process.pid)[1], signal.SIGKILL)  # the older one
+        killed = time.perf_counter()
+        while not _is_whole(node):
+            assert time.perf_counter() < killed + ALL, "the worker does not come back"
+        found.append(round(time.perf_counter() - killed, 2))
+        time.sleep(1)
+    bench.add(
+        Row(
+            row="workers.replaced", case="a worker is killed; the longest time until it is back",
+            seconds=max(found), note=f"all: {found}",
+        )
+    )  # fmt: skip
+
+
+def _is_whole(node):
+    try:
+        for number in range(16):  # on both workers, but for one run in 32,768
+            node.ask("PUT", f"/bench/again-{number}", b"again")
+    except (AssertionError, OSError):
+        return False
+    return True
 
 
 def _put(node, turn):
