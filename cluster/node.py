@@ -324,6 +324,8 @@ def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSe
 
 def _core_settings(config: Config, plan: Plan) -> CoreSettings:
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
+    # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
+    peers = PeerSettings(ping_timeout_seconds=10.0) if config.peer_sockets else PeerSettings()
     return CoreSettings(
         is_restart=not plan.is_new,
         objects=ObjectSettings(
@@ -333,16 +335,8 @@ def _core_settings(config: Config, plan: Plan) -> CoreSettings:
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),
-        peers=_peer_settings(config),
+        peers=peers,
     )
-
-
-def _peer_settings(config: Config) -> PeerSettings:
-    if not config.peer_sockets:
-        return PeerSettings()
-    # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
-    # Where all are on this machine, their sockets tell at once that one has ended.
-    return PeerSettings(ping_timeout_seconds=10.0, calm_pings=1 if config.peer_listen else 5)
 
 
 def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None) -> Layout:

@@ -14,7 +14,6 @@ BEAT_SECONDS: Final = 0.4
 _SILENT_BEATS = 4  # a peer that has said nothing for 1.6 to 2 seconds is dead
 # On the same machine the end of a process closes its sockets at once. Silence only tells that the machine is busy.
 _SILENT_BEATS_HERE = 25
-_UNASKED_BEATS_HERE = 13  # before a ping: mostly the calls between the nodes suffice
 Key = tuple[NodeId, Traffic]
 
 
@@ -116,5 +115,5 @@ class Links:
             elif entry.spare > _SILENT_BEATS:
                 entry.is_given_up = True
                 link.close("there is another connection")
-            elif entry.silent > (_UNASKED_BEATS_HERE if entry.medium is Medium.UNIX else 0):
+            elif entry.silent > entry.most_silent // 5:  # on one machine, mostly the calls suffice
                 link.ping()

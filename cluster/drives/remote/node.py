@@ -73,7 +73,6 @@ class PeerSettings:
 
     call_seconds: float = 30.0
     ping_seconds: float = 1.0
-    calm_pings: int = 1  # while the peer and all its drives are well, one of so many pings is sent
     ping_timeout_seconds: float = 3.0
     max_waiting: int = 4096  # register operations that are queued or unanswered
 
@@ -373,14 +372,5 @@ class RemoteNode:
             self._operations.forget(trio.current_time() - settings.call_seconds)
             if self._operations.is_idle():  # its connection may not be needed any more
                 self._exchanging.cancel()
-            await self._wait_for_next_ping()
-
-    async def _wait_for_next_ping(self) -> None:
-        seconds, calm_pings = self.settings.ping_seconds, self.settings.calm_pings
-        is_well = self.is_up and set(self._states.values()) <= {DriveState.ACTIVE}
-        if is_well and calm_pings > 1:
-            with trio.move_on_after(seconds * calm_pings):
-                await self._changed.wait()  # a call has found the peer gone
-        else:
-            with trio.move_on_after(seconds):
+            with trio.move_on_after(settings.ping_seconds):
                 await self._called.wait()

@@ -117,27 +117,6 @@ async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
         await pair.node.wait_up()
 
 
-@between_two_nodes(settings=PeerSettings(ping_seconds=1.0, calm_pings=5))
-async def test_a_peer_is_pinged_seldom_only_while_all_is_well(pair):
-    await trio.sleep(19)
-    assert len(pair.peer.pings) == 4
-    pair.bare[0].fail("worn out")
-    await trio.sleep(10)
-    assert pair.drives[0].state is DriveState.FAULTY
-    assert len(pair.peer.pings) >= 12
-
-
-@between_two_nodes(settings=PeerSettings(ping_seconds=1.0, calm_pings=1000))
-async def test_a_calm_peer_that_a_call_finds_gone_is_asked_for_again_soon(pair):
-    pair.network.partition(HERE, THERE)
-    while pair.node.is_up:
-        with suppress(*CALL_ERRORS):
-            await pair.node.ask(rpc.Ping({}))
-    pair.network.heal()
-    with trio.fail_after(10):
-        await pair.node.wait_up()
-
-
 @between_two_nodes()
 async def test_gossip_that_makes_no_sense_ends_the_call_and_not_the_node(pair):
     with pytest.raises(CALL_ERRORS):
