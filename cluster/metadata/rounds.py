@@ -15,8 +15,8 @@ import trio
 from cluster.drives.drive import Drive
 from cluster.register.messages import Reply, Request
 
-TICK_SECONDS = 0.02  # between two checks of all rounds, at least
-_LATENESS = 0.25  # of their delay, that calls may wait for later ones
+TICK_SECONDS = 0.02  # the least time between two checks of all rounds
+_LATENESS = 0.25  # a call may be late by this share of its delay, so that several share a wake-up
 
 OnReply = Callable[
     [int, Reply], bool
@@ -24,7 +24,10 @@ OnReply = Callable[
 
 
 class Round:
-    """Collects the answers of several drives. Late answers still reach `on_reply`, until `close`."""
+    """Collects the answers of several drives. Late answers still reach `on_reply`, until `close`.
+
+    `hedge_at` and `on_hedge` must be set before `wait`, or by the hedge itself: only then does the timer look at them.
+    """
 
     __slots__ = (
         "_done",

@@ -82,7 +82,7 @@ class BufferPool:
             offers.pop(holder, None)
 
     def recycle(self, buffer: memoryview) -> None:
-        """Keeps a buffer for later requests, if the budget has room. Its own bytes must have been given back before."""
+        """Keeps a buffer for later requests, if the part of the budget that nobody uses has room for it."""
         size = len(buffer)
         self._free[size] = [
             *self._free.pop(size, ()),

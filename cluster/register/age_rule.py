@@ -10,9 +10,8 @@ from cluster.register.records import Register
 OP_TTL_MS = 5 * 60 * 1000
 MAX_PUT_MS = 24 * 60 * 60 * 1000  # from drawing a data id to the start of the commit that names it
 CEILING_LEASE_MS = 1000  # the ceiling is raised this far ahead: at most one durable write a second
-PROMISES_KEPT = (
-    16_384  # the writes of ten seconds and more; an older promise may need a second attempt
-)
+# The writes of several seconds. An operation whose promise is older needs a second attempt.
+PROMISES_KEPT = 16_384
 
 
 @attrs.frozen(kw_only=True)

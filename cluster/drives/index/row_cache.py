@@ -104,8 +104,10 @@ class RowCache:
         while self._bytes > self._budget and self._rows:
             key = next(iter(self._rows))
             row = self._rows[key]
+            if row.lacks_flag:
+                return False
             if not row.is_stored(durable):
-                return not row.lacks_flag  # the next commit trims again
+                return True  # the next commit trims again
             del self._rows[key]
             self._bytes -= row.cost
         return True

@@ -14,9 +14,8 @@ from cluster.drives.running import RunningCalls
 from cluster.threads import loop_calls
 
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
-_IDLE_SECONDS = (
-    5.0  # without work, after which a thread frees the pages that its connection has cached
-)
+# After so long without work a thread frees the pages that its connection has cached.
+_IDLE_SECONDS = 5.0
 _T = TypeVar("_T")
 
 

@@ -23,7 +23,8 @@ from cluster.supervision import run_isolated
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
-_MOST_LOG_SHARES = 4  # of `checkpoint_bytes`, for as many workers: a shorter log is not worth the syncs of a checkpoint
+# Workers divide `checkpoint_bytes` by at most this number: a shorter log is not worth the syncs of a checkpoint.
+_MOST_LOG_SHARES = 4
 
 
 class Upkeep:

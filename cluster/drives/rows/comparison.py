@@ -191,7 +191,7 @@ class RowComparison:
     ) -> None:
         """Call `handle_row` with each row when it is read, and `conclude` after the last.
 
-        Where one cannot be read, only `reply` is called.
+        Where one cannot be read, only `reply` is called. Upkeep names all rows in turn, so they are not cached for it.
         """
         left, is_over = len(request.rows), False
 
@@ -215,15 +215,10 @@ class RowComparison:
         if not left:
             conclude()
         for place, named in enumerate(request.rows):
-            self._rows.with_row(named.row, partial(on_row, place), fail)
+            self._rows.with_row(named.row, partial(on_row, place), fail, keep=False)
 
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
-        """The drive misses each row that it holds below the named ballot.
-
-        The walk over rows asks for all of them in turn. They do not stay in the cache, which is for those of clients.
-        """
-        cache = self._rows.cache
-        uncached = [named.row for named in request.rows if cache.get(named.row) is None]
+        """The drive misses each row that it holds below the named ballot."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
         seq = 0
 
@@ -236,8 +231,6 @@ class RowComparison:
                     self._rows.missing.add(named.row, named.ballot)
 
         def conclude() -> None:
-            for key in uncached:
-                cache.evict(key, self._commits.durable)
             answer = HeldBallots(ballots, self._commits.durable)
             self._rows.reply_when_durable(seq, reply, answer)
 

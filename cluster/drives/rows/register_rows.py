@@ -50,6 +50,7 @@ class RegisterRows:
         self._on_write = on_write
         self.cache = RowCache(cache_bytes)
         self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
+        self._not_kept: set[RowKey] = set()  # of the rows that are waited for
         self._gaps = KnownGaps(commits, reads)
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.missing = KnownMissingRows()
@@ -81,10 +82,12 @@ class RegisterRows:
         reply: ReplyTo,
         *,
         with_body: bool = False,
+        keep: bool = True,
     ) -> None:
         """Call `then` with the row, now or when it is read; where it cannot be read, `reply` gets the failure.
 
-        `with_body`: a small body is wanted next, so it is read along.
+        `with_body`: a small body is wanted next, so it is read along. Without `keep`, a row that is read for this call
+        leaves the cache again, unless it has been changed.
         """
         row = self.cache.get(key)
         if row is not None:
@@ -98,12 +101,15 @@ class RegisterRows:
             self._trim()
         else:
             self._waiting[key] = [(then, reply)]
+            if not keep:
+                self._not_kept.add(key)
             self._reads.read_head(key, with_body=with_body)
 
     def _on_read(self, found: FoundHeads, wanted: list[RowKey], error: str) -> None:
         rows = found.rows
         for key in wanted:
-            waiting = self._waiting.pop(key, [])
+            waiting, is_kept = self._waiting.pop(key, []), key not in self._not_kept
+            self._not_kept.discard(key)
             if error:
                 for _, reply in waiting:
                     reply(Failed(error))
@@ -118,6 +124,8 @@ class RegisterRows:
                     self.missing.add(key, None)
             for then, _ in waiting:
                 then(self.cache.get(key) or row)  # one before may have put another in its place
+            if not is_kept:  # only now: all who have waited must change the cached row
+                self.cache.evict(key, self._commits.durable)
         if not error and len(rows) < len(wanted):
             self._gaps.find_gap(next(key for key in wanted if key not in rows))
         self._trim()

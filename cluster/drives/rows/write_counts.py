@@ -31,7 +31,8 @@ class WriteCounts:
     ) -> None:
         self._nodes, self._system, self._rows = nodes, system, rows
         self._last, self._slot = RowKey(b""), 0  # the row that was written last, and its count
-        self.boards, self.own = boards, own  # of each node or of none, and this one's index
+        self.boards = boards  # one for each node; empty: the nodes show each other nothing
+        self.own = own  # this node's index
         self._layout: Layout | None = None
         self._hosts: dict[int, int] = {}  # of sets that one of the nodes has alone: its index
 

@@ -70,3 +70,14 @@ async def test_an_undecided_row_that_did_not_fit_into_memory_is_found(autojump_c
         await trio.sleep(2 * UNDECIDED_SECONDS)
         listed = await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)
         assert [item.row for item in listed.rows] == [OTHER]
+
+
+async def test_a_message_that_waits_for_a_compared_row_changes_the_cached_one(autojump_clock):
+    bench = MemoryBench()
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        await expect(drive, accept(ballot, live(ballot)), Accepted)
+        drive.drop_caches()
+        drive.submit(GetBallots(rows=[RowAt(ROW, ballot)], epoch=1), lambda _: None)
+        await expect(drive, learn(ballot), Done)
+        assert (await expect(drive, query(), Value)).register.chosen
