@@ -22,10 +22,13 @@ class QueryString(msgspec.Struct, frozen=True):
 
     def get(self, name: str) -> str | None:
         """Returns the value of a parameter ("" if it has none); None: the parameter is missing."""
-        return next((value for known, value in self.pairs if known == name), None)
+        for known, value in self.pairs:
+            if known == name:
+                return value
+        return None
 
     def __contains__(self, name: str) -> bool:
-        return any(known == name for known, _ in self.pairs)
+        return self.get(name) is not None
 
 
 class Route(msgspec.Struct, frozen=True, kw_only=True):

@@ -24,7 +24,8 @@ from s3.messages import Headers, RequestHead, decode_header
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
-_PLAIN_PATH = f"{string.ascii_letters}{string.digits}/-_.~".encode()  # needs no encoding
+_PLAIN = f"{string.ascii_letters}{string.digits}-_.~".encode()  # characters that need no encoding
+_PLAIN_PATH = _PLAIN + b"/"
 MAX_SKEW_SECONDS = 15 * 60
 MAX_EXPIRES_SECONDS = 7 * 24 * 3600
 EMPTY_SHA256 = sha256(b"").hexdigest()
@@ -412,6 +413,8 @@ def canonical_query(query: bytes) -> str:
 
 
 def _encode(part: bytes) -> str:
+    if not part.strip(_PLAIN):
+        return part.decode()
     return quote(unquote_to_bytes(part.replace(b"+", b"%20")), safe="-_.~")
 
 

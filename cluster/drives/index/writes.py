@@ -5,7 +5,7 @@ busy node that takes longer than the step. So every change is a row that is inse
 by one statement, and the trigger for this kind of change does the rest.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, TypeAlias
@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 import apsw
 
 from cluster.drives.index.rows import Batch, CheckKind, HeadRow, body_crc
+from cluster.ids import RowKey
 from cluster.register.messages import CHOSEN
 
 (
@@ -21,15 +22,16 @@ from cluster.register.messages import CHOSEN
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE,
 ) = range(23)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # writes and deletions of small objects have the kinds up to this one
+_EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i)"  # one change names up to nine rows
 _TRIGGERS = {
     _PUT_HEAD: (  # with a new body, which most of them have
         "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f); "
         "INSERT INTO body SELECT new.g, new.h, new.i WHERE new.g IS NOT NULL"
     ),
     _DROP_HEAD: "DELETE FROM head WHERE row=new.a",
-    _MARK_CHOSEN: f"UPDATE head SET flags=flags|{CHOSEN} WHERE row=new.a",
+    _MARK_CHOSEN: f"UPDATE head SET flags=flags|{CHOSEN} WHERE row {_EACH}",
     _PUT_BODY: "INSERT INTO body VALUES (new.a, new.b, new.c)",
-    _DROP_BODY: "DELETE FROM body WHERE id=new.a",
+    _DROP_BODY: f"DELETE FROM body WHERE id {_EACH}",
     _OPEN_UPLOAD: "INSERT OR IGNORE INTO upload VALUES (new.a)",
     _CLOSE_UPLOAD: "DELETE FROM upload WHERE row=new.a",
     _PUT_SHARD: "INSERT OR REPLACE INTO shard VALUES (new.a, new.b, new.c, new.d, new.e, new.f)",
@@ -138,12 +140,12 @@ def _list_changes(batch: Batch) -> Iterator[_Change]:
     bodies = iter(batch.bodies.items())
     for row, h in batch.heads.items():
         yield (_DROP_HEAD, row) if h is None else _put_head(h, next(bodies, None))
-    for row in batch.chosen:
-        yield _MARK_CHOSEN, row
+    if batch.chosen:
+        yield from _for_each(_MARK_CHOSEN, batch.chosen)
     for rowid, data in bodies:
         yield _PUT_BODY, rowid, data, body_crc(rowid, data)
-    for rowid in batch.drop_bodies:
-        yield _DROP_BODY, rowid
+    if batch.drop_bodies:
+        yield from _for_each(_DROP_BODY, batch.drop_bodies)
     for row, is_open in batch.uploads.items():
         yield _OPEN_UPLOAD if is_open else _CLOSE_UPLOAD, row
     yield from _list_shard_changes(batch)
@@ -158,6 +160,12 @@ def _list_changes(batch: Batch) -> Iterator[_Change]:
         yield (_DROP_FENCE, bucket) if fence is None else (_PUT_FENCE, bucket, *fence)
     for name, value in batch.ctl.items():
         yield _PUT_CONTROL, name, value
+
+
+def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[_Change]:
+    """Name the rows in order: neighbours share their pages."""
+    ordered, most = sorted(keys), _COLUMNS - 1
+    return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
 
 
 def _put_head(head: HeadRow, body: tuple[int, bytes] | None) -> _Change:

@@ -75,6 +75,17 @@ def test_more_rows_than_one_statement_takes(index):
     assert index.heads([rows[0].row])[rows[0].row].flags == LIVE | CHOSEN
 
 
+@pytest.mark.parametrize("count", [1, 9, 10, 100])
+def test_flags_and_deletions_of_bodies_hit_exactly_the_named_rows(index, count):
+    rows = [head(b"%04d" % number) for number in range(200)]
+    index.apply(Batch(heads={r.row: r for r in rows}, bodies=dict.fromkeys(range(200), b"data")))
+    named = set(range(0, 2 * count, 2))
+    index.apply(Batch(chosen={rows[number].row for number in named}, drop_bodies=named))
+    found = index.heads([row.row for row in rows])
+    assert {n for n, row in enumerate(rows) if found[row.row].flags & CHOSEN} == named
+    assert index.small_bodies(range(200)).keys() == set(range(200)) - named
+
+
 @pytest.mark.parametrize("others", [0, 1000])  # more than one statement takes
 def test_a_batch_is_written_as_a_whole_or_not_at_all(index, others):
     index.apply(Batch(bodies={7: b"data"}))
