@@ -13,7 +13,6 @@ from typing import Any
 
 import apsw
 import apsw.sqlite_extra
-import crc32c
 
 from cluster.clock import Ballot
 from cluster.drives.index.kept_log import keep_log, restore_log
@@ -26,6 +25,7 @@ from cluster.drives.index.rows import (
     body_crc,
     unpack_control,
 )
+from cluster.drives.index.scans import MAX_RESULT_BYTES, read_page
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.ids import DataId, RowKey
 from cluster.register.acceptor import Control
@@ -103,6 +103,7 @@ class Index:
             create_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
+            self._db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT_BYTES)
         self.drop_cache()  # SQLite begins with room for 20 pages, and some connections never read one
 
     def _keep_log_file(self) -> None:
@@ -219,17 +220,7 @@ class Index:
         if skip is not Skip.NOTHING:
             mask, hidden = skip.pattern
             span += f" AND flags & {mask} <> {hidden}"
-        # All rows at once: each step of a statement releases the GIL, and several scanning drives would fight for it.
-        rows: list[Any] = self._db.execute(
-            f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {span} ORDER BY row LIMIT ?",
-            (*arguments, limit),
-        ).fetchall()
-        return [
-            ScanRow(row, ballot, flags, state)
-            if crc32c.crc32c(row + ballot + state + bodies) == crc
-            else ScanRow(row, None, flags, state)
-            for row, ballot, flags, state, bodies, crc in rows
-        ]
+        return read_page(self._db, span, arguments, limit)
 
     def scan_past(
         self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip

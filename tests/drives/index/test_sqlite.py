@@ -31,7 +31,7 @@ from cluster.drives.memory.index import MemoryIndex
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.keys import object_row
-from cluster.register.messages import CHOSEN, LIVE, Skip
+from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
 BUCKET = BucketId(bytes(16))
@@ -73,6 +73,39 @@ def test_more_rows_than_one_statement_takes(index):
     assert index.count("head") == 333
     # Flags in a batch's own heads come with the rows: `chosen` is for the others.
     assert index.heads([rows[0].row])[rows[0].row].flags == LIVE | CHOSEN
+
+
+@pytest.mark.parametrize(("limit", "most_bytes"), [(5, 1 << 20), (50, 1 << 20), (50, 2000)])
+def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, limit, most_bytes):
+    """Few rows come one by one, more are joined, and those that are too large for that come one by one again."""
+    rng = random.Random(1)
+    contents = [
+        b"",
+        b"\0",
+        b"\xff\0\xfe",
+        b"\xef\xbb\xbf",
+        *(rng.randbytes(n) for n in range(5, 200)),
+    ]
+    rows = [
+        HeadRow(
+            object_row(BUCKET, key),
+            Ballot(n, 0, 1),
+            n % 8,
+            rng.choice(contents),
+            rng.choice(contents),
+        )
+        for n, key in enumerate(sorted(contents))
+    ]
+    index.apply(heads(*rng.sample(rows, len(rows))))
+    index._db.execute("UPDATE head SET crc = crc + 1 WHERE row = ?", (rows[3].row,))
+    reader = Index(index.path.parent)
+    reader._db.limit(apsw.SQLITE_LIMIT_LENGTH, most_bytes)
+    assert reader.scan(RowKey(b""), None, limit) == [
+        ScanRow(r.row, None if r is rows[3] else r.ballot.pack(), r.flags, r.state)
+        for r in rows[:limit]
+    ]
+    assert reader.scan(RowKey(b"\xff"), None, limit) == []
+    reader.close()
 
 
 @pytest.mark.parametrize("count", [1, 9, 10, 100])
