@@ -55,7 +55,8 @@ class KnownGaps:
             return
         self._misses, self._patience = 0, min(2 * self._patience, _MOST_MISSES)
         in_flight = self._commits.in_flight
-        self._written = set(self._commits.batch.heads)
+        # The search passes over `row` itself, which may have been written and committed since it was read.
+        self._written = {row, *self._commits.batch.heads}
         self._written.update(in_flight.heads if in_flight is not None else ())
         self._reads.submit(partial(_find_neighbours, row), self._on_found)
 

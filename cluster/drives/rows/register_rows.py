@@ -204,8 +204,7 @@ class RegisterRows:
         batch.heads[key] = _head_row(key, register, encoded, row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)
-        if old is BOTTOM.state:  # other rows lie in no gap
-            self._gaps.add_row(key)
+        self._gaps.add_row(key)
         if write.ceiling_ms is not None:
             self.put_ceiling(write.ceiling_ms)
         if register.chosen:

@@ -47,6 +47,14 @@ class Disk:
         if row not in self.rows and row not in self.gaps:
             self.gaps.find_gap(row)
 
+    def miss_and_put(self, row):
+        """Those who waited for the read write the row, and its commit lands, before the search begins."""
+        if row not in self.rows and row not in self.gaps:
+            self.put(row)
+            self.commit()
+            self.commit()
+            self.gaps.find_gap(row)
+
     def read(self, _=None):
         if self.work is not None and self.result is None:
             self.result = self.work(self.index)
@@ -62,7 +70,7 @@ class Disk:
 @given(
     st.lists(
         st.tuples(
-            st.sampled_from(["put", "delete", "commit", "miss", "miss", "read", "answer"]),
+            st.sampled_from(["put", "delete", "commit", "miss", "miss_and_put", "read", "answer"]),
             st.sampled_from(KEYS),
         ),
         max_size=60,
@@ -73,6 +81,7 @@ class Disk:
 @example(
     [(name, KEYS[at]) for name, at in [("put", 3), ("commit", 0), ("miss", 5), ("answer", 0)]], 100
 )
+@example([("miss_and_put", KEYS[3]), ("answer", KEYS[0])], 100)
 def test_a_known_gap_has_no_row(steps, limit):
     disk = Disk(limit)
     for name, row in steps:
