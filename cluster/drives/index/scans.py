@@ -5,7 +5,6 @@ times. So SQLite joins the rows of a page to one result.
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
 
 import apsw
@@ -14,7 +13,7 @@ import msgspec
 
 from cluster.register.messages import ScanRow
 
-MAX_RESULT_BYTES = 64 << 20  # the limit of a connection that reads: far above the largest row
+MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL
 _FEW_ROWS = 8  # cost less one by one
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
@@ -30,9 +29,14 @@ def read_page(
     """The first rows that meet the condition, in order. One that fails its checksum has no ballot."""
     page = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {condition} ORDER BY row LIMIT ?"
     if limit > _FEW_ROWS:
-        with suppress(apsw.TooBigError):
+        usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
+        try:
             joined: list[Any] = db.execute(f"{_JOIN} FROM ({page})", (*arguments, limit)).fetchall()
             return _split(*joined[0])
+        except (apsw.TooBigError, msgspec.DecodeError):
+            pass  # large rows, or a damaged one whose checksum is no number: one by one
+        finally:
+            db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
     rows: list[Any] = db.execute(page, (*arguments, limit)).fetchall()
     return [
         ScanRow(

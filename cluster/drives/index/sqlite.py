@@ -25,7 +25,7 @@ from cluster.drives.index.rows import (
     body_crc,
     unpack_control,
 )
-from cluster.drives.index.scans import MAX_RESULT_BYTES, read_page
+from cluster.drives.index.scans import read_page
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.ids import DataId, RowKey
 from cluster.register.acceptor import Control
@@ -103,7 +103,6 @@ class Index:
             create_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
-            self._db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT_BYTES)
         self.drop_cache()  # SQLite begins with room for 20 pages, and some connections never read one
 
     def _keep_log_file(self) -> None:

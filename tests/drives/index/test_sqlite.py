@@ -20,6 +20,7 @@ from cluster.drives.index.rows import (
     pack_bodies,
     unpack_bodies,
 )
+from cluster.drives.index.scans import MAX_JOINED_BYTES
 from cluster.drives.index.sqlite import (
     CHECKSUM_VFS,
     INDEX_FILE,
@@ -75,8 +76,12 @@ def test_more_rows_than_one_statement_takes(index):
     assert index.heads([rows[0].row])[rows[0].row].flags == LIVE | CHOSEN
 
 
-@pytest.mark.parametrize(("limit", "most_bytes"), [(5, 1 << 20), (50, 1 << 20), (50, 2000)])
-def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, limit, most_bytes):
+@pytest.mark.parametrize("crc", ["crc + 1", "'text'"])
+@pytest.mark.parametrize(
+    ("limit", "largest"),
+    [(5, 0), (50, 0), (50, MAX_JOINED_BYTES - 999), (50, MAX_JOINED_BYTES + 1)],
+)
+def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, limit, largest, crc):
     """Few rows come one by one, more are joined, and those that are too large for that come one by one again."""
     rng = random.Random(1)
     contents = [
@@ -96,10 +101,10 @@ def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, li
         )
         for n, key in enumerate(sorted(contents))
     ]
+    rows[20] = HeadRow(rows[20].row, rows[20].ballot, 0, bytes(largest), b"")
     index.apply(heads(*rng.sample(rows, len(rows))))
-    index._db.execute("UPDATE head SET crc = crc + 1 WHERE row = ?", (rows[3].row,))
+    index._db.execute(f"UPDATE head SET crc = {crc} WHERE row = ?", (rows[3].row,))
     reader = Index(index.path.parent)
-    reader._db.limit(apsw.SQLITE_LIMIT_LENGTH, most_bytes)
     assert reader.scan(RowKey(b""), None, limit) == [
         ScanRow(r.row, None if r is rows[3] else r.ballot.pack(), r.flags, r.state)
         for r in rows[:limit]
