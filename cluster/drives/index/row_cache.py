@@ -57,6 +57,13 @@ class RowCache:
         """The row, if it is cached."""
         return self._rows.get(row)
 
+    def get_or_put_back(self, key: RowKey, row: Row) -> Row:
+        """The cached row; where there is none, `row` is cached again, which was evicted in this very tick."""
+        if key not in self._rows:
+            self._rows[key] = row
+            self._bytes += row.cost
+        return self._rows[key]
+
     def note_use(self, key: RowKey) -> None:
         """A client has read the row: it is evicted last."""
         if key in self._rows:

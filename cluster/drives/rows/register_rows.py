@@ -86,7 +86,7 @@ class RegisterRows:
     ) -> None:
         """Call `then` with the row, now or when it is read; where it cannot be read, `reply` gets the failure.
 
-        `with_body`: a small body is wanted next, so it is read along. Without `keep`, a row that is read for this call
+        `with_body`: a small body is wanted next, so it is read along. Without `keep`, a row that was not cached
         leaves the cache again, unless it has been changed.
         """
         row = self.cache.get(key)
@@ -98,6 +98,8 @@ class RegisterRows:
             row = Row(BOTTOM, {}, 0, 0)
             self.cache.put(key, row)
             then(row)
+            if not keep:
+                self.cache.evict(key, self._commits.durable)
             self._trim()
         else:
             self._waiting[key] = [(then, reply)]
@@ -122,8 +124,8 @@ class RegisterRows:
                 if row.register is None:
                     self._acceptor.corrupt_bound(key)
                     self.missing.add(key, None)
-            for then, _ in waiting:
-                then(self.cache.get(key) or row)  # one before may have put another in its place
+            for then, _ in waiting:  # one before may have evicted the row, or replaced it
+                then(self.cache.get_or_put_back(key, row))
             if not is_kept:  # only now: all who have waited must change the cached row
                 self.cache.evict(key, self._commits.durable)
         if not error and len(rows) < len(wanted):

@@ -46,6 +46,17 @@ async def test_rows_that_are_compared_neither_come_into_the_cache_nor_leave_it(a
         assert await reads_index(drive, expect(drive, query(OTHER), Value))
 
 
+async def test_rows_that_are_compared_and_surely_absent_do_not_fill_the_cache(autojump_clock):
+    bench = MemoryBench(cache_bytes=20_000)
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        await expect(drive, accept(ballot, live(ballot)), Accepted)
+        await trio.sleep(1)  # the gaps around the row are known then
+        absent = [RowAt(object_row(BUCKET, b"%d" % n), ballot) for n in range(100)]
+        await expect(drive, GetBallots(rows=absent, epoch=1), HeldBallots)
+        assert not await reads_index(drive, expect(drive, query(), Value))
+
+
 async def test_writes_are_no_reason_to_search_the_index_for_undecided_rows(autojump_clock):
     bench = MemoryBench()
     ballot = at(bench, 1)
@@ -79,5 +90,17 @@ async def test_a_message_that_waits_for_a_compared_row_changes_the_cached_one(au
         await expect(drive, accept(ballot, live(ballot)), Accepted)
         drive.drop_caches()
         drive.submit(GetBallots(rows=[RowAt(ROW, ballot)], epoch=1), lambda _: None)
+        await expect(drive, learn(ballot), Done)
+        assert (await expect(drive, query(), Value)).register.chosen
+
+
+async def test_a_row_that_is_evicted_between_two_waiters_is_cached_again(autojump_clock):
+    bench = MemoryBench(cache_bytes=0)
+    ballot = at(bench, 1)
+    async with bench.open() as drive:
+        await expect(drive, accept(ballot, live(ballot)), Accepted)
+        await expect(drive, query(OTHER), Value)  # its gap is known then, and asking trims at once
+        await trio.sleep(1)
+        drive.submit(query(), lambda _: drive.submit(query(OTHER), lambda _: None))
         await expect(drive, learn(ballot), Done)
         assert (await expect(drive, query(), Value)).register.chosen
