@@ -11,17 +11,20 @@ import trio
 
 LOOK_SECONDS = 15.0
 _IDLE_SHARE = 0.02  # of a core: periodic upkeep takes less, some dozen requests a second take more
+_PEER_SHARE = 0.003  # more for each other worker or node: its pings
 _GROWTH_BYTES = 1 << 20  # since memory was last given back; less is not worth cold caches
 
 
-async def free_memory_when_idle(drop_caches: Callable[[], None]) -> None:
+async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable[[], int]) -> None:
     """Calls `drop_caches` after each period in which the process was idle, if it has grown. Runs until cancelled."""
     _free_unused()  # the start has left some
     least = _resident_bytes()
     while True:
         before = time.process_time()
         await trio.sleep(LOOK_SECONDS)
-        is_idle = time.process_time() - before < _IDLE_SHARE * LOOK_SECONDS
+        is_idle = (
+            time.process_time() - before < (_IDLE_SHARE + peers() * _PEER_SHARE) * LOOK_SECONDS
+        )
         if is_idle and _resident_bytes() > least + _GROWTH_BYTES:
             drop_caches()
             _free_unused()

@@ -128,7 +128,11 @@ class _Running:
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine, log).run,
                     "damaged indexes": IndexRenewal(node, log).run,
-                    "idle memory": functools.partial(free_memory_when_idle, node.core.drop_caches),
+                    "idle memory": functools.partial(
+                        free_memory_when_idle,
+                        node.core.drop_caches,
+                        lambda: len(node.core.layout.nodes) - 1,
+                    ),
                 }
                 async with trio.open_nursery() as upkeep:
                     upkeep.start_soon(keep_all_running, services, log)

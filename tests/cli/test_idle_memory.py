@@ -11,12 +11,17 @@ from cli.idle_memory import LOOK_SECONDS, free_memory_when_idle
 
 
 @pytest.fixture
-async def cache(nursery, autojump_clock, monkeypatch):
+def peers():
+    return 0
+
+
+@pytest.fixture
+async def cache(peers, nursery, monkeypatch):
     """A list that the process empties. Tests wake up half way between two of its looks."""
     # The process of the tests may grow a little for reasons of its own.
     monkeypatch.setattr(idle_memory, "_GROWTH_BYTES", 16 << 20)
     kept = []
-    nursery.start_soon(free_memory_when_idle, kept.clear)
+    nursery.start_soon(free_memory_when_idle, kept.clear, lambda: peers)
     await trio.sleep(LOOK_SECONDS / 2)
     return kept
 
@@ -25,18 +30,30 @@ def large_buffer():
     return mmap.mmap(-1, 32 << 20, flags=mmap.MAP_PRIVATE | mmap.MAP_POPULATE)
 
 
-async def test_caches_stay_while_the_process_works(cache):
-    cache.append(large_buffer())
-    busy_until = time.process_time() + LOOK_SECONDS / 40
+def work(share):
+    busy_until = time.process_time() + LOOK_SECONDS * share
     while time.process_time() < busy_until:
         pass
+
+
+@pytest.mark.parametrize("peers", [15])
+async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_clock):
+    cache.append(large_buffer())
+    work(0.025)
+    await trio.sleep(LOOK_SECONDS)
+    assert not cache
+
+
+async def test_caches_stay_while_the_process_works(cache, autojump_clock):
+    cache.append(large_buffer())
+    work(0.025)
     await trio.sleep(LOOK_SECONDS)
     assert cache
     await trio.sleep(LOOK_SECONDS)
     assert not cache
 
 
-async def test_small_caches_stay(cache):
+async def test_small_caches_stay(cache, autojump_clock):
     cache.append("a hot record")
     await trio.sleep(10 * LOOK_SECONDS)
     assert cache
