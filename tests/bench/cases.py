@@ -3,6 +3,7 @@
 import base64
 import hashlib
 import random
+from statistics import mean
 from urllib.parse import quote
 
 import attrs
@@ -115,11 +116,15 @@ def _list_first(bench, node, keys):
     gets = [node.request("GET", f"/bench/{key}") for key in keys]
     asked = (f"list-type=2&max-keys=1&prefix={quote(key, safe='')}" for key in keys)
     lists = [node.request("GET", "/bench", query=query) for query in asked]
-    get, first = node.get_again(gets, 16), node.get_again(lists, 16)
+    node.get_again(gets, 16, seconds=1)  # the first GET of a key costs more
+    # In short turns: a shared machine changes its speed within seconds.
+    turns = [[node.get_again(one, 16, seconds=0.5) for one in (gets, lists)] for _ in range(6)]
+    get_cpu, list_cpu = (mean(one.cpu for one in loads) for loads in zip(*turns, strict=True))
+    rate = mean(listed.result.rate for _, listed in turns)
     bench.add(
         Row(
-            row="list.first", case="LIST with max-keys=1, 16 clients", ops=round(first.result.rate, 2),
-            cpu_us=round(first.cpu * 1e6), ratio=round(get.cpu / first.cpu, 3), baseline="CPU of a GET",
+            row="list.first", case="LIST with max-keys=1, 16 clients", ops=round(rate, 2),
+            cpu_us=round(list_cpu * 1e6), ratio=round(get_cpu / list_cpu, 3), baseline="CPU of a GET",
         )
     )  # fmt: skip
 

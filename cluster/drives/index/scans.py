@@ -5,6 +5,7 @@ times. So SQLite joins the rows of a page to one result.
 """
 
 from collections.abc import Sequence
+from contextlib import closing
 from typing import Any
 
 import apsw
@@ -14,7 +15,6 @@ import msgspec
 from cluster.register.messages import ScanRow
 
 MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL
-_FEW_ROWS = 8  # cost less one by one
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
@@ -28,15 +28,15 @@ def read_page(
 ) -> list[ScanRow]:
     """The first rows that meet the condition, in order. One that fails its checksum has no ballot."""
     page = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {condition} ORDER BY row LIMIT ?"
-    if limit > _FEW_ROWS:
-        usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
-        try:
-            joined: list[Any] = db.execute(f"{_JOIN} FROM ({page})", (*arguments, limit)).fetchall()
-            return _split(*joined[0])
-        except (apsw.TooBigError, msgspec.DecodeError):
-            pass  # large rows, or a damaged one whose checksum is no number: one by one
-        finally:
-            db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
+    usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
+    try:
+        with closing(db.execute(f"{_JOIN} FROM ({page})", (*arguments, limit))) as cursor:
+            joined: Any = next(cursor)  # no second step, which would only tell that this was all
+        return _split(*joined)
+    except (apsw.TooBigError, msgspec.DecodeError):
+        pass  # large rows, or a damaged one whose checksum is no number: one by one
+    finally:
+        db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
     rows: list[Any] = db.execute(page, (*arguments, limit)).fetchall()
     return [
         ScanRow(

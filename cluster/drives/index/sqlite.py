@@ -96,6 +96,8 @@ class Index:
         run("PRAGMA cell_size_check=ON")
         run("PRAGMA trusted_schema=OFF")
         run(f"PRAGMA cache_size=-{_CACHE_KIB}")
+        # Otherwise a statement with a range or a limit is compiled anew for the values of each call.
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
         self._db.set_busy_timeout(10_000)
         if writable:
             self._create()

@@ -1,6 +1,7 @@
 """A drive shows pages of its rows for listings: durable rows, with chosen flags that may not be durable yet."""
 
 from functools import partial
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -13,6 +14,7 @@ from cluster.register.acceptor import Acceptor
 from cluster.register.keys import object_row, successor
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
 
+_Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows, and where to go on
 _DURABLE = 0  # the batch of what was read from the index: it is durable
 
 
@@ -37,7 +39,7 @@ class ListingPages:
             self._scan_uploads(request, reply)
 
     def _scan(self, request: Scan, reply: ReplyTo) -> None:
-        def work(index: IndexReads) -> tuple[list[ScanRow], RowKey | None]:
+        def work(index: IndexReads) -> _Found:
             scan = partial(index.scan_past, skip=request.skip)
             if not request.delimiter:
                 return scan(request.start, request.stop, request.limit)
@@ -50,7 +52,7 @@ class ListingPages:
                 request.prefix_len,
             )
 
-        def on_read(result: tuple[list[ScanRow], RowKey | None] | None, error: str) -> None:
+        def on_read(result: _Found | None, error: str) -> None:
             if result is None:
                 reply(Failed(error))
             else:

@@ -82,7 +82,7 @@ def test_more_rows_than_one_statement_takes(index):
     [(5, 0), (50, 0), (50, MAX_JOINED_BYTES - 999), (50, MAX_JOINED_BYTES + 1)],
 )
 def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, limit, largest, crc):
-    """Few rows come one by one, more are joined, and those that are too large for that come one by one again."""
+    """Rows are joined, and those that are too large for that come one by one."""
     rng = random.Random(1)
     contents = [
         b"",
@@ -110,6 +110,17 @@ def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, li
         for r in rows[:limit]
     ]
     assert reader.scan(RowKey(b"\xff"), None, limit) == []
+    reader.close()
+
+
+def test_a_page_is_compiled_once_and_holds_no_snapshot(index):
+    reader, compiled = Index(index.path.parent), []
+    reader._db.authorizer = lambda *asked: compiled.append(asked) or apsw.SQLITE_OK
+    assert reader.scan(RowKey(b""), None, 5) == []
+    compiled.clear()
+    index.apply(heads(head(b"new")))
+    assert len(reader.scan(RowKey(b""), None, 7)) == 1
+    assert compiled == []
     reader.close()
 
 
