@@ -12,6 +12,7 @@ import trio
 LOOK_SECONDS = 15.0
 _IDLE_SHARE = 0.02  # of a core: periodic upkeep takes less, some dozen requests a second take more
 _PEER_SHARE = 0.003  # more for each other worker or node: its pings
+_MOST_SHARE = 0.1  # however many they are
 _GROWTH_BYTES = 1 << 20  # since memory was last given back; less is not worth cold caches
 
 
@@ -22,9 +23,8 @@ async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable
     while True:
         before = time.process_time()
         await trio.sleep(LOOK_SECONDS)
-        is_idle = (
-            time.process_time() - before < (_IDLE_SHARE + peers() * _PEER_SHARE) * LOOK_SECONDS
-        )
+        share = min(_IDLE_SHARE + peers() * _PEER_SHARE, _MOST_SHARE)
+        is_idle = time.process_time() - before < share * LOOK_SECONDS
         if is_idle and _resident_bytes() > least + _GROWTH_BYTES:
             drop_caches()
             _free_unused()

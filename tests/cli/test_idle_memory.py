@@ -44,9 +44,10 @@ async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_cl
     assert not cache
 
 
-async def test_caches_stay_while_the_process_works(cache, autojump_clock):
+@pytest.mark.parametrize(("peers", "share"), [(0, 0.025), (500, 0.11)])
+async def test_caches_stay_while_the_process_works(cache, share, autojump_clock):
     cache.append(large_buffer())
-    work(0.025)
+    work(share)
     await trio.sleep(LOOK_SECONDS)
     assert cache
     await trio.sleep(LOOK_SECONDS)
