@@ -70,7 +70,9 @@ class Disk:
 @given(
     st.lists(
         st.tuples(
-            st.sampled_from(["put", "delete", "commit", "miss", "miss_and_put", "read", "answer"]),
+            st.sampled_from(
+                ["put", "delete", "commit", "miss", "miss", "miss_and_put", "read", "answer"]
+            ),
             st.sampled_from(KEYS),
         ),
         max_size=60,
