@@ -94,6 +94,9 @@ class Connection:
         self.requests += 1
         head, parser = parse_head(raw, self._remote, self.tls)
         body = ConnectionBody(self, head, parser)
+        if body.wants_continue and body.is_read:
+            # An empty body. Without this botocore misreads the next answer on the connection.
+            await self.send_continue()
         self._begin_phase(busy=True, handling=True)
         response = await self._handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
@@ -320,7 +323,7 @@ class ConnectionBody:
         self._left = 0 if length is None else int(length)
         self.length: int | None = None if self._chunked else self._left
         self._ended = not self._chunked and self._left == 0
-        self._wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
+        self.wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
         self._chunk = memoryview(b"")
 
     @property
@@ -332,7 +335,7 @@ class ConnectionBody:
     def is_worth_reading(self) -> bool:
         """Whether reading the rest of the body costs less than a new connection."""
         # A client that waits for "100 Continue" may or may not send its body after the answer.
-        is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self._wants_continue
+        is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self.wants_continue
         return self._ended or is_little
 
     async def skip(self) -> None:
@@ -345,9 +348,9 @@ class ConnectionBody:
         """See RequestBody."""
         if self._ended or not buffer:
             return 0
-        if self._wants_continue:
+        if self.wants_continue:
             await self._connection.send_continue()
-            self._wants_continue = False
+            self.wants_continue = False
         if self._chunked:
             return await self._read_chunked(buffer)
         part = buffer[: self._left]

@@ -287,6 +287,19 @@ async def test_continue_is_sent_only_when_the_body_is_wanted():
         assert b"Connection: close" in answer
 
 
+@pytest.mark.parametrize(("path", "status"), [(b"/x", b"200"), (b"/drop", b"403")])
+async def test_continue_is_sent_for_an_empty_body(path, status):
+    """Without it botocore misreads the next answer on the connection."""
+    async with serving() as (connect, _, _):
+        stream = await connect()
+        await stream.send_all(
+            b"PUT %b HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\nExpect: 100-continue\r\n"
+            b"Connection: close\r\n\r\n" % path
+        )
+        answer = await until_closed(stream)
+        assert answer.startswith(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 " + status)
+
+
 @pytest.mark.parametrize(
     "start",
     [
