@@ -8,7 +8,7 @@ import attrs
 
 from cluster.core import CoreSettings
 from cluster.drives.index import group_commit, group_read
-from cluster.drives.memory import index
+from cluster.drives.memory import drive as memory_drive, index
 from cluster.drives.remote import messages
 from cluster.drives.remote.node import PeerSettings
 from cluster.drives.remote.server import ServingSettings
@@ -22,7 +22,7 @@ from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
 
 # Bounds that no settings object holds. Changed for one run at a time, in this process alone.
-CONSTANTS: tuple[tuple[ModuleType, str, int], ...] = (
+CONSTANTS: tuple[tuple[ModuleType, str, float], ...] = (
     (scan, "_PAGE_ROWS", 2),
     (index, "ROWS_PASSED", 1),
     (common_prefixes, "_PAGE_ROWS", 1),
@@ -32,6 +32,12 @@ CONSTANTS: tuple[tuple[ModuleType, str, int], ...] = (
     (group_commit, "MAX_BATCH_OPERATIONS", 6),
     (group_read, "_MAX_READS", 4),
     (deleted_buckets, "ROWS_AT_A_TIME", 1),
+)
+# Together they make each tick a long one: a commit begins before the writers of the last one have heard of it.
+LONG_TICKS = (
+    (group_commit, "_WORTH_A_COMMIT", 1),
+    (group_commit, "_WORTH_ANOTHER", 1),
+    (memory_drive, "_NOTICE_SECONDS", 0.005),
 )
 
 
@@ -46,7 +52,7 @@ class Nasty:
     grace_ms: int
     cache_bytes: int
     drop_replies: float  # the share of a drive's answers that never arrive
-    constants: tuple[tuple[ModuleType, str, int], ...]
+    constants: tuple[tuple[ModuleType, str, float], ...]
     turned: tuple[str, ...]
 
     @classmethod
@@ -132,7 +138,7 @@ class Nasty:
             drop_replies=turn("drop", 0.0, 0.02, 0.1),
             constants=tuple(
                 entry for entry in CONSTANTS if turn(entry[1].strip("_").lower(), 0, 1)
-            ),
+            ) + turn("long_ticks", (), LONG_TICKS),
             turned=(),
         )._named(turned)  # fmt: skip
 

@@ -44,6 +44,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 from cluster.runtime import Runtime
 
 _COLLECT_BATCH = 256
+_NOTICE_SECONDS = 0.0  # until the event loop hears of a commit; the simulator lengthens it
 _ALL_BODIES = DataId(bytes(16)), DataId(b"\xff" * 16)
 
 
@@ -146,10 +147,14 @@ class MemoryDrive:
         if start != self._starts:
             return
         if self.faults.fsync_fails or self.hits_eio():
-            landed(batch, "fsync failed")
+            error = "fsync failed"
         else:
             self.disk.index.apply(batch)
-            landed(batch, "")
+            error, batch.is_written = "", True
+        if _NOTICE_SECONDS:
+            await trio.sleep(_NOTICE_SECONDS)
+        if start == self._starts:
+            landed(batch, error)
 
     def _commit_failed(self, start: int, reason: str) -> None:
         if start == self._starts and self._state is not DriveState.MISSING:
@@ -187,7 +192,7 @@ class MemoryDrive:
         The batch in flight may have become durable, as a whole, though nothing of it was acknowledged.
         """
         in_flight = self._commits.in_flight
-        if in_flight is not None and self._runtime.rng.random() < 0.5:
+        if in_flight is not None and not in_flight.is_written and self._runtime.rng.random() < 0.5:
             self.disk.index.apply(in_flight)
         self.disk.tear(self._runtime.rng)
         self._restart()
