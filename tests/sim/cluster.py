@@ -354,8 +354,7 @@ class ClusterWorld(World):
 
     def calm(self):
         super().calm()
-        self.network.settings = LinkSettings()
-        self.network.heal()
+        self.network.use(LinkSettings())
         for node in self.nodes:
             if self.processes[node].died.is_set():
                 self.start(node)

@@ -304,6 +304,11 @@ class SimNetwork:
             link.settings = attrs.evolve(self.settings)
             self.unblock(source, target)
 
+    def use(self, settings: LinkSettings) -> None:
+        """Everything passes again, over links with these settings."""
+        self.settings = settings
+        self.heal()
+
     def crash(self, node: NodeId) -> None:
         """The node's process is gone, and its connections with it."""
         self._servers.pop(node, None)

@@ -22,8 +22,9 @@ from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionP
 from cluster.register import spill
 from cluster.register.messages import Learn
 from tests.sim.checkers import ViolationError
-from tests.sim.cluster import NODES, ClusterWorld
+from tests.sim.cluster import LINKS, NODES, ClusterWorld
 from tests.sim.content import content, part_request, put_request, tag_of
+from tests.sim.network import LinkSettings
 from tests.sim.single_node import SingleNode
 from tests.sim.version_checker import (
     MARKER,
@@ -321,7 +322,10 @@ async def cluster_scenario(rng, trace, *, turns=14):
             with suppress(ExistsError):  # by an earlier try, whose answer was lost
                 await any_store().create_bucket("sim", "root", b"")
 
+        # Some seeds give a write less time than two round trips of their links take.
+        world.network.use(LinkSettings())
         await persist(create)
+        world.network.use(LINKS[world.links])
         with trio.CancelScope() as faults:
             async with trio.open_nursery() as clients:
                 clients.start_soon(run_clients, world, faults, any_store, turns)
