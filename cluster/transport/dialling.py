@@ -102,7 +102,7 @@ class Dialler:
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> Link:
         host, port = split_address(address)
-        link = await dial_quic(self._keyring.engine, host, port, self._background)
+        link = await dial_quic(self._keyring.engine(), host, port, self._background)
         try:
             self._check(link.core.peer_certificate, hello.called, address)
             await _greet(link, hello)

@@ -18,7 +18,7 @@ class Keyring:
     credentials: PeerCredentials
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
-    engine: Engine
+    _engine: Engine | None
 
     def __init__(
         self,
@@ -28,7 +28,7 @@ class Keyring:
     ) -> None:
         """`engine` names a QUIC engine. None: the fastest that is installed."""
         self._wall_ms = wall_ms
-        self._engine_type = load_engine(engine or ("qh3" if has_qh3() else "aioquic"))
+        self._engine_name = engine
         self.replace(credentials)
 
     def replace(self, credentials: PeerCredentials) -> None:
@@ -36,7 +36,14 @@ class Keyring:
         self.credentials = credentials
         self.client_context = make_client_context(credentials)
         self.server_context = make_server_context(credentials)
-        self.engine = self._engine_type(credentials)
+        self._engine = None
+
+    def engine(self) -> Engine:
+        """Returns the QUIC engine. The first call loads it, which takes 5 MiB: workers without other nodes need none."""
+        if self._engine is None:
+            name = self._engine_name or ("qh3" if has_qh3() else "aioquic")
+            self._engine = load_engine(name)(self.credentials)
+        return self._engine
 
     @property
     def name(self) -> PeerName:

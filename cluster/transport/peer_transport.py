@@ -216,8 +216,8 @@ class PeerTransport:
         reception, network = self._reception, sockets.network
         services: dict[str, Callable[[], Awaitable[object]]] = {"heartbeat": self._beat}
         if network is not None:
-            engine, serve_tcp = lambda: self._keyring.engine, self._alone(reception.serve_tcp)
-            self._quic = QuicListener(network.udp, engine, rng, reception.accept_quic)
+            serve_tcp = self._alone(reception.serve_tcp)
+            self._quic = QuicListener(network.udp, self._keyring.engine, rng, reception.accept_quic)
             services["QUIC"] = self._quic.run
             services["TCP"] = partial(trio.serve_listeners, serve_tcp, [network.tcp])
         if sockets.unix is not None:
@@ -259,6 +259,8 @@ async def open_peer_transport(
     """
     settings = settings if settings is not None else TransportSettings()
     keyring = Keyring(credentials, runtime.wall_ms, settings.engine)
+    if listen:
+        keyring.engine()  # at the start, and not while a peer waits
     sockets = await open_sockets(listen, keyring.name, settings.sockets)
     with sockets:
         async with trio.open_nursery() as nursery:

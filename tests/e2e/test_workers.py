@@ -111,6 +111,13 @@ def test_a_node_of_two_workers_is_one_to_clients_and_operators(tmp_path):
         check(node, "some")
 
 
+def test_workers_without_other_nodes_load_no_quic_engine(tmp_path):
+    with running_node(tmp_path, arguments=TWO) as node:
+        fill(node, "photos")
+        for pid in workers_of(node):
+            assert "qh3" not in Path(f"/proc/{pid}/maps").read_text()
+
+
 def test_maintenance_is_that_of_all_workers(tmp_path):
     with running_node(tmp_path, arguments=TWO) as node:
         for wanted, status in (("on", 503), ("off", 200)):
