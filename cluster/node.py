@@ -325,7 +325,7 @@ def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSe
 def _core_settings(config: Config, plan: Plan) -> CoreSettings:
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
     # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
-    peers = PeerSettings(ping_timeout_seconds=10.0) if config.peer_sockets else PeerSettings()
+    of_worker = PeerSettings(ping_timeout_seconds=10.0, pings_together=not config.peer_listen)
     return CoreSettings(
         is_restart=not plan.is_new,
         objects=ObjectSettings(
@@ -335,7 +335,7 @@ def _core_settings(config: Config, plan: Plan) -> CoreSettings:
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),
-        peers=peers,
+        peers=of_worker if config.peer_sockets else PeerSettings(),
     )
 
 

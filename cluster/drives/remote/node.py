@@ -74,6 +74,8 @@ class PeerSettings:
     call_seconds: float = 30.0
     ping_seconds: float = 1.0
     ping_timeout_seconds: float = 3.0
+    # All pings at the same moment of the clock. They share wake-ups then, but their round trips tell no distances.
+    pings_together: bool = False
     max_waiting: int = 4096  # register operations that are queued or unanswered
 
 
@@ -372,5 +374,11 @@ class RemoteNode:
             self._operations.forget(trio.current_time() - settings.call_seconds)
             if self._operations.is_idle():  # its connection may not be needed any more
                 self._exchanging.cancel()
-            with trio.move_on_after(settings.ping_seconds):
+            with trio.move_on_after(self._seconds_to_next_ping()):
                 await self._called.wait()
+
+    def _seconds_to_next_ping(self) -> float:
+        period = self.settings.ping_seconds
+        if self.settings.pings_together:
+            return period - self._runtime.wall_ms() / 1000 % period
+        return period

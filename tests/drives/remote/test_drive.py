@@ -117,6 +117,18 @@ async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
         await pair.node.wait_up()
 
 
+@between_two_nodes(settings=PeerSettings(pings_together=True), ahead_ms=300)
+async def test_pings_that_go_together_go_at_each_full_second(pair):
+    await trio.sleep((10_900 - pair.here.wall_ms() % 1000) / 1000)
+    assert len(pair.peer.pings) == 11
+    for _ in range(3):
+        pair.peer.pings.clear()
+        await trio.sleep(0.15)
+        assert pair.peer.pings == [HERE]
+        await trio.sleep(0.85)
+        assert pair.peer.pings == [HERE]
+
+
 @between_two_nodes()
 async def test_gossip_that_makes_no_sense_ends_the_call_and_not_the_node(pair):
     with pytest.raises(CALL_ERRORS):
