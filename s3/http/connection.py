@@ -130,7 +130,8 @@ class Connection:
         self.progress.restart(math.inf if handling else self.since)
 
     async def _receive_head(self) -> bytes | None:
-        if self._pending:  # a client may send many requests at once: others have their turn
+        # A client may send many requests at once: others have their turn. One that was handed on has just waited.
+        if self._pending and not self._is_for_us:
             await trio.lowlevel.checkpoint()
         searched = 0
         while True:
