@@ -28,7 +28,15 @@ class LoopCalls:
     def soon(self, call: Callable[..., None], *arguments: object) -> None:
         """Calls back when the tasks that are ready now have run. For any thread. `call` must not raise."""
         self._calls.append((call, arguments))
-        if not self._is_woken:
+        self.wake()
+
+    def add(self, call: Callable[..., None], *arguments: object) -> None:
+        """Like `soon`, but the call waits for the next `wake` or `soon` of any thread."""
+        self._calls.append((call, arguments))
+
+    def wake(self) -> None:
+        """Has the calls made that wait. For any thread."""
+        if self._calls and not self._is_woken:
             self._is_woken = True
             with suppress(trio.RunFinishedError):  # then nobody waits
                 self._token.run_sync_soon(self._call_all)

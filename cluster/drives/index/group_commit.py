@@ -16,7 +16,7 @@ from cluster.drives.index.rows import Batch
 MAX_BATCH_OPERATIONS = 4096  # in the filling batch; beyond, the drive says that it is overloaded
 COMMIT_SEQ = "commit_seq"  # the control value with the number of the last durable batch
 ROLLBACK = "forgot"  # the control value which tells that durable batches were lost
-_WORTH_A_COMMIT = 8  # operations: in a larger batch each costs hardly less
+_WORTH_A_COMMIT = 16  # operations: in a larger batch each costs hardly less
 _WORTH_ANOTHER = 32  # operations: for a second commit within one tick
 _NEWEST = 1 / 8  # weight of the newest commit in the mean
 

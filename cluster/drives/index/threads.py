@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias, TypeVar
 
+from cluster.drives.index.commit_wave import CommitWave, join_wave
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
 from cluster.drives.index.rows import Batch
@@ -16,6 +17,8 @@ from cluster.threads import loop_calls
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
 # After so long without work a thread frees the pages that its connection has cached.
 _IDLE_SECONDS = 5.0
+_WORTH_A_WAVE = 4  # operations in a batch: fewer writers get their answers at once
+_Commit: TypeAlias = tuple[Batch, OnCommitted, CommitWave | None]
 _T = TypeVar("_T")
 
 
@@ -33,7 +36,7 @@ class WriterThread:
         self._on_idle = on_idle
         self._apply, self._running, self._on_error = apply, running, on_error
         self._loop = loop_calls()
-        self._handed: queue.SimpleQueue[tuple[Batch, OnCommitted] | None] = queue.SimpleQueue()
+        self._handed: queue.SimpleQueue[_Commit | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
             target=self._work, name="storectl-index-writer", daemon=True
         )
@@ -41,11 +44,12 @@ class WriterThread:
 
     def begin(self, batch: Batch, on_committed: OnCommitted) -> None:
         """Hand a batch over; never blocks."""
-        self._handed.put((batch, on_committed))
+        wave = join_wave() if batch.operations >= _WORTH_A_WAVE else None
+        self._handed.put((batch, on_committed, wave))
 
     def _work(self) -> None:
         while (handed := _wait_for_work(self._handed, self._on_idle)) is not None:
-            batch, on_committed = handed
+            batch, on_committed, wave = handed
             error, number = "", self._running.begin("a commit")
             try:
                 self._apply(batch)
@@ -55,7 +59,9 @@ class WriterThread:
                 self._on_error(caught)
             finally:
                 self._running.end(number)
-            self._loop.soon(on_committed, batch, error)
+            self._loop.add(on_committed, batch, error)
+            if wave is None or wave.leave():
+                self._loop.wake()
 
     def stop(self) -> None:
         """End the thread after its present batch; never blocks."""

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError
+from cluster.drives.index import commit_wave
 from cluster.drives.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.threads import ReaderThread, WriterThread
@@ -102,18 +103,18 @@ async def test_a_tick_is_one_batch_and_what_comes_during_the_commit_is_the_next(
 
 async def test_a_tick_with_many_writers_is_committed_in_parts(commits, disk):
     told = []
-    for name in "abcdefghijk":
+    for name in "abcdefghijklmnopqrs":
         write(commits, name, told)
         commits.launch_early()
-    assert set(commits.in_flight.ctl) == {*"abcdefgh", COMMIT_SEQ}  # the tick is not over
+    assert set(commits.in_flight.ctl) == {*"abcdefghijklmnop", COMMIT_SEQ}  # the tick is not over
     disk.gate.release(10)
-    await until(lambda: len(told) == 11)
-    assert [set(batch.ctl) for batch in disk.batches[1:]] == [{*"ijk", COMMIT_SEQ}]
+    await until(lambda: len(told) == 19)
+    assert [set(batch.ctl) for batch in disk.batches[1:]] == [{*"qrs", COMMIT_SEQ}]
 
 
 def write_in_one_tick(commits, disk, told):
     """So many operations that a second commit begins before the tick is over. Returns the first batch."""
-    for number in range(40):
+    for number in range(48):
         write(commits, f"{number}", told)
         commits.launch_early()
     first = commits.in_flight
@@ -129,12 +130,12 @@ def write_in_one_tick(commits, disk, told):
 async def test_in_a_long_tick_one_commit_follows_the_other(commits, disk):
     told = []
     first = write_in_one_tick(commits, disk, told)
-    assert (len(first.ctl), len(commits.in_flight.ctl)) == (8 + 1, 33 + 1)
+    assert (len(first.ctl), len(commits.in_flight.ctl)) == (16 + 1, 33 + 1)
     assert commits.durable == 1
     assert told == []  # the writers hear of it when the tick is over
     disk.gate.release()
-    await until(lambda: len(told) == 41)
-    assert told == [*((f"{number}", True) for number in range(40)), ("last", True)]
+    await until(lambda: len(told) == 49)
+    assert told == [*((f"{number}", True) for number in range(48)), ("last", True)]
     assert commits.durable == 2
 
 
@@ -142,9 +143,51 @@ async def test_a_drive_that_fails_confirms_nothing_any_more(commits, disk, failu
     told = []
     write_in_one_tick(commits, disk, told)
     commits.fail("it hangs")
-    assert [is_durable for _, is_durable in told] == [False] * 41
+    assert [is_durable for _, is_durable in told] == [False] * 49
     await trio.sleep(0.02)
-    assert len(told) == 41
+    assert len(told) == 49
+
+
+@contextlib.asynccontextmanager
+async def three_drives_commit(operations):
+    """Gives the disks, each of which holds a commit of the same tick, and what the writers have been told."""
+    disks, told = {name: Disk() for name in "abc"}, []
+    async with contextlib.AsyncExitStack() as stack:
+        groups = [await stack.enter_async_context(committing(one, print)) for one in disks.values()]
+        for name, group in zip(disks, groups, strict=True):
+            for _ in range(operations):
+                write(group, name, told)
+        await until(lambda: all(group.in_flight for group in groups))
+        yield disks.values(), told
+
+
+async def test_commits_that_began_together_are_told_together(monkeypatch):
+    monkeypatch.setattr(commit_wave, "_GATHER_SECONDS", 600)
+    async with three_drives_commit(4) as ((first, second, third), told):
+        first.gate.release()
+        second.gate.release()
+        await until(lambda: first.batches and second.batches)
+        await trio.sleep(0.02)
+        early = list(told)
+        third.gate.release()
+        await until(lambda: len(told) == 12)
+        assert early == []
+
+
+async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
+    async with three_drives_commit(4) as ((first, second, _), told):
+        first.gate.release()
+        await until(lambda: told == [("a", True)] * 4)
+        second.error = apsw.IOError("it is broken")
+        second.gate.release()
+        await until(lambda: told[4:] == [("b", False)] * 4)
+
+
+async def test_a_lone_writer_is_told_of_each_commit_at_once(monkeypatch):
+    monkeypatch.setattr(commit_wave, "_GATHER_SECONDS", 600)
+    async with three_drives_commit(1) as ((first, _, _), told):
+        first.gate.release()
+        await until(lambda: told == [("a", True)])
 
 
 async def test_batch_numbers_go_on_after_a_restart(disk):
