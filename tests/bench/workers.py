@@ -22,14 +22,15 @@ GET_SECONDS, PUT_SECONDS = 0.7, 1.5
 def workers(bench):
     """Rates as ratios. Two cores must be there for two workers, and the load generator shares them."""
     rounds = 4 if bench.quick else 16
+    sets = rounds // 4  # of large objects; a single one may lie mostly on one worker
     # In this order: the GETs read what was put.
     loads = {
         "put-4k": (rounds, _put),
         "get-4k": (rounds, lambda node, _: _get(node, "hot-", 1000, 16)),
-        "put-16m": (rounds // 4, lambda node, n: node.put_many(f"large-{n}-", LARGE, 16 * MIB, 4)),
-        "get-16m": (rounds, lambda node, _: _get(node, f"large-{rounds // 4 - 1}-", LARGE, 4)),
+        "put-16m": (sets, lambda node, n: node.put_many(f"large-{n}-", LARGE, 16 * MIB, 4)),
+        "get-16m": (rounds, lambda node, n: _get(node, f"large-{n % sets}-", LARGE, 4)),
     }
-    room, fours = len(COUNTS) * rounds // 4 * coded(LARGE * 16 * MIB), {}
+    room, fours = len(COUNTS) * sets * coded(LARGE * 16 * MIB), {}
     with contextlib.ExitStack() as stack:
         nodes = {n: stack.enter_context(bench.fresh_node(room, NODE_WORKERS=n)) for n in COUNTS}
         for node in nodes.values():
