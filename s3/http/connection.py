@@ -65,7 +65,7 @@ class Connection:
         self._pending = bytearray(received)  # not consumed yet
         self.scope = trio.CancelScope()
         self.requests = 0
-        self.busy = False  # a request is being read or answered
+        self.busy = self._is_for_us  # a request is being read or answered
         self.closing = False  # the connection ends after the current request
         self.progress = ClientProgress(sock)
         self.since = trio.current_time()  # when the current phase began

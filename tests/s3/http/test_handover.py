@@ -168,6 +168,25 @@ def test_clients_that_wait_when_the_node_stops_are_answered():
     trio.run(main)
 
 
+def test_a_client_that_was_just_taken_over_when_the_node_stops_is_answered():
+    class Stopping(Handover):
+        def take(self):
+            taken = super().take()
+            if taken is None:  # the client is admitted, and its task has not run yet
+                server.stop()
+            return taken
+
+    inbox, outbox = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    ours, theirs = socket.socketpair()
+    with inbox, outbox, ours:
+        with theirs:
+            socket.send_fds(outbox, [request(b"/b/k")], [theirs.fileno()])
+        handover = Stopping(inbox, {}, lambda *_, **__: None, is_end=lambda: False)
+        server = HttpServer(Named(b"only"), emit=print, handover=handover)
+        trio.run(server.serve, [])
+        assert ours.recv(1000).endswith(b"only /b/k ")
+
+
 @pytest.mark.parametrize(
     ("head", "found"),
     [
