@@ -18,7 +18,6 @@ class Keyring:
     credentials: PeerCredentials
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
-    _engine: Engine | None
 
     def __init__(
         self,
@@ -29,6 +28,7 @@ class Keyring:
         """`engine` names a QUIC engine. None: the fastest that is installed."""
         self._wall_ms = wall_ms
         self._engine_name = engine
+        self._engine: Engine | None = None
         self.replace(credentials)
 
     def replace(self, credentials: PeerCredentials) -> None:
@@ -36,14 +36,18 @@ class Keyring:
         self.credentials = credentials
         self.client_context = make_client_context(credentials)
         self.server_context = make_server_context(credentials)
-        self._engine = None
+        if self._engine is not None:
+            self._engine = self._make_engine()
 
     def engine(self) -> Engine:
-        """Returns the QUIC engine. The first call loads it, which takes 5 MiB: workers without other nodes need none."""
+        """Returns the QUIC engine. The first call loads it: workers without other nodes save 5 MiB each."""
         if self._engine is None:
-            name = self._engine_name or ("qh3" if has_qh3() else "aioquic")
-            self._engine = load_engine(name)(self.credentials)
+            self._engine = self._make_engine()
         return self._engine
+
+    def _make_engine(self) -> Engine:
+        self._engine_name = self._engine_name or ("qh3" if has_qh3() else "aioquic")
+        return load_engine(self._engine_name)(self.credentials)
 
     @property
     def name(self) -> PeerName:

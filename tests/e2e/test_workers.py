@@ -115,7 +115,9 @@ def test_workers_without_other_nodes_load_no_quic_engine(tmp_path):
     with running_node(tmp_path, arguments=TWO) as node:
         fill(node, "photos")
         for pid in workers_of(node):
-            assert "qh3" not in Path(f"/proc/{pid}/maps").read_text()
+            libraries = Path(f"/proc/{pid}/maps").read_text()
+            assert "/qh3/" not in libraries
+            assert "/aioquic/" not in libraries
 
 
 def test_maintenance_is_that_of_all_workers(tmp_path):
