@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import trio
 
-_GATHER_SECONDS = 0.002  # the most by which a slow drive delays the answers of the others
+_GATHER_SECONDS = 0.002  # for which a commit that has ended waits for a slow drive
 
 
 class CommitWave:

@@ -183,6 +183,13 @@ async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
         await until(lambda: told[4:] == [("b", False)] * 4)
 
 
+def test_a_wave_takes_no_commit_after_one_has_ended():
+    wave = commit_wave.CommitWave()
+    assert wave.join()
+    wave.leave()
+    assert not wave.join()
+
+
 async def test_a_lone_writer_is_told_of_each_commit_at_once(monkeypatch):
     monkeypatch.setattr(commit_wave, "_GATHER_SECONDS", 600)
     async with three_drives_commit(1) as ((first, _, _), told):
