@@ -11,7 +11,13 @@ import trio
 
 from cluster.drives.drive import DriveError
 from cluster.drives.rows.layout_copy import LayoutCopy
-from cluster.errors import ClusterError, ConfigError, OutcomeUnknownError, PreconditionError
+from cluster.errors import (
+    ClusterError,
+    ConfigError,
+    OutcomeUnknownError,
+    PreconditionError,
+    UnavailableError,
+)
 from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
@@ -136,7 +142,8 @@ class LayoutAgreement:
         except PreconditionError:
             return False
         except OutcomeUnknownError:
-            await self._read(table)  # decides it: a read confirms what it returns
+            with suppress(UnavailableError):  # then the outcome stays unknown
+                await self._read(table)  # decides it: a read confirms what it returns
             chosen = [one for one in self.current.history if one.epoch == changed.epoch]
             if not chosen:
                 raise

@@ -42,6 +42,7 @@ class ChangingWorld(ClusterWorld):
         self._homes = {}
         self.gone = set()  # the operator vouches for it
         self._ids = count(100)
+        self._proposed = []  # layouts with a new system set: one without an answer may still be chosen
         super().__init__(rng, nursery, trace, mutate)
         self.drives = list(self.hosted)
         self._sets, self._newest = [self.drives], self.layout
@@ -181,10 +182,7 @@ class ChangingWorld(ClusterWorld):
             elif what == "move" and self.is_whole:
                 await self.move(place, position)
             elif what == "system":
-                begin = partial(
-                    begin_system_change, size=self.rng.choice([1, 3, 5]), avoid=self.lost
-                )
-                await self.change("system", begin)
+                await self.change("system", partial(self.begin_system, self.rng.choice([1, 3, 5])))
             elif what == "cancel":
                 await self.change("cancel-system", cancel_system_change)
                 await self.change("cancel-move", lambda now, place=place: cancel_move(now, place))
@@ -192,6 +190,10 @@ class ChangingWorld(ClusterWorld):
                 await self.guest()
             elif what == "pool" and self.is_whole and len(layout.sets) < MOST_SETS:
                 await self.pool()
+
+    def begin_system(self, size, layout):
+        self._proposed.append(begin_system_change(layout, size, avoid=self.lost))
+        return self._proposed[-1]
 
     @property
     def lost(self):
@@ -203,7 +205,8 @@ class ChangingWorld(ClusterWorld):
         """The drive is dead, or only seems so; the new one is in its node, or in another."""
         old = self.at(place)
         layout = self.newest_layout
-        systems = layout.system, layout.system_next, layout.system_previous
+        undecided = [one.system_next for one in self._proposed if one.epoch > layout.epoch]
+        systems = layout.system, layout.system_next, layout.system_previous, *undecided
         alone = [refs for refs in systems if len(refs) == 1]
         # A system set of one drive survives nothing, which is the operator's choice.
         is_dead = self.rng.random() < 0.5 and all(s.drive != old.drive_id for (s,) in alone)

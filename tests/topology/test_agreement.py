@@ -154,6 +154,26 @@ async def test_a_change_that_meets_another_is_made_once(
         ]
 
 
+class CutOff:
+    """A table whose drives fail between a write and its answers."""
+
+    def __init__(self, made):
+        self._drives, self._table = made.drives, made.nodes[0][1]
+        self.clock, self.read_document = self._table.clock, self._table.read_document
+
+    async def write_document(self, name, data, *, expect):
+        await self._table.write_document(name, data, expect=expect)
+        for drive in self._drives:
+            drive.fail("a test")
+        raise OutcomeUnknownError("the answers were lost")
+
+
+async def test_a_change_that_may_be_chosen_is_not_called_refused(autojump_clock):
+    async with world() as w:
+        with pytest.raises(OutcomeUnknownError):
+            await w.nodes[0][0].propose(CutOff(w), lambda layout: add_node(layout, FOURTH))
+
+
 async def test_a_refused_change_changes_nothing(autojump_clock):
     async with world() as w:
         agreement, table = w.nodes[0]
