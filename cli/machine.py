@@ -119,6 +119,19 @@ def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
     return found
 
 
+class MonotonicClock(trio.abc.Clock):
+    """The system's clock for Trio, which would add a random offset: without one, all workers wake together."""
+
+    current_time = staticmethod(time.monotonic)
+
+    def start_clock(self) -> None:
+        """See trio.abc.Clock."""
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        """See trio.abc.Clock."""
+        return deadline - time.monotonic()
+
+
 class BufferedRandom(random.SystemRandom):
     """Draws the system's random bytes many at a time. For any thread, but not for both sides of a fork.
 

@@ -10,7 +10,7 @@ import trio
 
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
-from cli.machine import hold_standard_streams, share_heaps
+from cli.machine import MonotonicClock, hold_standard_streams, share_heaps
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
@@ -45,7 +45,7 @@ def start_node(
             from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
 
             sys.exit(run_workers(config, options, state, workers))
-        trio.run(serve, config, options)
+        trio.run(serve, config, options, clock=MonotonicClock())
 
 
 def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:

@@ -12,7 +12,7 @@ import trio
 
 from cli.failures import exit_on_error
 from cli.log import open_log
-from cli.machine import Machine
+from cli.machine import Machine, MonotonicClock
 from cli.only_process import open_port
 from cli.serve import serve
 from cli.team import Team, Worker, WorkerStage
@@ -118,7 +118,7 @@ def _work(options: StartOptions, worker: Worker, pause: float) -> None:
         await serve(config, options, worker)
 
     with exit_on_error():
-        trio.run(work)
+        trio.run(work, clock=MonotonicClock())
 
 
 def _catch_signals() -> int:

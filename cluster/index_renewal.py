@@ -16,6 +16,7 @@ from cluster.errors import ClusterError
 from cluster.ids import DriveId
 from cluster.node import Node
 from cluster.replacement import plan_replacement, replace
+from cluster.timers import sleep_at_most
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that damages its data more often has to be looked at
@@ -38,7 +39,7 @@ class IndexRenewal:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await trio.sleep(_CHECK_SECONDS)
+            await sleep_at_most(_CHECK_SECONDS)
             await self._node.core.upkeep.switch.wait_running()
             for drive in self._node.slots.find_damaged():
                 path = str(self._node.slots.by_id[drive].root)

@@ -19,6 +19,7 @@ from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
+from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.growth import FreeDrives, Growth, find_system_size, grow, plan_growth
 from cluster.topology.system_changes import begin_system_change
@@ -46,7 +47,7 @@ class GrowthDriver:
         """Runs until cancelled. It waits until no more drives come: nodes often join one soon after the other."""
         seen, since = None, 0.0
         while True:
-            await trio.sleep(_CHECK_SECONDS)
+            await sleep_at_most(_CHECK_SECONDS)
             now = self._agreement.current, self._layout_drives.free_drives()
             if now != seen:
                 seen, since = now, trio.current_time()

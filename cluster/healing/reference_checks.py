@@ -32,6 +32,7 @@ from cluster.metadata.table import Table
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
 from cluster.runtime import Runtime
 from cluster.supervision import keep_all_running
+from cluster.timers import sleep_at_most
 
 _PAUSE_SECONDS = 0.1  # between two pages: by then the results of the first are normally durable
 _DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
@@ -86,7 +87,7 @@ class ReferenceCheckWorker:
             # Spread over the period, so that the nodes do not ask all at once.
             spread = period * (0.75 + self._runtime.rng.random() / 2)
             rest = clients_first.rest(spent, trio.current_time())
-            await trio.sleep(max(_PAUSE_SECONDS if more else spread, rest))
+            await sleep_at_most(max(_PAUSE_SECONDS if more else spread, rest))
             begun = trio.current_time()
             more = await work()
             spent = trio.current_time() - begun

@@ -40,6 +40,7 @@ from cluster.register.anti_entropy import (
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
 from cluster.runtime import Runtime
+from cluster.timers import shared_deadline
 
 _BEFORE_ALL = DataId(bytes(16))
 _LOST_KEPT = 1000  # bodies beyond repair whose names are remembered
@@ -146,7 +147,8 @@ class ShardRepair:
             # A long list of which nothing can be repaired now must not keep the node busy.
             period = self._settings.repair_seconds
             rest = max(period, 10 * spent) if is_idle else max(0.0, period - spent)
-            with trio.move_on_after(rest * (0.75 + self._runtime.rng.random() / 2)):
+            rest *= 1 + self._runtime.rng.random() / 2
+            with trio.move_on_at(shared_deadline(trio.current_time(), rest)):
                 await wait_for_layout()
 
     async def repair_all(self) -> None:

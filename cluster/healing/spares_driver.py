@@ -23,6 +23,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.ids import DriveId
 from cluster.layout.document import DriveRef, Layout, Position
 from cluster.metadata.table import Table
+from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes import (
     PositionRef,
@@ -96,7 +97,7 @@ class SparesDriver:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await trio.sleep(_CHECK_SECONDS)
+            await sleep_at_most(_CHECK_SECONDS)
             layout = self._agreement.current
             if not (self._settings.auto_replace or _retired_positions(layout)):
                 self._absences = Absences()

@@ -16,6 +16,7 @@ import msgspec
 from cluster.ids import NodeId
 from cluster.membership.messages import MAX_INCARNATION, Heartbeat, Opinion
 from cluster.membership.peers import Peer, PeerInput, PeerState, Report
+from cluster.timers import shared_deadline
 
 REFUSALS = 2  # refused connections that make a peer suspect: the first, and one redial
 
@@ -99,7 +100,7 @@ class Detector:
         """The peers to ping now. Each is due again after the interval."""
         due = [peer for peer in self.peers.values() if peer.ping_at <= now]
         for peer in due:
-            peer.ping_at = now + self.settings.ping
+            peer.ping_at = shared_deadline(now, self.settings.ping)
         return [peer.node for peer in due]
 
     def ping_soon(self, now: float, nodes: Collection[NodeId]) -> None:
@@ -111,9 +112,9 @@ class Detector:
     def next_deadline(self, now: float) -> float:
         """The time by which `tick` and `due_pings` must be called again."""
         if not self.peers:
-            return now + 10 * self.settings.tick
+            return shared_deadline(now, 10 * self.settings.tick)
         soonest = min(peer.ping_at for peer in self.peers.values())
-        return max(now, min(soonest, now + self.settings.tick))
+        return max(now, min(soonest, shared_deadline(now, self.settings.tick)))
 
     def heartbeat(self, now: float, epoch: int, layout: bytes = b"") -> Heartbeat:
         """Builds a ping, or the answer to one."""

@@ -11,6 +11,7 @@ from cluster.transport.base import Traffic
 from cluster.transport.link import Link, Medium
 
 BEAT_SECONDS: Final = 0.4
+RESTING_BEAT_SECONDS: Final = 1.0  # while all connections rest
 _SILENT_BEATS = 4  # a peer that has said nothing for 1.6 to 2 seconds is dead
 # On the same machine the end of a process closes its sockets at once. Silence only tells that the machine is busy.
 _SILENT_BEATS_HERE = 25
@@ -45,6 +46,12 @@ class LinkEntry:
     def most_silent(self) -> int:
         """The beats of silence after which the peer is dead."""
         return _SILENT_BEATS_HERE if self.medium is Medium.UNIX else _SILENT_BEATS
+
+    @property
+    def is_resting(self) -> bool:
+        """Whether silence means nothing: the peer is on this machine, and nobody waits for it."""
+        link = self.link
+        return self.medium is Medium.UNIX and not (link.open_streams or link.is_cut or self.silent)
 
     def doubt(self) -> None:
         """Gives the peer one second to answer, because it may be gone."""
@@ -98,14 +105,20 @@ class Links:
                 return entry.link
         return None
 
+    @property
+    def beat_seconds(self) -> float:
+        """The time until the next beat."""
+        return RESTING_BEAT_SECONDS if all(entry.is_resting for entry in self) else BEAT_SECONDS
+
     def beat(self, *, is_late: bool) -> None:
-        """Pings silent peers, and closes what has ended. Called every BEAT_SECONDS.
+        """Pings silent peers, and closes what has ended.
 
         `is_late`: this node was asleep, and could not hear the peers.
         """
         for entry in self:
             link = entry.link
-            entry.silent = 0 if link.has_heard() or is_late else entry.silent + 1
+            is_silent = not (link.has_heard() or is_late or entry.is_resting)
+            entry.silent = entry.silent + 1 if is_silent else 0
             is_spare = link is not self.find((entry.peer, entry.traffic)) and not link.open_streams
             entry.spare = entry.spare + 1 if is_spare and entry.dialler == self._me else 0
             if not self._is_member(entry.peer):

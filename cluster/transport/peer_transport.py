@@ -12,6 +12,7 @@ import trio
 from cluster.ids import NodeId
 from cluster.runtime import Runtime
 from cluster.supervision import Background, Emit, keep_all_running, run_isolated
+from cluster.timers import shared_deadline
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
@@ -187,7 +188,7 @@ class PeerTransport:
 
     async def _beat(self) -> None:
         while True:
-            due = trio.current_time() + BEAT_SECONDS
+            due = shared_deadline(trio.current_time(), self._links.beat_seconds)
             await trio.sleep_until(due)
             self._links.beat(is_late=trio.current_time() > due + BEAT_SECONDS)
 

@@ -20,6 +20,7 @@ from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_
 from cluster.drives.rows.shards import ShardRows
 from cluster.runtime import Runtime
 from cluster.supervision import run_isolated
+from cluster.timers import shared_deadline
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
@@ -116,7 +117,9 @@ class Upkeep:
         Other programs may fill the disk, too: so the space is measured now and then in any case.
         """
         if self._health.state not in FULL and not self._writing:
-            with trio.move_on_after(self._settings.guard_seconds):
+            with trio.move_on_at(
+                shared_deadline(trio.current_time(), self._settings.guard_seconds)
+            ):
                 await self._commits.wait_beyond(self._seen)
         self._seen = self._commits.durable
         await self.measure()

@@ -15,6 +15,7 @@ from cluster.drives.drive import DriveState
 from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
+from cluster.drives.remote.ping_pace import PingPace
 from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
 from cluster.runtime import Runtime
@@ -92,11 +93,15 @@ class RemoteNode:
         runtime: Runtime,
         numbers: "count[int]",
         settings: PeerSettings | None = None,
+        count_writes: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`numbers` gives each call of this process its number, for all peers together."""
+        """`numbers`: of the calls of this process, to all peers together. `count_writes`: see PingPace."""
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
+        self._pace = PingPace(
+            self.settings.ping_seconds, count_writes, is_aligned=self.settings.pings_together
+        )
         self._operations = OpenOperations(self.set_state)
         self._submitted = Waiter()
         self._exchanging = trio.CancelScope()
@@ -215,6 +220,8 @@ class RemoteNode:
         return call
 
     def _encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
+        if not isinstance(request, (rpc.Ping, rpc.Gossip)):
+            self._pace.note_use()
         message = rpc.REQUESTS.encode(rpc.RequestMessage(self._header(seconds), request))
         if len(message) > MAX_MESSAGE:
             raise TooLargeError(f"a request of {len(message)} bytes")
@@ -374,11 +381,14 @@ class RemoteNode:
             self._operations.forget(trio.current_time() - settings.call_seconds)
             if self._operations.is_idle():  # its connection may not be needed any more
                 self._exchanging.cancel()
-            with trio.move_on_after(self._seconds_to_next_ping()):
-                await self._called.wait()
+            await self._wait_for_next_ping()
 
-    def _seconds_to_next_ping(self) -> float:
-        period = self.settings.ping_seconds
-        if self.settings.pings_together:
-            return period - self._runtime.wall_ms() / 1000 % period
-        return period
+    async def _wait_for_next_ping(self) -> None:
+        pace = self._pace
+        while True:
+            with trio.move_on_after(pace.seconds_left(trio.current_time())):
+                await self._called.wait()
+            if not self.is_up or set(self._states.values()) != {DriveState.ACTIVE}:
+                pace.note_use()
+            if self._called.is_set() or pace.end_period(trio.current_time()):
+                return

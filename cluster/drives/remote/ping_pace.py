@@ -1,0 +1,39 @@
+"""Decides when a peer is pinged: in each period, but seldom while a worker of the same machine rests. Pure.
+
+Each worker pings all others. On an idle node that would take more CPU than everything else.
+"""
+
+from collections.abc import Callable
+
+SETTLING_PERIODS = 3  # with pings after the last use: they tell of the commits that were under way
+RESTING_PERIODS = 10  # between two pings of a peer that rests
+
+
+class PingPace:
+    """The pace for one peer. It rests while its drives serve, and nobody calls it or writes to them."""
+
+    def __init__(
+        self, period: float, count_writes: Callable[[], int | None], *, is_aligned: bool
+    ) -> None:
+        """`count_writes`: to the peer's drives; None: they are not known, and the peer never rests.
+
+        `is_aligned`: periods end at the same moments of the clock for all peers.
+        """
+        self._period, self._count_writes, self._is_aligned = period, count_writes, is_aligned
+        self._writes: int | None = None
+        self._unused = 0  # periods
+
+    def note_use(self) -> None:
+        """The peer is called, or something is wrong with it: the next periods end with a ping."""
+        self._unused = 0
+
+    def seconds_left(self, now: float) -> float:
+        """The length of a period that begins now."""
+        return self._period - now % self._period if self._is_aligned else self._period
+
+    def end_period(self, now: float) -> bool:
+        """Counts a period that has ended. True: ping now."""
+        before, self._writes = self._writes, self._count_writes()
+        self._unused = 0 if before is None or before != self._writes else self._unused + 1
+        number = round(now / self._period) if self._is_aligned else self._unused
+        return self._unused <= SETTLING_PERIODS or number % RESTING_PERIODS == 0
