@@ -40,7 +40,15 @@ from cluster.register.messages import (
     StaleBucket,
     StaleEpoch,
 )
-from cluster.register.records import BodyId, KeyState, Part, Register, Version, decode_parts
+from cluster.register.records import (
+    BodyId,
+    KeyState,
+    Part,
+    Register,
+    Version,
+    decode_parts,
+    encode_state,
+)
 
 CORRUPT_KEPT = 1024  # corrupt rows whose bound is remembered; for others the present ceiling counts
 _NOTHING: frozenset[BodyId] = frozenset()
@@ -75,12 +83,14 @@ class WriteRow(_Decision, frozen=True):
 
     message: Accept | Install
     register: Register
+    encoded: bytes  # its state
     missed: bool  # this drive missed states between the replaced one and this one
     ceiling_ms: int | None
     drop_bodies: frozenset[BodyId]  # body rows of the replaced state that the new one does not use
     debt: tuple[Part, ...]  # heal debt, for the parts whose shards are not on this drive
     # Versions with data of the replaced state, where that was known to be chosen, which the new state does not have:
     superseded: tuple[Version, ...]
+    names_data: bool  # the new state or the replaced one does
 
 
 class MarkChosen(_Decision, frozen=True):
@@ -208,7 +218,8 @@ class Acceptor:
             return Accepted(0)  # a duplicate: the state is there, and keeps its chosen flag
         if self.is_expired(message.state, ballot):
             return Expired()
-        needed = message.body_ids
+        stored = message.stored
+        needed = stored.body_ids
         if needed and needed.difference(message.bodies, bodies_held):
             return NeedBodies()
         if promised != ballot:
@@ -218,19 +229,22 @@ class Acceptor:
         # After a gap the drive may also have missed the states that brought older parts.
         missed = is_repair or message.base != held.ballot
         debt: tuple[Part, ...] = ()
-        if message.state.names_data:
+        if stored.names_data:
             # Versions that come from another register may be new to this drive, too.
             is_new = missed or _brings_old(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
             debt = self._owed((*parts, *_listed(message, bodies_held)), missed=is_new)
+        held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
-            register=message.register,
+            register=stored.register,
+            encoded=stored.encoded,
             missed=missed,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
             debt=debt,
-            superseded=_superseded(held, message.state),
+            superseded=_superseded(held, message.state) if held_data else (),
+            names_data=held_data or stored.names_data,
         )
 
     def corrupt_bound(self, row: RowKey) -> Ballot:
@@ -279,11 +293,13 @@ class Acceptor:
         return WriteRow(
             message=message,
             register=Register(ballot=ballot, state=state, chosen=message.chosen),
+            encoded=encode_state(state),
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
             debt=self._owed((*all_parts(state), *_listed(message, bodies_held)), missed=True),
             superseded=_superseded(held, state),
+            names_data=state.names_data or held.state.names_data,
         )
 
     def purge(self, named: RowAt, held: Register | object) -> bool:
@@ -369,7 +385,7 @@ class Acceptor:
 
 
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
-    if not held.chosen or not held.state.names_data:
+    if not held.chosen:
         return ()
     present = {version.stamp for version in state.versions}
     return tuple(v for v in held.state.versions if v.parts and v.stamp not in present)

@@ -5,7 +5,6 @@ no client sees what they show.
 """
 
 import enum
-import functools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -13,7 +12,7 @@ import msgspec
 
 from cluster.clock import Ballot
 from cluster.ids import BucketId, DataId, RowKey
-from cluster.register.records import BodyId, KeyState, encode_state
+from cluster.register.records import BodyId, KeyState
 from cluster.register.remote_bodies import ReferenceCheck
 
 FIRST_ROW = RowKey(b"")
@@ -44,7 +43,7 @@ class Purge(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
 
 
-class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
+class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     """Take over a state of other drives. It is a fact and no proposal, so no promise and no floor refuses it.
 
     `version` comes from the drive itself (HeldBallots, MissingRows), from before the state was read. The row must not
@@ -59,11 +58,6 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     state: KeyState
     chosen: bool
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
-
-    @functools.cached_property
-    def encoded(self) -> bytes:
-        """The encoded state."""
-        return encode_state(self.state)
 
 
 class Sync(msgspec.Struct, frozen=True, kw_only=True):

@@ -51,6 +51,15 @@ class Prepare(msgspec.Struct, frozen=True, kw_only=True):
     bucket_epoch: int
 
 
+class StoredState(msgspec.Struct, frozen=True):
+    """An accepted state, and what each drive would have to derive from it."""
+
+    register: Register
+    encoded: bytes
+    body_ids: frozenset[BodyId]
+    names_data: bool
+
+
 class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     """Accept `state` at `ballot`. `bodies` are the ones that it introduces, or all of them after NeedBodies."""
 
@@ -62,22 +71,13 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
     state: KeyState
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
 
-    # Made once for all drives that get this message:
-
     @functools.cached_property
-    def encoded(self) -> bytes:
-        """The encoded state."""
-        return encode_state(self.state)
-
-    @functools.cached_property
-    def body_ids(self) -> frozenset[BodyId]:
-        """The body rows that the state refers to."""
-        return self.state.body_ids()
-
-    @functools.cached_property
-    def register(self) -> Register:
-        """The register of a drive that accepts the state."""
-        return Register(ballot=self.ballot, state=self.state, chosen=False)
+    def stored(self) -> StoredState:
+        """The state as a drive keeps it. Made once for all drives that get this message."""
+        state = self.state
+        return StoredState(
+            Register(self.ballot, state), encode_state(state), state.body_ids(), state.names_data
+        )
 
 
 class Learn(msgspec.Struct, frozen=True, kw_only=True):

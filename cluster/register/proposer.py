@@ -126,18 +126,13 @@ class Proposer:
         self.tries = 0
         self.first_accept: Ballot | None = None
         self._op_ttl_ms, self._ring_kept = op_ttl_ms, ring_kept
-        self._ballot, self._epoch = BALLOT_ZERO, 0
+        self.ballot, self._epoch = BALLOT_ZERO, 0  # of the present attempt
         self._electorate: Electorate  # since `begin`
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
         self._promises: dict[int, Register] = {}
         self._promised = self._accepted = self._refused = 0  # bitmaps of drives
         self._expired = self._is_too_early = False
         self._low = BALLOT_ZERO
-
-    @property
-    def ballot(self) -> Ballot:
-        """The ballot of the present attempt."""
-        return self._ballot
 
     def add_late_acceptance(self, index: int) -> None:
         """Count a drive that accepted after the decision."""
@@ -155,9 +150,9 @@ class Proposer:
 
     def begin(self, ballot: Ballot, epoch: int, electorate: Electorate) -> Send:
         """Begin an attempt, at a ballot above all that was seen, under the layout of `epoch`."""
-        assert ballot > self._ballot
+        assert ballot > self.ballot
         self.tries += 1
-        self._ballot, self._low = ballot, ballot
+        self.ballot, self._low = ballot, ballot
         # A promise of one epoch allows no ACCEPT of another: each attempt has one layout from end to end.
         self._epoch, self._electorate = epoch, electorate
         self._accepting = None
@@ -169,7 +164,7 @@ class Proposer:
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
         """Handle the reply of drive `index` to the message of ballot `to`; None: wait for more."""
-        if to != self._ballot:
+        if to != self.ballot:
             return None
         if isinstance(reply, StaleBucket):
             return BucketFenced(sent=self.first_accept is not None)
@@ -241,12 +236,12 @@ class Proposer:
             declined = Declined(refusal)
             # An earlier proposal, of this operation or another, may still be chosen: first write above it, then refuse.
             return declined if clean else self._propose(state, base, declined)
-        changed = apply_mutation(op.mutation, state, self._ballot)
+        changed = apply_mutation(op.mutation, state, self.ballot)
         if isinstance(changed, Unchanged):
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if clean else self._propose(state, base, done)
         new = replace(changed, ring=self._extend_ring(state, changed))
-        done = Committed(ballot=self._ballot, state=new, base=state, wrote=True, stamp=self._ballot)
+        done = Committed(ballot=self.ballot, state=new, base=state, wrote=True, stamp=self.ballot)
         return self._propose(new, base, done, op.bodies)
 
     def _may_have_left_ring(self, state: KeyState) -> bool:
@@ -255,13 +250,13 @@ class Proposer:
         wrapped = len(state.ring) >= self._ring_kept and state.ring[0].ballot > self.first_accept
         # The ring drops entries by their ballots, and promises may have been asked for before the operation began.
         since = min(self.operation.op_hlc, self.first_accept.hlc)
-        return wrapped or self._ballot.hlc - since > self._op_ttl_ms
+        return wrapped or self.ballot.hlc - since > self._op_ttl_ms
 
     def _extend_ring(self, old: KeyState, new: KeyState) -> tuple[Applied, ...]:
-        horizon = self._ballot.hlc - self._op_ttl_ms
+        horizon = self.ballot.hlc - self._op_ttl_ms
         kept = tuple(applied for applied in old.ring if applied.ballot.hlc >= horizon)
         mine = Applied(
-            op_id=self.operation.op_id, ballot=self._ballot, removed=removed_data(old, new)
+            op_id=self.operation.op_id, ballot=self.ballot, removed=removed_data(old, new)
         )
         return (*kept, mine)[-self._ring_kept :]
 
@@ -273,17 +268,17 @@ class Proposer:
         bodies: Mapping[BodyId, bytes] | None = None,
     ) -> Send:
         # The write puts the state at the present ballot, also where it changes nothing else.
-        if isinstance(then, Committed) and then.ballot != self._ballot:
-            then = replace(then, ballot=self._ballot)
+        if isinstance(then, Committed) and then.ballot != self.ballot:
+            then = replace(then, ballot=self.ballot)
         self._accepting = then
         self._refused = 0
         if self.first_accept is None:
-            self.first_accept = self._ballot
+            self.first_accept = self.ballot
         op = self.operation
         return Send(
             Accept(
                 row=op.row,
-                ballot=self._ballot,
+                ballot=self.ballot,
                 epoch=self._epoch,
                 bucket_epoch=op.bucket_epoch,
                 base=base.ballot,

@@ -158,11 +158,6 @@ class KeyState(_Record, frozen=True):
                 return True
         return False
 
-    @property
-    def stands_alone(self) -> bool:
-        """Whether nothing depends on the state but small bodies beside the record: no shards, no uploads."""
-        return not self.uploads and not self.names_data
-
     def body_ids(self) -> frozenset[BodyId]:
         """The body rows that this state refers to."""
         return frozenset(v.body.id for v in self.versions if v.body is not None)

@@ -71,7 +71,7 @@ class Oracle:
 
     def on_accept_sent(self, message):
         """I4: no ACCEPT introduces a body before enough of its shards are durable. I1: a ballot names one state."""
-        self._same_state(message.row, message.ballot, message.encoded)
+        self._same_state(message.row, message.ballot, message.stored.encoded)
         if message.state.is_tombstone:
             buried = self._buried.get(message.row, BALLOT_ZERO)
             self._buried[message.row] = max(buried, message.ballot)

@@ -81,7 +81,7 @@ def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
 
     def wrong(self, state, base, then, bodies=None):
         if self.operation.mutation is None and state.versions:
-            newest = replace(state.versions[0], stamp=self._ballot)
+            newest = replace(state.versions[0], stamp=self.ballot)
             state = replace(state, versions=(newest, *state.versions[1:]))
             then = replace(then, state=state)
         return right(self, state, base, then, bodies)

@@ -5,6 +5,7 @@ says how a batch is committed: by a thread over SQLite, or by the simulator.
 """
 
 from collections.abc import Callable, Iterable
+from itertools import repeat
 from typing import TypeAlias
 
 import trio
@@ -17,7 +18,7 @@ MAX_BATCH_OPERATIONS = 4096  # in the filling batch; beyond, the drive says that
 COMMIT_SEQ = "commit_seq"  # the control value with the number of the last durable batch
 ROLLBACK = "forgot"  # the control value which tells that durable batches were lost
 _WORTH_A_COMMIT = 16  # operations: in a larger batch each costs hardly less
-_WORTH_ANOTHER = 32  # operations: for a second commit within one tick
+_WORTH_ANOTHER = 64  # operations: for a second commit within one tick
 _NEWEST = 1 / 8  # weight of the newest commit in the mean
 
 OnCommitted: TypeAlias = Callable[[Batch, str], None]  # a batch, and why it could not be committed
@@ -174,7 +175,7 @@ class GroupCommit:
         self.seconds += (trio.current_time() - batch.begun - self.seconds) * _NEWEST
         if batch.bodies:
             self._delay.note_commit(len(batch.bodies) + len(self.batch.bodies))
-        call_all((call, (True,)) for call in batch.done)
+        call_all(zip(batch.done, repeat((True,))))
         self._idle.unpark_all()
         self.on_durable()
         if not self._waits_for_writers():
@@ -191,7 +192,7 @@ class GroupCommit:
         lost += self.batch.done
         self._landed, self.in_flight, self.batch = [], None, Batch()
         self._on_failure(reason)
-        call_all((call, (False,)) for call in lost)
+        call_all(zip(lost, repeat((False,))))
 
     async def drain(self) -> None:
         """Wait until all changes are durable, or lost."""

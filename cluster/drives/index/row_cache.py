@@ -4,7 +4,7 @@ All changes of rows go through the cache, so it is never outdated. A row that is
 """
 
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import msgspec
 
@@ -52,17 +52,16 @@ class RowCache:
         self._budget = budget_bytes
         self._rows: OrderedDict[RowKey, Row] = OrderedDict()
         self._bytes = 0
-
-    def get(self, row: RowKey) -> Row | None:
-        """The row, if it is cached."""
-        return self._rows.get(row)
+        # The row, if it is cached. Each message asks, so no call of Python lies between.
+        self.get: Callable[[RowKey], Row | None] = self._rows.get
 
     def get_or_put_back(self, key: RowKey, row: Row) -> Row:
         """The cached row; where there is none, `row` is cached again, which was evicted in this very tick."""
-        if key not in self._rows:
-            self._rows[key] = row
+        cached = self._rows.get(key)
+        if cached is None:
+            cached = self._rows[key] = row
             self._bytes += row.cost
-        return self._rows[key]
+        return cached
 
     def note_use(self, key: RowKey) -> None:
         """A client has read the row: it is evicted last."""
@@ -121,9 +120,9 @@ class RowCache:
 
     def clear(self, durable: int) -> None:
         """Evict all rows but those of which the index lacks something."""
-        self._rows = OrderedDict(
-            (key, row) for key, row in self._rows.items() if not row.is_stored(durable)
-        )
+        kept = [(key, row) for key, row in self._rows.items() if not row.is_stored(durable)]
+        self._rows.clear()
+        self._rows.update(kept)
         self._bytes = sum(row.cost for row in self._rows.values())
 
 
@@ -136,7 +135,7 @@ def decode_row(head: HeadRow | None, data: Mapping[int, bytes]) -> Row:
     except msgspec.DecodeError:
         return Row(None, {}, 0, 0)
     register = Register(ballot=head.ballot, state=state, chosen=bool(head.flags & CHOSEN))
-    bodies = {BodyId(body): rowid for body, rowid in unpack_bodies(head.bodies).items()}
+    bodies = unpack_bodies(head.bodies)
     row = Row(register, bodies, 0, len(head.state))
     if data:
         row.body_data = {body: data[rowid] for body, rowid in bodies.items() if rowid in data}

@@ -3,6 +3,7 @@
 import enum
 import struct
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from itertools import starmap
 from typing import Protocol
 
 import attrs
@@ -15,8 +16,9 @@ from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.keys import is_object
 from cluster.register.messages import ScanRow, Skip
+from cluster.register.records import BodyId
 
-_ROWID = struct.Struct(">Q")
+_BODY = struct.Struct(">16sQ")  # its id, and its rowid
 ROWS_PASSED = 16_384  # that one read may skip: other reads wait for it
 
 
@@ -110,17 +112,14 @@ class Batch:
             self.uploads[row] = False
 
 
-def pack_bodies(bodies: Iterable[tuple[bytes, int]]) -> bytes:
+def pack_bodies(bodies: Iterable[tuple[BodyId, int]]) -> bytes:
     """Encode head.bodies: for each body 16 bytes of id and 8 of rowid."""
-    return b"".join([body + _ROWID.pack(rowid) for body, rowid in bodies])
+    return b"".join(starmap(_BODY.pack, bodies))
 
 
-def unpack_bodies(packed: bytes) -> dict[bytes, int]:
-    """Inverse of pack_bodies."""
-    return {
-        packed[at : at + 16]: int.from_bytes(packed[at + 16 : at + 24], "big")
-        for at in range(0, len(packed), 24)
-    }
+def unpack_bodies(packed: bytes) -> dict[BodyId, int]:
+    """Inverse of pack_bodies. Of a damaged row it leaves out an incomplete pair."""
+    return dict(_BODY.iter_unpack(packed[: len(packed) - len(packed) % _BODY.size]))
 
 
 def newest_body(head: HeadRow) -> int:

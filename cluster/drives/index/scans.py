@@ -1,43 +1,43 @@
-"""Reads a page of head rows for a listing, and checks each row's checksum.
+"""Reads many head rows at a time, and checks each row's checksum.
 
-A thread gives up the GIL for each row that SQLite returns, and the drives of a listing would fight for it thousands of
-times. So SQLite joins the rows of a page to one result.
+A thread gives up the GIL for each row that SQLite returns, and the drives of a listing or a bulk deletion would fight
+for it thousands of times. So SQLite joins the rows to one result.
 """
 
 from collections.abc import Sequence
 from contextlib import closing
-from typing import Any
+from typing import Any, TypeAlias
 
 import apsw
 import crc32c
 import msgspec
 
+from cluster.clock import Ballot
+from cluster.drives.index.rows import HeadRow
+from cluster.ids import RowKey
 from cluster.register.messages import ScanRow
 
 MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL
+_SELECT = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE"
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
            octet_length(row), octet_length(ballot), octet_length(state), octet_length(bodies), flags, crc))
 """
-_shapes_decoder = msgspec.json.Decoder(list[tuple[int, int, int, int, int, int]])
+_Shape: TypeAlias = tuple[int, int, int, int, int, int]
+_shapes_decoder = msgspec.json.Decoder(list[_Shape])
+Heads: TypeAlias = dict[RowKey, HeadRow | None]
 
 
 def read_page(
     db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int
 ) -> list[ScanRow]:
     """The first rows that meet the condition, in order. One that fails its checksum has no ballot."""
-    page = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {condition} ORDER BY row LIMIT ?"
-    usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
-    try:
-        with closing(db.execute(f"{_JOIN} FROM ({page})", (*arguments, limit))) as cursor:
-            joined: Any = next(cursor)  # no second step, which would only tell that this was all
-        return _split(*joined)
-    except (apsw.TooBigError, msgspec.DecodeError):
-        pass  # large rows, or a damaged one whose checksum is no number: one by one
-    finally:
-        db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
-    rows: list[Any] = db.execute(page, (*arguments, limit)).fetchall()
+    query, arguments = f"{_SELECT} {condition} ORDER BY row LIMIT ?", (*arguments, limit)
+    joined = _join(db, query, arguments)
+    if joined is not None:
+        return _split_page(*joined)
+    rows: list[Any] = db.execute(query, arguments).fetchall()
     return [
         ScanRow(
             row,
@@ -49,9 +49,34 @@ def read_page(
     ]
 
 
-def _split(joined: Any, shapes: str) -> list[ScanRow]:
+def read_heads(db: apsw.Connection, condition: str, arguments: Sequence[Any]) -> Heads:
+    """The rows that meet the condition, with all columns; None for one that fails its checksum."""
+    query = f"{_SELECT} {condition}"
+    joined = _join(db, query, arguments)
+    if joined is not None:
+        return _split_heads(*joined)
+    rows: list[Any] = db.execute(query, arguments).fetchall()
+    return dict(_check_head(*row) for row in rows)
+
+
+def _join(
+    db: apsw.Connection, query: str, arguments: Sequence[Any]
+) -> tuple[Any, list[_Shape]] | None:
+    """Runs a query in one step. None: the rows are large, or a damaged one has a checksum that is no number."""
+    usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
+    try:
+        with closing(db.execute(f"{_JOIN} FROM ({query})", arguments)) as cursor:
+            found: Any = next(cursor)  # no second step, which would only tell that this was all
+        return found[0], _shapes_decoder.decode(found[1])
+    except (apsw.TooBigError, msgspec.DecodeError):
+        return None
+    finally:
+        db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
+
+
+def _split_page(joined: Any, shapes: list[_Shape]) -> list[ScanRow]:
     rows, end = [], 0
-    for of_row, of_ballot, of_state, of_bodies, flags, crc in _shapes_decoder.decode(shapes):
+    for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
         start = end
         ballot_at = start + of_row
         state_at = ballot_at + of_ballot
@@ -60,3 +85,27 @@ def _split(joined: Any, shapes: str) -> list[ScanRow]:
         ballot = joined[ballot_at:state_at] if crc32c.crc32c(joined[start:end]) == crc else None
         rows.append(ScanRow(joined[start:ballot_at], ballot, flags, joined[state_at:bodies_at]))
     return rows
+
+
+def _split_heads(joined: Any, shapes: list[_Shape]) -> Heads:
+    heads: Heads = {}
+    end = 0
+    for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
+        start = end
+        ballot_at = start + of_row
+        state_at = ballot_at + of_ballot
+        bodies_at = state_at + of_state
+        end = bodies_at + of_bodies
+        row, head = joined[start:ballot_at], None
+        if crc32c.crc32c(joined[start:end]) == crc:
+            ballot = Ballot.unpack(joined[ballot_at:state_at])
+            head = HeadRow(row, ballot, flags, joined[state_at:bodies_at], joined[bodies_at:end])
+        heads[row] = head
+    return heads
+
+
+def _check_head(
+    row: bytes, ballot: bytes, flags: int, state: bytes, bodies: bytes, crc: int
+) -> tuple[RowKey, HeadRow | None]:
+    head = HeadRow(RowKey(row), Ballot.unpack(ballot), flags, state, bodies)
+    return head.row, head if head.crc == crc else None

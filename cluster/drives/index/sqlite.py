@@ -6,7 +6,7 @@ are appended to a rowid table, so that updating a head never rewrites them. docs
 
 import ctypes
 import threading
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,7 +25,7 @@ from cluster.drives.index.rows import (
     body_crc,
     unpack_control,
 )
-from cluster.drives.index.scans import read_page
+from cluster.drives.index.scans import read_heads, read_page
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.ids import DataId, RowKey
 from cluster.register.acceptor import Control
@@ -178,18 +178,16 @@ class Index:
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
         """The stored rows among those asked for; None for one that fails its checksum."""
-        sql = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row IN"
-        return dict(_check_head(*row) for row in self._among(sql, rows))
+        found: dict[RowKey, HeadRow | None] = {}
+        for marks, some in _lists(rows):
+            found |= read_heads(self._db, f"row IN {marks}", some)
+        return found
 
     def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
-        """The rows of a query that ends with IN. Lists have few lengths, because each is compiled and kept."""
-        rows: list[Any] = []
-        for at in range(0, len(keys), _MOST_KEYS):
-            some = keys[at : at + _MOST_KEYS]
-            size = 1 << (len(some) - 1).bit_length()
-            filled = (*some, *(None,) * (size - len(some)))
-            rows += self._db.execute(f"{sql} ({','.join('?' * size)})", filled).fetchall()
-        return rows
+        """The rows of a query that ends with IN."""
+        return [
+            row for marks, some in _lists(keys) for row in self._db.execute(f"{sql} {marks}", some)
+        ]
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
         """See IndexReads."""
@@ -277,8 +275,9 @@ class Index:
         self, start: RowKey, stop: RowKey | None, limit: int
     ) -> list[tuple[RowKey, HeadRow | None]]:
         """See IndexReads."""
-        rows = self._rows("row, ballot, flags, state, bodies, crc", start, stop, limit)
-        return [_check_head(*row) for row in rows]
+        span, arguments = _span(start, stop)
+        found = read_heads(self._db, f"{span} ORDER BY row LIMIT ?", (*arguments, limit))
+        return list(found.items())
 
     def _rows(self, columns: str, start: RowKey, stop: RowKey | None, limit: int) -> list[Any]:
         span, arguments = _span(start, stop)
@@ -404,12 +403,12 @@ class Index:
         return row[0] if row is not None else None
 
 
-def _check_head(
-    row: bytes, ballot: bytes, flags: int, state: bytes, bodies: bytes, crc: int
-) -> tuple[RowKey, HeadRow | None]:
-    """A stored row by its name; None where it fails its checksum."""
-    head = HeadRow(RowKey(row), Ballot.unpack(ballot), flags, state, bodies)
-    return head.row, head if head.crc == crc else None
+def _lists(keys: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
+    """Cuts keys into lists for IN, each with its marks. They have few lengths, because each is compiled and kept."""
+    for at in range(0, len(keys), _MOST_KEYS):
+        some = keys[at : at + _MOST_KEYS]
+        size = 1 << (len(some) - 1).bit_length()
+        yield f"({','.join('?' * size)})", (*some, *(None,) * (size - len(some)))
 
 
 def _span(start: RowKey, stop: RowKey | None) -> tuple[str, tuple[RowKey, ...]]:

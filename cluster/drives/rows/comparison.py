@@ -363,6 +363,6 @@ def _sync_row(key: RowKey, head: HeadRow | None, index: IndexReads, room: int) -
     for body, rowid in unpack_bodies(head.bodies).items():
         data = index.body(rowid) if room > 0 else None
         if data is not None:
-            bodies[BodyId(body)] = data
+            bodies[body] = data
             room -= len(data)
     return SyncRow(key, head.ballot.pack(), head.flags, head.state, bodies)

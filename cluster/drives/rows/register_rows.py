@@ -197,12 +197,12 @@ class RegisterRows:
         self.bodies.write(row, old, write)
         # What the states between removed, when this drive has missed some, only their ring remembers.
         row.has_gap = row.has_gap or write.missed
-        if not (state.stands_alone and old.stands_alone):
+        if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
         row.register, row.seq = register, commits.seq
         if row.has_old_lists and register.chosen:
             self.bodies.drop_old_lists(row, state)
-        encoded = write.message.encoded
+        encoded = write.encoded
         batch.heads[key] = _head_row(key, register, encoded, row)
         batch.chosen.discard(key)
         self.chosen_flags.drop(key)

@@ -114,7 +114,7 @@ async def test_a_tick_with_many_writers_is_committed_in_parts(commits, disk):
 
 def write_in_one_tick(commits, disk, told):
     """So many operations that a second commit begins before the tick is over. Returns the first batch."""
-    for number in range(48):
+    for number in range(80):
         write(commits, f"{number}", told)
         commits.launch_early()
     first = commits.in_flight
@@ -130,12 +130,12 @@ def write_in_one_tick(commits, disk, told):
 async def test_in_a_long_tick_one_commit_follows_the_other(commits, disk):
     told = []
     first = write_in_one_tick(commits, disk, told)
-    assert (len(first.ctl), len(commits.in_flight.ctl)) == (16 + 1, 33 + 1)
+    assert (len(first.ctl), len(commits.in_flight.ctl)) == (16 + 1, 65 + 1)
     assert commits.durable == 1
     assert told == []  # the writers hear of it when the tick is over
     disk.gate.release()
-    await until(lambda: len(told) == 49)
-    assert told == [*((f"{number}", True) for number in range(48)), ("last", True)]
+    await until(lambda: len(told) == 81)
+    assert told == [*((f"{number}", True) for number in range(80)), ("last", True)]
     assert commits.durable == 2
 
 
@@ -143,9 +143,9 @@ async def test_a_drive_that_fails_confirms_nothing_any_more(commits, disk, failu
     told = []
     write_in_one_tick(commits, disk, told)
     commits.fail("it hangs")
-    assert [is_durable for _, is_durable in told] == [False] * 49
+    assert [is_durable for _, is_durable in told] == [False] * 81
     await trio.sleep(0.02)
-    assert len(told) == 49
+    assert len(told) == 81
 
 
 @contextlib.asynccontextmanager

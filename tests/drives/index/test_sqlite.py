@@ -110,6 +110,9 @@ def test_a_page_shows_any_bytes_as_they_are_and_tells_of_a_damaged_row(index, li
         for r in rows[:limit]
     ]
     assert reader.scan(RowKey(b"\xff"), None, limit) == []
+    checked = [(r.row, None if r is rows[3] else r) for r in rows[:limit]]
+    assert reader.checked_heads(RowKey(b""), None, limit) == checked
+    assert reader.heads([row for row, _ in checked]) == dict(checked)
     reader.close()
 
 
