@@ -159,7 +159,7 @@ class Core:
         self.server = DriveServer(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
             clock=self.clock, runtime=runtime, is_member=self._is_member, on_newer=self._fetch_layout,
-            on_ping=lambda peer: self.peers.node(peer).note_ping(),
+            on_ping=lambda peer: self.peers.node(peer).ping_if_down(),
             on_gossip=self.membership.answer, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
 

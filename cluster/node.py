@@ -241,6 +241,7 @@ async def open_node(
         }
         if member is not None:
             transport.plug(member.transport)
+            core.peers.ping_those_down()  # the first pings had no transport
             if admission is not None:
                 # The first nodes of a cluster need each other to finish their starts.
                 member.open(await runtime.offload(state.read_key))

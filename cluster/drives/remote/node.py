@@ -115,7 +115,7 @@ class RemoteNode:
         self._latency = SmoothedLatency()
         self._while_up: set[trio.CancelScope] = set()
         self._changed = trio.Event()
-        self._called = trio.Event()  # the peer pings this node, which has not heard of it
+        self._called = trio.Event()  # see ping_if_down
 
     # -- the peer's condition
 
@@ -162,8 +162,8 @@ class RemoteNode:
         while not self.is_up:
             await self._changed.wait()
 
-    def note_ping(self) -> None:
-        """The peer has pinged this node. If it counts as down, ping it now: it may just have started."""
+    def ping_if_down(self) -> None:
+        """Ping the peer now if it counts as down: it has pinged this node, or one of both has just started."""
         if not self.is_up:
             self._called.set()
 

@@ -39,6 +39,11 @@ class Peers:
         """The clients of all peers that the layout names now."""
         return [self._nodes[node] for node in self._scopes]
 
+    def ping_those_down(self) -> None:
+        """Ping the peers now that count as down."""
+        for node in self.known():
+            node.ping_if_down()
+
     async def run(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
         """Start and end clients as the layout changes; `wait_changed` waits for its next change."""
         self._scopes.clear()

@@ -112,7 +112,7 @@ async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
         with suppress(*CALL_ERRORS):
             await pair.node.ask(rpc.Ping({}))
     pair.network.heal()
-    pair.node.note_ping()
+    pair.node.ping_if_down()
     with trio.fail_after(60):
         await pair.node.wait_up()
 
