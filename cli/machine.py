@@ -4,8 +4,10 @@ import ctypes
 import gc
 import io
 import os
+import platform
 import random
 import resource
+import struct
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -24,6 +26,9 @@ _THREADS = 8  # mostly for work that needs the processor: drives have their own 
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
+_SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # glibc has no function for it before 2.41
+_SCHED_ATTR, _SCHED_FLAG_RESET_ON_FORK = struct.Struct("IIQiIQQQ"), 1  # <linux/sched/types.h>
+_SLICE_NS = 20_000_000
 _FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -49,6 +54,22 @@ def wake_threads_gently() -> None:
     with suppress(OSError):  # a sandbox may forbid it
         if os.sched_getscheduler(0) == os.SCHED_OTHER:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+
+
+def lengthen_time_slice() -> None:
+    """Lets this thread keep its core until it waits, or for 20 ms. Has an effect from Linux 6.12 on.
+
+    For workers that share cores: one that is interrupted by another finds the processor's caches cold afterwards. Its
+    share of the processors stays the same, and the threads that it starts keep the usual short slices.
+    """
+    wake_threads_gently()
+    number, nice = _SCHED_SETATTR.get(platform.machine()), os.nice(0)
+    # A raised priority would not pass on to the threads any more.
+    if number is not None and nice >= 0 and os.sched_getscheduler(0) == os.SCHED_BATCH:
+        attributes = _SCHED_ATTR.pack(
+            _SCHED_ATTR.size, os.SCHED_BATCH, _SCHED_FLAG_RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0
+        )
+        ctypes.CDLL(None).syscall(number, 0, attributes, 0)  # if it fails, the slice stays short
 
 
 def allow_many_files() -> None:

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import trio
 
+from cli.capacity import usable_cores
 from cli.failures import exit_on_error
 from cli.log import open_log
-from cli.machine import Machine, MonotonicClock
+from cli.machine import Machine, MonotonicClock, lengthen_time_slice
 from cli.only_process import open_port
 from cli.serve import serve
 from cli.team import Team, Worker, WorkerStage
@@ -103,6 +104,8 @@ class _Supervisor:
 
 
 def _work(options: StartOptions, worker: Worker, pause: float) -> None:
+    if len(worker.team.nodes) > usable_cores():
+        lengthen_time_slice()
     config = worker.config
     if worker.index:
         options = StartOptions()  # the first one forms the store, or joins one

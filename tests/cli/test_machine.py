@@ -1,11 +1,15 @@
 """What this machine tells of a process."""
 
+import os
+import platform
+import re
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import trio
 import trio.testing
 
-from cli.machine import BufferedRandom, waiting_tasks
+from cli.machine import BufferedRandom, lengthen_time_slice, waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
@@ -27,3 +31,35 @@ def test_random_bytes_are_never_handed_out_twice():
         drawn = list(threads.map(rng.randbytes, [16, 13, 10_000] * 2000))
     assert [len(one) for one in drawn] == [16, 13, 10_000] * 2000
     assert len({one[:13] for one in drawn}) == len(drawn)
+
+
+def in_new_thread(work):
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(work).result()
+
+
+def has_long_slice():
+    shown = Path("/proc/thread-self/sched")
+    return shown.exists() and bool(re.search(r"se\.slice *: *20000000", shown.read_text()))
+
+
+def test_a_long_time_slice_is_for_one_thread_and_keeps_its_priority():
+    def work():
+        nice = os.nice(1)
+        lengthen_time_slice()
+        assert (os.nice(0), in_new_thread(lambda: os.nice(0))) == (nice, nice)
+        assert in_new_thread(lambda: os.sched_getscheduler(0)) == os.SCHED_BATCH
+        assert not in_new_thread(has_long_slice)
+        return has_long_slice()
+
+    kernel = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
+    assert in_new_thread(work) or kernel < (6, 15)  # earlier ones may not show it
+
+
+def test_a_policy_that_the_operator_has_chosen_stays():
+    def work():
+        os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+        lengthen_time_slice()
+        return os.sched_getscheduler(0)
+
+    assert in_new_thread(work) == os.SCHED_IDLE
