@@ -34,7 +34,7 @@ AIMS: Mapping[str, Aim] = {
     "permissions.put": {"ratio": 0.95},
     "idle.node": {"rss_mib": 60, "cpu_us": 5000},
     "idle.filled": {"cpu_us": 5000},
-    "idle.worker": {"cpu_us": 5000},
+    "idle.worker": {"rss_mib": 60, "cpu_us": 5000},
     "start.testing": {"seconds": 0.5},
     "rebuild.shared-disk": {"mib_s": 100},
     "rebuild.own-disk": {"mib_s": 100},

@@ -48,7 +48,7 @@ from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import SYSTEM_BUCKET, ClusterId, DataId, RowKey
+from cluster.ids import ClusterId, DataId
 from cluster.register.acceptor import Acceptor
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
@@ -116,7 +116,6 @@ class LocalDrive:
             on_layout=self._apply_layout,
             on_write=settings.on_write,
         )
-        settings.on_write(RowKey(SYSTEM_BUCKET))  # the folder may have changed while it was closed
         self._apply_layout(folder.control.layout)
         self._rows = ShardRows(self._registers, self._commits, self._reads, now_ms=runtime.wall_ms)
         self._shards = ShardReads(

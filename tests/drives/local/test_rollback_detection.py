@@ -2,11 +2,14 @@
 
 import copy
 
+import attrs
 import trio
 
 from cluster.clock import BALLOT_ZERO, Ballot
 from cluster.drives.drive import CommitWatermark, DriveState
 from cluster.drives.memory.drive import MemoryDrive
+from cluster.drives.rows.write_counts import count_writes
+from cluster.ids import NodeId
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Failed
 from tests.contracts.benches import BUCKET, LocalBench, accept, ask, at, expect, live, query
@@ -68,6 +71,18 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         reason = drive.reason
     async with bench.open() as drive:  # whoever has witnessed it may be gone
         assert (drive.state, drive.reason) == (DriveState.FAULTY, reason)
+
+
+async def test_other_workers_see_that_a_drive_is_opened_or_written(tmp_path):
+    """Then they ping its worker at once, with their watermarks."""
+    bench, nodes = LocalBench(tmp_path), [NodeId(1), NodeId(2)]
+    own = count_writes(nodes)
+    bench.settings, other = attrs.evolve(bench.settings, on_write=own.add), own.of(1)
+    async with bench.open() as drive:
+        opened = other.total_of(nodes[0])
+        await write(bench, drive, 1)
+    assert 0 < opened < other.total_of(nodes[0])
+    assert (own.total_of(nodes[1]), own.total_of(NodeId(3))) == (0, None)
 
 
 @between_two_nodes()
