@@ -63,13 +63,14 @@ def lengthen_time_slice() -> None:
     share of the processors stays the same, and the threads that it starts keep the usual short slices.
     """
     wake_threads_gently()
-    number, nice = _SCHED_SETATTR.get(platform.machine()), os.nice(0)
-    # A raised priority would not pass on to the threads any more.
-    if number is not None and nice >= 0 and os.sched_getscheduler(0) == os.SCHED_BATCH:
-        attributes = _SCHED_ATTR.pack(
-            _SCHED_ATTR.size, os.SCHED_BATCH, _SCHED_FLAG_RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0
-        )
-        ctypes.CDLL(None).syscall(number, 0, attributes, 0)  # if it fails, the slice stays short
+    number = _SCHED_SETATTR.get(platform.machine())
+    with suppress(OSError):  # a sandbox may forbid it
+        nice = os.getpriority(
+            os.PRIO_PROCESS, 0
+        )  # a raised one would not pass on to threads any more
+        if number is not None and nice >= 0 and os.sched_getscheduler(0) == os.SCHED_BATCH:
+            wanted = (os.SCHED_BATCH, _SCHED_FLAG_RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0)
+            ctypes.CDLL(None).syscall(number, 0, _SCHED_ATTR.pack(_SCHED_ATTR.size, *wanted), 0)
 
 
 def allow_many_files() -> None:

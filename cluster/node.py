@@ -206,7 +206,7 @@ async def open_node(
     async with AsyncExitStack() as stack:
         upkeep, counted = UpkeepSwitch(), writes or count_writes([plan.node])
         settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep))
-        settings = attrs.evolve(settings, on_write=counted.add)
+        settings = attrs.evolve(settings, on_write=counted.add, on_change=counted.add_change)
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files)
         )

@@ -32,7 +32,7 @@ from cluster.metadata.table import Table
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
 from cluster.runtime import Runtime
 from cluster.supervision import keep_all_running
-from cluster.timers import sleep_at_most
+from cluster.timers import shared_deadline
 
 _PAUSE_SECONDS = 0.1  # between two pages: by then the results of the first are normally durable
 _DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
@@ -86,8 +86,9 @@ class ReferenceCheckWorker:
         while True:
             # Spread over the period, so that the nodes do not ask all at once.
             spread = period * (0.75 + self._runtime.rng.random() / 2)
-            rest = clients_first.rest(spent, trio.current_time())
-            await sleep_at_most(max(_PAUSE_SECONDS if more else spread, rest))
+            now = trio.current_time()
+            due = shared_deadline(now, _PAUSE_SECONDS if more else spread)
+            await trio.sleep_until(max(due, now + clients_first.rest(spent, now)))
             begun = trio.current_time()
             more = await work()
             spent = trio.current_time() - begun

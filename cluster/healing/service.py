@@ -37,7 +37,7 @@ from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.bucket_records import recorded_buckets
 from cluster.supervision import keep_all_running
-from cluster.timers import shared_deadline, sleep_at_most
+from cluster.timers import shared_deadline
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 
 _MIN_REST_SECONDS = 0.01
@@ -118,7 +118,7 @@ class Healing:
         driver, longest = self.layout_driver, self._settings.layout_change_seconds
         pause, clients_first = longest, ClientsFirst(self._count_requests)
         while True:
-            with trio.move_on_at(shared_deadline(trio.current_time(), pause)) as waiting:
+            with trio.move_on_at(_end_of(pause, longest)) as waiting:
                 await self._agreement.wait_changed()
             begun, layout, pages = trio.current_time(), self._agreement.current, driver.copied_pages
             await driver.step()
@@ -138,7 +138,7 @@ class Healing:
         """
         pause, clients_first = seconds, ClientsFirst(self._count_requests)
         while True:
-            await sleep_at_most(pause)
+            await trio.sleep_until(_end_of(pause, seconds))
             begun, wanted = trio.current_time(), None
             with suppress(ClusterError):  # no quorum now: the next round tries again
                 wanted = await work()
@@ -258,3 +258,9 @@ class Healing:
             for drive_id, drive in self._own().items()
             for set_id in sets_of(layout, drive_id)
         ]
+
+
+def _end_of(pause: float, period: float) -> float:
+    """A whole period may end a little early, with those of other tasks. A shorter pause is a rest that clients need."""
+    now = trio.current_time()
+    return now + pause if pause < period else shared_deadline(now, pause)

@@ -68,7 +68,7 @@ def _join(
         with closing(db.execute(f"{_JOIN} FROM ({query})", arguments)) as cursor:
             found: Any = next(cursor)  # no second step, which would only tell that this was all
         return found[0], _shapes_decoder.decode(found[1])
-    except (apsw.TooBigError, msgspec.DecodeError):
+    except (apsw.TooBigError, apsw.SQLError, msgspec.DecodeError):
         return None
     finally:
         db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)

@@ -25,8 +25,9 @@ from cluster.drives.drive import (
     DriveStatus,
     Stage,
 )
-from cluster.drives.index.group_commit import ROLLBACK, GroupCommit
+from cluster.drives.index.group_commit import ROLLBACK, GroupCommit, OnCommitted
 from cluster.drives.index.group_read import GroupRead
+from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
 from cluster.drives.local.file_ops import FileOps
@@ -85,7 +86,8 @@ class LocalDrive:
     ) -> None:
         self.folder, self.root, self.drive_id = folder, folder.root, member.drive
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
-        self.health = DriveHealth(member.drive, folder.root, runtime.emit)
+        self.health = DriveHealth(member.drive, folder.root, runtime.emit, settings.on_change)
+        self._on_change = settings.on_change
         self._forgiven: Collection[DataId] = ()
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
@@ -93,7 +95,7 @@ class LocalDrive:
         )
         self._reader = ReaderThread(folder.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
-            lambda batch, landed: self._writer.begin(batch, partial(self._run_callback, landed)),
+            lambda batch, landed: self._writer.begin(batch, partial(self._end_commit, landed)),
             soon, self._handle_commit_failure,
             incarnation=runtime.rng.getrandbits(63), durable=folder.durable,
         )  # fmt: skip
@@ -170,6 +172,10 @@ class LocalDrive:
             self._report_bug(error)
             self.health.take_out(DriveState.MISSING, "it met a bug, and is opened again")
 
+    def _end_commit(self, landed: OnCommitted, batch: Batch, error: str) -> None:
+        self._on_change()
+        self._run_callback(landed, batch, error)
+
     def _report_bug(self, error: Exception) -> None:
         """Log an error with its traceback, unless it comes from files, the index or a lack of memory."""
         if not isinstance(error, OSError | apsw.Error | MemoryError):
@@ -188,9 +194,7 @@ class LocalDrive:
         """Take the place and the vote that a new layout gives the drive."""
         self._has_place = take_place(self._acceptor, layout, self.drive_id)
         health = self.health
-        health.state, health.reason = state_by_vote(
-            health.state, health.reason, voting=self._acceptor.voting
-        )
+        health.set_state(*state_by_vote(health.state, health.reason, voting=self._acceptor.voting))
 
     # -- registers
 

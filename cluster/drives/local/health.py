@@ -30,7 +30,10 @@ class DriveTakenOut(msgspec.Struct, frozen=True):
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
-    def __init__(self, drive: DriveId, root: Path, emit: Emit) -> None:
+    def __init__(
+        self, drive: DriveId, root: Path, emit: Emit, on_change: Callable[[], None] = lambda: None
+    ) -> None:
+        self._on_change = on_change
         self._drive, self._root, self._emit = drive, root, emit
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state, self.reason = DriveState.ACTIVE, ""
@@ -40,11 +43,16 @@ class DriveHealth:
         """Call these with the reason when the drive goes out of service: they end what waits for the drive."""
         self._when_out = calls
 
+    def set_state(self, state: DriveState, reason: str) -> None:
+        """Set what the drive can do, and call `on_change`."""
+        self.state, self.reason = state, reason
+        self._on_change()
+
     def take_out(self, state: DriveState, reason: str) -> None:
         """End the drive's service: the drive acknowledges nothing after this, and all waiting callers get an error."""
         if self.state in _OUT:
             return
-        self.state, self.reason = state, reason
+        self.set_state(state, reason)
         for call in self._when_out:
             call(reason)
         self._emit(DriveTakenOut(self._drive, str(self._root), state, reason))
@@ -56,7 +64,7 @@ class DriveHealth:
 
     def set_fullness(self, state: DriveState) -> None:
         """Set ACTIVE, READONLY or CROWDED, with advice for the operator."""
-        self.state, self.reason = state, ""
+        self.set_state(state, "")
         if state in FULL:
             self.reason = f"{self._root} is full: delete objects or add drives"
         if state is DriveState.CROWDED:

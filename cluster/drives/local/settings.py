@@ -36,3 +36,4 @@ class DriveSettings:
     limits: Limits = attrs.field(factory=Limits)
     upkeep: UpkeepSwitch = attrs.field(factory=lambda: UpkeepSwitch(UpkeepOrders()))
     on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.drives.rows.write_counts
+    on_change: Callable[[], None] = lambda: None  # the same

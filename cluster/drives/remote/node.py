@@ -93,14 +93,14 @@ class RemoteNode:
         runtime: Runtime,
         numbers: "count[int]",
         settings: PeerSettings | None = None,
-        count_writes: Callable[[], int | None] = lambda: None,
+        count_changes: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`numbers`: of the calls of this process, to all peers together. `count_writes`: see PingPace."""
+        """`numbers`: of the calls of this process, to all peers together. `count_changes`: see PingPace."""
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
         self._pace = PingPace(
-            self.settings.ping_seconds, count_writes, is_aligned=self.settings.pings_together
+            self.settings.ping_seconds, count_changes, is_aligned=self.settings.pings_together
         )
         self._operations = OpenOperations(self.set_state)
         self._submitted = Waiter()

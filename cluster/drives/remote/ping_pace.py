@@ -5,22 +5,24 @@ Each worker pings all others. On an idle node that would take more CPU than ever
 
 from collections.abc import Callable
 
-SETTLING_PERIODS = 3  # with pings after the last use: they tell of the commits that were under way
+SETTLING_PERIODS = (
+    3  # with pings after the last use: more may follow, and its call for operations is closed
+)
 RESTING_PERIODS = 10  # between two pings of a peer that rests
 
 
 class PingPace:
-    """The pace for one peer. It rests while its drives serve, and nobody calls it or writes to them."""
+    """The pace for one peer. It rests while its drives serve and do not change, and nobody calls it."""
 
     def __init__(
-        self, period: float, count_writes: Callable[[], int | None], *, is_aligned: bool
+        self, period: float, count_changes: Callable[[], int | None], *, is_aligned: bool
     ) -> None:
-        """`count_writes`: to the peer's drives; None: they are not known, and the peer never rests.
+        """`count_changes`: commits and new states of its drives; None: they are not known, and the peer never rests.
 
         `is_aligned`: periods end at the same moments of the clock for all peers.
         """
-        self._period, self._count_writes, self._is_aligned = period, count_writes, is_aligned
-        self._writes: int | None = None
+        self._period, self._count_changes, self._is_aligned = period, count_changes, is_aligned
+        self._changes: int | None = None
         self._unused = 0  # periods
 
     def note_use(self) -> None:
@@ -33,7 +35,7 @@ class PingPace:
 
     def end_period(self, now: float) -> bool:
         """Counts a period that has ended. True: ping now."""
-        before, self._writes = self._writes, self._count_writes()
-        self._unused = 0 if before is None or before != self._writes else self._unused + 1
+        before, self._changes = self._changes, self._count_changes()
+        self._unused = 0 if before is None or before != self._changes else self._unused + 1
         number = round(now / self._period) if self._is_aligned else self._unused
         return self._unused <= SETTLING_PERIODS or number % RESTING_PERIODS == 0

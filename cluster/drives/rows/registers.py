@@ -20,7 +20,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.register_rows import LOST, RegisterRows
 from cluster.drives.rows.shard_debts import ShardDebts
-from cluster.ids import SYSTEM_BUCKET, RowKey
+from cluster.ids import RowKey
 from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
 from cluster.register.anti_entropy import DropDebts, FindLacking, ListChecks, ListDebts
 from cluster.register.messages import (
@@ -74,7 +74,6 @@ class Registers:
             grace_ms=grace_ms,
             on_write=on_write,
         )
-        on_write(RowKey(SYSTEM_BUCKET))  # any row may have changed while the drive was closed
         self._cache = self.rows.cache
         # These messages are frequent: each costs few calls of Python where its row is cached.
         self._on_row: dict[type, Callable[[Any, ReplyTo, Row], None]] = {

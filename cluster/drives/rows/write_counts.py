@@ -26,12 +26,12 @@ class WriteCounts:
         nodes: Sequence[NodeId],
         system: memoryview,
         rows: memoryview,
-        totals: memoryview,
+        changes: memoryview,
         boards: Sequence[mmap.mmap],
         own: int,
     ) -> None:
         self._nodes, self._system, self._rows = nodes, system, rows
-        self._totals = totals
+        self._changes = changes
         self._last, self._slot = RowKey(b""), 0  # the row that was written last, and its count
         self.boards = boards  # one for each node; empty: the nodes show each other nothing
         self.own = own  # this node's index
@@ -40,7 +40,7 @@ class WriteCounts:
 
     def of(self, index: int) -> "WriteCounts":
         """The same counts for the process of another of these nodes."""
-        return WriteCounts(self._nodes, self._system, self._rows, self._totals, self.boards, index)
+        return WriteCounts(self._nodes, self._system, self._rows, self._changes, self.boards, index)
 
     def add(self, row: RowKey) -> None:
         """Counts a write to a drive of this node. Must be called before any read shows the write."""
@@ -49,15 +49,15 @@ class WriteCounts:
         else:
             if row is not self._last:  # else another drive of the node has just written it
                 self._last, self._slot = row, self.own * _SLOTS + crc32(row) % _SLOTS
-                self._totals[self.own] += 1
             self._rows[self._slot] += 1
 
-    def total_of(self, node: NodeId) -> int | None:
-        """A number that rises when a node's drives are written; None: it is none of these nodes."""
-        if node not in self._nodes:
-            return None
-        index = self._nodes.index(node)
-        return self._system[index] + self._totals[index]
+    def add_change(self) -> None:
+        """Counts what a ping of this node would show: a drive has opened, has committed, or has another state."""
+        self._changes[self.own] += 1
+
+    def changes_of(self, node: NodeId) -> int | None:
+        """The count of `add_change` at a node; None: it is none of these nodes."""
+        return self._changes[self._nodes.index(node)] if node in self._nodes else None
 
     def read_system(self, layout: Layout) -> bytes | None:
         """The writes to system registers; None: drives of other nodes hold some, too, and their writes are not counted.
@@ -98,9 +98,9 @@ class WriteCounts:
 
 def count_writes(nodes: Sequence[NodeId], board_bytes: int = 0) -> WriteCounts:
     """New counts and boards for these nodes. Processes that are forked afterwards share them."""
-    system, rows, totals = (
+    system, rows, changes = (
         memoryview(mmap.mmap(-1, len(nodes) * counts * _COUNT_BYTES)).cast("Q")
         for counts in (1, _SLOTS, 1)
     )
     boards = [mmap.mmap(-1, board_bytes) for _ in nodes] if board_bytes else []
-    return WriteCounts(nodes, system, rows, totals, boards, 0)
+    return WriteCounts(nodes, system, rows, changes, boards, 0)

@@ -76,7 +76,7 @@ def test_more_rows_than_one_statement_takes(index):
     assert index.heads([rows[0].row])[rows[0].row].flags == LIVE | CHOSEN
 
 
-@pytest.mark.parametrize("crc", ["crc + 1", "'text'"])
+@pytest.mark.parametrize("crc", ["crc + 1", "'text'", "x'ff00ff'"])
 @pytest.mark.parametrize(
     ("limit", "largest"),
     [(5, 0), (50, 0), (50, MAX_JOINED_BYTES - 999), (50, MAX_JOINED_BYTES + 1)],

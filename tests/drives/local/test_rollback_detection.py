@@ -73,16 +73,18 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         assert (drive.state, drive.reason) == (DriveState.FAULTY, reason)
 
 
-async def test_other_workers_see_that_a_drive_is_opened_or_written(tmp_path):
+async def test_other_workers_see_that_a_drive_opens_commits_or_fails(tmp_path):
     """Then they ping its worker at once, with their watermarks."""
     bench, nodes = LocalBench(tmp_path), [NodeId(1), NodeId(2)]
     own = count_writes(nodes)
-    bench.settings, other = attrs.evolve(bench.settings, on_write=own.add), own.of(1)
+    bench.settings, other = attrs.evolve(bench.settings, on_change=own.add_change), own.of(1)
     async with bench.open() as drive:
-        opened = other.total_of(nodes[0])
+        opened = other.changes_of(nodes[0])
         await write(bench, drive, 1)
-    assert 0 < opened < other.total_of(nodes[0])
-    assert (own.total_of(nodes[1]), own.total_of(NodeId(3))) == (0, None)
+        written = other.changes_of(nodes[0])
+        drive.health.fail("a test")
+        assert 0 < opened < written < other.changes_of(nodes[0])
+    assert (own.changes_of(nodes[1]), own.changes_of(NodeId(3))) == (0, None)
 
 
 @between_two_nodes()

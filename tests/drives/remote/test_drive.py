@@ -137,7 +137,7 @@ async def pings_within(pair, seconds):
 
 async def let_rest(pair):
     """Returns soon after a ping of a worker that rests."""
-    pair.peer.writes = 0
+    pair.peer.changes = 0
     await trio.sleep(20.5 - trio.current_time() % 10)
 
 
@@ -145,7 +145,7 @@ async def let_rest(pair):
 async def test_a_worker_that_rests_is_pinged_seldom_until_it_is_written_or_called(pair):
     await let_rest(pair)
     assert await pings_within(pair, 30) == 3
-    pair.peer.writes += 1
+    pair.peer.changes += 1
     assert [await pings_within(pair, 1) for _ in range(10)] == [1, 1, 1, 1, 0, 0, 0, 0, 0, 1]
     await pair.drives[0].status()
     assert [await pings_within(pair, 1) for _ in range(5)] == [1, 1, 1, 0, 0]
