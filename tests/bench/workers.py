@@ -42,11 +42,11 @@ def workers(bench):
                     found[count].append(load(nodes[count], number))
             rates = {n: statistics.mean(one.result.rate for one in found[n]) for n in COUNTS}
             cpu = {n: round(statistics.mean(one.cpu for one in found[n]) * 1e6) for n in COUNTS}
-            fours[name] = round(rates[4] / rates[2], 2)
+            fours[name] = round(rates[4] / rates[2], 3)
             bench.add(
                 Row(
                     row=f"workers.{name}", case=f"{name}, two workers", ops=round(rates[2], 1), cpu_us=cpu[2],
-                    rss_mib=found[2][-1].rss, ratio=round(rates[2] / rates[1], 2), baseline="one worker",
+                    rss_mib=found[2][-1].rss, ratio=round(rates[2] / rates[1], 3), baseline="one worker",
                     note="; ".join(f"{n}: {rates[n]:.1f}/s, {cpu[n]} µs" for n in COUNTS),
                 )
             )  # fmt: skip
