@@ -100,7 +100,7 @@ class Detector:
         """The peers to ping now. Each is due again after the interval."""
         due = [peer for peer in self.peers.values() if peer.ping_at <= now]
         for peer in due:
-            peer.ping_at = shared_deadline(now, self.settings.ping)
+            peer.ping_at = now + self.settings.ping
         return [peer.node for peer in due]
 
     def ping_soon(self, now: float, nodes: Collection[NodeId]) -> None:

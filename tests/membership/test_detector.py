@@ -295,9 +295,7 @@ def test_a_crashed_minority_is_offline_for_all_others_and_comes_back(size, seed,
     check_marks(network)
     for node in dead:
         network.restart(node)
-    network.run(14)
-    network.loss = 0  # lost pings rightly make a node suspect until the next one is answered
-    network.run(6)
+    network.run(20)
     assert all(network.state(a, b) is PeerState.ALIVE for a in range(size) for b in dead - {a})
 
 
