@@ -18,7 +18,6 @@ from cluster.ids import RowKey
 from cluster.register.messages import ScanRow
 
 MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL
-_SELECT = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE"
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
@@ -26,37 +25,38 @@ SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
 """
 _Shape: TypeAlias = tuple[int, int, int, int, int, int]
 _shapes_decoder = msgspec.json.Decoder(list[_Shape])
-Heads: TypeAlias = dict[RowKey, HeadRow | None]
+# The columns of a row without its checksum. A row that fails the checksum has no ballot.
+_Checked: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
 
 
 def read_page(
     db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int
 ) -> list[ScanRow]:
     """The first rows that meet the condition, in order. One that fails its checksum has no ballot."""
-    query, arguments = f"{_SELECT} {condition} ORDER BY row LIMIT ?", (*arguments, limit)
+    rows = _read_checked(db, f"{condition} ORDER BY row LIMIT ?", (*arguments, limit))
+    return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
+
+
+def read_heads(
+    db: apsw.Connection, condition: str, arguments: Sequence[Any]
+) -> dict[RowKey, HeadRow | None]:
+    """The rows that meet the condition, with all columns; None for one that fails its checksum."""
+    return {
+        row: None if ballot is None else HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
+        for row, ballot, flags, state, bodies in _read_checked(db, condition, arguments)
+    }
+
+
+def _read_checked(db: apsw.Connection, condition: str, arguments: Sequence[Any]) -> list[_Checked]:
+    query = f"SELECT row, ballot, flags, state, bodies, crc FROM head WHERE {condition}"
     joined = _join(db, query, arguments)
     if joined is not None:
-        return _split_page(*joined)
+        return _split(*joined)
     rows: list[Any] = db.execute(query, arguments).fetchall()
     return [
-        ScanRow(
-            row,
-            ballot if crc32c.crc32c(row + ballot + state + bodies) == crc else None,
-            flags,
-            state,
-        )
+        (row, ballot if crc32c.crc32c(row + ballot + state + bodies) == crc else None, flags, state, bodies)
         for row, ballot, flags, state, bodies, crc in rows
-    ]
-
-
-def read_heads(db: apsw.Connection, condition: str, arguments: Sequence[Any]) -> Heads:
-    """The rows that meet the condition, with all columns; None for one that fails its checksum."""
-    query = f"{_SELECT} {condition}"
-    joined = _join(db, query, arguments)
-    if joined is not None:
-        return _split_heads(*joined)
-    rows: list[Any] = db.execute(query, arguments).fetchall()
-    return dict(_check_head(*row) for row in rows)
+    ]  # fmt: skip
 
 
 def _join(
@@ -74,7 +74,7 @@ def _join(
         db.limit(apsw.SQLITE_LIMIT_LENGTH, usual)
 
 
-def _split_page(joined: Any, shapes: list[_Shape]) -> list[ScanRow]:
+def _split(joined: Any, shapes: list[_Shape]) -> list[_Checked]:
     rows, end = [], 0
     for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
         start = end
@@ -83,29 +83,6 @@ def _split_page(joined: Any, shapes: list[_Shape]) -> list[ScanRow]:
         bodies_at = state_at + of_state
         end = bodies_at + of_bodies
         ballot = joined[ballot_at:state_at] if crc32c.crc32c(joined[start:end]) == crc else None
-        rows.append(ScanRow(joined[start:ballot_at], ballot, flags, joined[state_at:bodies_at]))
+        state, bodies = joined[state_at:bodies_at], joined[bodies_at:end]
+        rows.append((joined[start:ballot_at], ballot, flags, state, bodies))
     return rows
-
-
-def _split_heads(joined: Any, shapes: list[_Shape]) -> Heads:
-    heads: Heads = {}
-    end = 0
-    for of_row, of_ballot, of_state, of_bodies, flags, crc in shapes:
-        start = end
-        ballot_at = start + of_row
-        state_at = ballot_at + of_ballot
-        bodies_at = state_at + of_state
-        end = bodies_at + of_bodies
-        row, head = joined[start:ballot_at], None
-        if crc32c.crc32c(joined[start:end]) == crc:
-            ballot = Ballot.unpack(joined[ballot_at:state_at])
-            head = HeadRow(row, ballot, flags, joined[state_at:bodies_at], joined[bodies_at:end])
-        heads[row] = head
-    return heads
-
-
-def _check_head(
-    row: bytes, ballot: bytes, flags: int, state: bytes, bodies: bytes, crc: int
-) -> tuple[RowKey, HeadRow | None]:
-    head = HeadRow(RowKey(row), Ballot.unpack(ballot), flags, state, bodies)
-    return head.row, head if head.crc == crc else None
