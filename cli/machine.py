@@ -65,9 +65,8 @@ def lengthen_time_slice() -> None:
     wake_threads_gently()
     number = _SCHED_SETATTR.get(platform.machine())
     with suppress(OSError):  # a sandbox may forbid it
-        nice = os.getpriority(
-            os.PRIO_PROCESS, 0
-        )  # a raised one would not pass on to threads any more
+        # With the flag below, new threads would lose a raised priority.
+        nice = os.getpriority(os.PRIO_PROCESS, 0)
         if number is not None and nice >= 0 and os.sched_getscheduler(0) == os.SCHED_BATCH:
             wanted = (os.SCHED_BATCH, _SCHED_FLAG_RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0)
             ctypes.CDLL(None).syscall(number, 0, _SCHED_ATTR.pack(_SCHED_ATTR.size, *wanted), 0)

@@ -111,7 +111,7 @@ class Links:
         return RESTING_BEAT_SECONDS if all(entry.is_resting for entry in self) else BEAT_SECONDS
 
     def beat(self, *, is_late: bool) -> None:
-        """Pings silent peers, and closes what has ended.
+        """Pings silent peers, and closes connections that are dead or not needed.
 
         `is_late`: this node was asleep, and could not hear the peers.
         """

@@ -5,9 +5,7 @@ Each worker pings all others. On an idle node that would take more CPU than ever
 
 from collections.abc import Callable
 
-SETTLING_PERIODS = (
-    3  # with pings after the last use: more may follow, and its call for operations is closed
-)
+SETTLING_PERIODS = 3  # after the last use, in which the peer is still pinged
 RESTING_PERIODS = 10  # between two pings of a peer that rests
 
 

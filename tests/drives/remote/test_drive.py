@@ -152,7 +152,7 @@ async def test_a_worker_that_rests_is_pinged_seldom_until_it_is_written_or_calle
 
 
 @between_two_nodes(settings=PeerSettings(pings_together=True))
-async def test_a_worker_that_hangs_while_it_rests_is_missed_as_soon_as_any_other(pair):
+async def test_a_worker_that_hangs_while_it_rests_is_missed_soon_after_a_call(pair):
     await let_rest(pair)
     pair.network.partition(HERE, THERE)
     pair.drives[0].submit(QUERY, lambda _: None)
