@@ -2,6 +2,7 @@
 
 import enum
 import json
+import stat
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -137,14 +138,16 @@ def decode_format(data: bytes) -> Format:
 
 
 def inspect_folder(path: Path) -> FoundFolder:
-    """Find out what a folder holds, without changing it. Raises OSError if the process lacks files or memory."""
-    if not path.is_dir():
-        detail = "is not a folder" if path.exists() else "does not exist"
-        return FoundFolder(
-            path=path,
-            content=FolderContent.ABSENT if not path.exists() else FolderContent.FOREIGN,
-            detail=detail,
-        )
+    """Find out what a folder holds, without changing it.
+
+    Raises OSError if the folder cannot be read, or the process lacks files or memory.
+    """
+    try:
+        mode = path.stat().st_mode  # asked once: another worker may make the folder at any time
+    except (FileNotFoundError, NotADirectoryError):
+        return FoundFolder(path=path, content=FolderContent.ABSENT, detail="does not exist")
+    if not stat.S_ISDIR(mode):
+        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail="is not a folder")
     copies = [path / name for name in COPIES]
     problems = []
     for copy in copies:

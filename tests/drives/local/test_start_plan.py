@@ -2,8 +2,8 @@
 
 import contextlib
 import errno
+import os
 import shutil
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -150,16 +150,12 @@ def test_a_drive_that_was_not_named_is_not_taken_in(formed, ids):
     assert find_drive(plan.slots[5], plan) == plan.slots[5]
 
 
-def test_a_folder_that_cannot_be_read_keeps_no_other_from_serving(formed, ids, monkeypatch):
-    def is_dir(path):
-        if path == formed[4]:
-            raise OSError(errno.EIO, "Input/output error")
-        return path.stat().st_mode & 0o40000
-
-    monkeypatch.setattr(Path, "is_dir", is_dir)
+def test_a_folder_that_cannot_be_read_keeps_no_other_from_serving(formed, ids):
+    shutil.rmtree(formed[4])
+    formed[4].symlink_to(formed[4])
     plan = plan_for(formed, ids)
     assert states(plan) == ["active"] * 4 + ["wrong", "active"]
-    assert "Input/output error" in plan.slots[4].reason
+    assert os.strerror(errno.ELOOP) in plan.slots[4].reason
 
 
 def test_another_code_is_refused(formed, ids):
