@@ -181,9 +181,16 @@ class Drive(Protocol):
         ...
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """Read blocks first, first+1, … of a shard, each of the given length, and check their CRCs.
+
+        `room`: at least as much memory as the blocks take, which the drive may use instead of new memory. If the call
+        is cancelled or raises another error than ShardMissingError, the drive may go on writing there.
 
         Raises ShardMissingError, ShardCorruptError (the drive records heal debt durably), DriveError.
         """

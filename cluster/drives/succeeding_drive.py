@@ -41,9 +41,13 @@ class SucceedingDrive:
         return self._drive.cost
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
-        """See Drive."""
+        """See Drive. `room` is not used: a drive that has failed might write there while the other one answers."""
         return await self._read(lambda drive: drive.read_blocks(header, first, lengths))
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:

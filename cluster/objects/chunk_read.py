@@ -24,6 +24,7 @@ from cluster.errors import CorruptError, UnavailableError
 from cluster.ids import RowKey
 from cluster.objects.context import StoreContext
 from cluster.objects.settings import SMALL_WORK
+from cluster.objects.shard_rooms import ShardRooms
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
@@ -94,7 +95,7 @@ class ChunkRead:
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
-        self._times = context.read_times
+        self._times, self._rooms = context.read_times, ShardRooms()
         self._left = self._by_nearness(lost)  # positions whose blocks were not asked for yet
         self._left_digests = list(self._left)
         self._open: set[int] = set()  # positions whose blocks are being read
@@ -131,12 +132,14 @@ class ChunkRead:
         assert self._digests is not None
         return self._digests
 
-    async def run(self, digests: bytes | None) -> tuple[Plain, bytes]:
+    async def run(
+        self, digests: bytes | None, rooms: ShardRooms | None = None
+    ) -> tuple[Plain, bytes]:
         """Reads and verifies the plaintext; also returns the digests of all stripes of the part.
 
-        Raises UnavailableError, CorruptError.
+        `rooms`: memory for k shards, in which the plaintext may lie then. Raises UnavailableError, CorruptError.
         """
-        self._digests = digests
+        self._digests, self._rooms = digests, rooms or self._rooms
         k = self._piece.part.k
         await self._gather(k)
         work = partial(self._assemble, sorted(self._got)[:k])
@@ -259,8 +262,8 @@ class ChunkRead:
     async def _read(self, position: int) -> None:
         drive, begun = self._drives[position], trio.current_time()
         try:
-            self._got[position] = await drive.read_blocks(
-                self._headers[position], self._piece.run.start, self._lengths
+            self._got[position] = await self._rooms.read(
+                drive, self._headers[position], self._piece.run.start, self._lengths
             )
             now = trio.current_time()
             self._times.note(drive.drive_id, now - begun, now)

@@ -23,6 +23,8 @@ from cluster.objects.cached_chunk import read_cached_chunk
 from cluster.objects.chunk_read import ChunkRead, Piece
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Reader
+from cluster.objects.settings import SMALL_WORK
+from cluster.objects.shard_rooms import ShardRooms
 from cluster.objects.spilled import find_register
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
@@ -331,7 +333,10 @@ class PartsReader:
             self._digests = (data_id, cached.digests)
             stop = min(piece.high, piece.stop) - base
             return _Loaded([cached.buffer[max(piece.low - base, 0) : stop]], cached.buffer)
-        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known)
+        rooms = ShardRooms()
+        if piece.held_bytes > SMALL_WORK:
+            rooms = ShardRooms(self._context.buffers.take_buffer(piece.held_bytes), piece.part.k)
+        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, rooms)
         self._digests = (data_id, digests)
         buffers: list[memoryview] = []
         at = base
@@ -341,7 +346,7 @@ class PartsReader:
                 if low < high:
                     buffers.append(block[low:high])
                 at += len(block)
-        return _Loaded(buffers)
+        return _Loaded(buffers, rooms.reusable)
 
 
 class _Loaded(msgspec.Struct, frozen=True):

@@ -178,12 +178,12 @@ class Call:
         await self._deliver(take_bytes)
         raise StreamBrokenError("the peer has closed the stream")
 
-    async def receive_body(self, size: int, *, grant: bool = True) -> bytearray:
-        """Receives the `size` body bytes that a message has announced.
+    async def receive_body(self, into: memoryview, *, grant: bool = True) -> None:
+        """Receives the body bytes that a message has announced, into a buffer of their size.
 
         With `grant`, they count as processed, and the peer gets what credit it lacks for the rest.
         """
-        body = _Body(size)
+        body = _Body(into)
         while body.left:
             if self._lacks_credit(body) and grant:
                 await self.grant(0)
@@ -194,7 +194,6 @@ class Call:
                 self._owed += len(event.payload) * grant
             else:
                 await self._fill(body, grant=grant)
-        return body.data
 
     def _lacks_credit(self, body: "_Body") -> bool:
         return self._owed >= _GRANT_BYTES and body.left > self._framing.granted
@@ -266,15 +265,15 @@ class Call:
 class _Body:
     """Body bytes, as they come."""
 
-    def __init__(self, size: int) -> None:
-        self.data, self.left = bytearray(size), size
+    def __init__(self, into: memoryview) -> None:
+        self._into, self.left = into, len(into)
 
     def add(self, payload: Blob) -> bool:
         """Adds bytes. False: they are more than was announced."""
         if len(payload) > self.left:
             return False
-        at = len(self.data) - self.left
-        self.data[at : at + len(payload)] = payload
+        at = len(self._into) - self.left
+        self._into[at : at + len(payload)] = payload
         self.left -= len(payload)
         return True
 

@@ -65,6 +65,15 @@ async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks):
 
 
 @SIZES
+async def test_a_room_for_the_blocks_may_be_larger_than_they_are(bench, blocks):
+    lengths = [len(block) for block in blocks]
+    room = memoryview(bytearray(b"x" * (sum(lengths) + 100)))
+    async with bench.open() as drive:
+        await stage(drive, header(), blocks)
+        assert list(await drive.read_blocks(header(), 0, lengths, room)) == blocks
+
+
+@SIZES
 async def test_what_was_not_closed_is_not_there(bench, blocks):
     shard, other = header(1), header(2)
     async with bench.open() as drive:

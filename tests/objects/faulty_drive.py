@@ -107,10 +107,14 @@ class FaultyDrive:
             await trio.sleep_forever()
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         await self.reading()
-        return await self.inner.read_blocks(header, first, lengths)
+        return await self.inner.read_blocks(header, first, lengths, room)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         await self.reading()

@@ -10,6 +10,7 @@ import attrs
 import pytest
 import trio
 
+from cluster.drives.drive import DriveError, ShardMissingError
 from cluster.drives.local.file_ops import CachedFileOps
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive
@@ -74,13 +75,17 @@ async def test_cached_bodies_are_read_without_the_drives_threads(tmp_path: Path,
         assert cached.count() == 0
 
 
-async def test_what_is_not_cached_is_read_from_the_drives(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def forget_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> int:
         raise BlockingIOError(11, "not in the page cache")
 
     monkeypatch.setattr(CachedFileOps, "read", refuse)
+
+
+async def test_what_is_not_cached_is_read_from_the_drives(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forget_pages(monkeypatch)
     async with open_cached(tmp_path) as cached:
         data = noise(5 * MI)
         await cached.local.store.put(cached.bucket, b"key", put_request(data))
@@ -88,8 +93,63 @@ async def test_what_is_not_cached_is_read_from_the_drives(
         assert cached.count() >= 8
 
 
-async def test_readers_never_see_each_others_bytes(tmp_path: Path) -> None:
+@pytest.mark.parametrize("missing", [0, 1])
+async def test_reads_from_the_drives_use_one_buffer_again_and_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, missing: int
+) -> None:
+    async def miss(*_: object) -> None:
+        raise ShardMissingError("missing")
+
+    forget_pages(monkeypatch)
+    async with open_cached(tmp_path, hedge_share=0, stall_seconds=60) as cached:
+        store, data, memories = cached.local.store, noise(MI), []
+        await store.put(cached.bucket, b"key", put_request(data))
+        found = await store.get(cached.bucket, b"key")
+        for drive in cached.drives[:missing]:
+            monkeypatch.setattr(drive.inner, "read_blocks", miss)
+        for _ in range(3):
+            async with contextlib.aclosing(await found.open(0, MI)) as reader:
+                buffers = await reader.next()
+                assert b"".join(buffers) == data
+                memories += [
+                    buffer.obj for n, buffer in enumerate(buffers) if n % 4 >= missing
+                ]  # not the decoded ones
+        assert all(memory is memories[0] for memory in memories)
+
+
+@pytest.mark.parametrize("end", ["hangs", "fails"])
+async def test_a_drive_that_writes_too_late_writes_into_no_buffer_of_another_reader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    rooms = []
+
+    async def keep_room(header, first, lengths, room):
+        rooms.append(room)
+        if end == "hangs":
+            await trio.sleep_forever()
+        raise DriveError("its thread does not return")
+
+    forget_pages(monkeypatch)
+    async with open_cached(tmp_path) as cached:
+        store, data = cached.local.store, noise(MI)
+        await store.put(cached.bucket, b"key", put_request(data))
+        with monkeypatch.context() as patch:
+            patch.setattr(cached.drives[1].inner, "read_blocks", keep_room)
+            assert await read_all(store, cached.bucket, b"key") == data
+        found = await store.get(cached.bucket, b"key")
+        async with contextlib.aclosing(await found.open(0, MI)) as reader:
+            checked = await reader.next()
+            rooms[0][:] = bytes(len(rooms[0]))
+            assert b"".join(checked) == data
+
+
+@pytest.mark.parametrize("source", ["cache", "drives"])
+async def test_readers_never_see_each_others_bytes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
     """Buffers change hands while clients are slow, and give up."""
+    if source == "drives":
+        forget_pages(monkeypatch)
     async with open_cached(tmp_path, buffer_budget=24 * MI, client_seconds=0.01) as cached:
         store, rng = cached.local.store, Random(7)
         bodies = {b"%d" % n: noise((5, 2, 9)[n % 3] * MI + n, n) for n in range(6)}

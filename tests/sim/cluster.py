@@ -112,9 +112,9 @@ class LocalFace:
         self._check()
         return LocalStage(self, self._drive.open_stage(header, size_hint, **options))
 
-    async def read_blocks(self, header, first, lengths):
+    async def read_blocks(self, header, first, lengths, room=None):
         self._check()
-        return await self._drive.read_blocks(header, first, lengths)
+        return await self._drive.read_blocks(header, first, lengths, room)
 
     async def read_digests(self, header, stripes):
         self._check()

@@ -200,6 +200,8 @@ async def test_a_body_may_be_larger_than_the_credit_with_which_its_call_begins(n
         nursery.start_soon(send)
         for _ in range(2):
             assert await ours.receive_message() == b"a body"
-            assert await ours.receive_body(len(body)) == body
+            got = bytearray(len(body))
+            await ours.receive_body(memoryview(got))
+            assert got == body
     for call in (ours, theirs):
         await call.abandon()

@@ -56,7 +56,11 @@ class AbsentDrive:
         raise DriveError(self._status.reason)
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         raise DriveError(self._status.reason)

@@ -275,11 +275,15 @@ class LocalDrive:
         )  # fmt: skip
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         self._check_answering()
-        return await self._shards.read_blocks(header, first, lengths)
+        return await self._shards.read_blocks(header, first, lengths, room)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""

@@ -9,6 +9,7 @@ entry are durable. The folder follows from time bits of the data id, so that PUT
 
 import os
 from collections.abc import Iterator, Sequence
+from itertools import accumulate, pairwise
 from pathlib import Path
 
 import msgspec
@@ -143,10 +144,14 @@ def read_blocks(
     first: int,
     lengths: Sequence[int],
     files: FileOps,
+    room: memoryview | None = None,
 ) -> list[memoryview]:
-    """Read blocks first, first+1, … of a shard file and check their CRCs. Raises as fill_blocks."""
-    # One buffer for all would be new memory, which the system clears page by page: that takes longer than to read it.
-    blocks = [memoryview(bytearray(length)) for length in lengths]
+    """Read blocks first, first+1, … of a shard file, into `room` if there is one. Raises as fill_blocks."""
+    if room is None:
+        # One buffer for all would be new memory, which the system clears page by page: that takes longer than the read.
+        blocks = [memoryview(bytearray(length)) for length in lengths]
+    else:
+        blocks = [room[start:stop] for start, stop in pairwise(accumulate(lengths, initial=0))]
     fill_blocks(root, header, first, blocks, files)
     return blocks
 

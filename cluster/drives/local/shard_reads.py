@@ -41,7 +41,7 @@ class ShardReads:
         self.reads = 0  # by clients and repairs, also of shards in the page cache
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self, header: ShardHeader, first: int, lengths: Sequence[int], room: memoryview | None
     ) -> Sequence[memoryview]:
         """See Drive."""
         self.reads += 1
@@ -54,7 +54,7 @@ class ShardReads:
                     )
                 return [memoryview(row[1])]
         return await self._read_file(
-            header, lambda: read_blocks(self._root, header, first, lengths, self._files)
+            header, lambda: read_blocks(self._root, header, first, lengths, self._files, room)
         )
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:

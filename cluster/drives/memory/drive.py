@@ -310,7 +310,11 @@ class MemoryDrive:
         writing.discard(key)
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         shard = await self._find(header)

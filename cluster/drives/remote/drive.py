@@ -69,7 +69,11 @@ class RemoteDrive:
         return _RemoteStage(self._node, self._drive_id, header, size_hint)
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int]
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        room: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         node = self._node
@@ -80,10 +84,12 @@ class RemoteDrive:
                     reply = _check_reply(node, self._drive_id, await node.receive(call), rpc.Blocks)
                     if reply.lengths != request.lengths:
                         raise DriveError("other blocks than were asked for")
-                    body = await call.receive_body(sum(lengths))
+                    size = sum(lengths)
+                    body = memoryview(bytearray(size)) if room is None else room[:size]
+                    await call.receive_body(body)
             except CALL_ERRORS as error:
                 raise DriveError(str(error)) from error
-            return _check_blocks(header, first, reply, memoryview(body))
+            return _check_blocks(header, first, reply, body)
         raise DriveError(f"node {node.peer} did not answer in time")
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:

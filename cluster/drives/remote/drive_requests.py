@@ -183,5 +183,6 @@ async def _receive_blocks(
     size = sum(announced.lengths)
     if size > rpc.MAX_RUN or len(announced.crcs) != len(announced.lengths):
         raise WireError(f"{len(announced.lengths)} blocks of {size} bytes")
-    body = memoryview(await call.receive_body(size, grant=False))
+    body = memoryview(bytearray(size))
+    await call.receive_body(body, grant=False)
     return rpc.cut_blocks(header, first, announced.lengths, announced.crcs, body)
