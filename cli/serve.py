@@ -119,7 +119,6 @@ class _Running:
                     )  # fmt: skip
                 gateway = _gateway(config, node, machine, log)
                 admin = self._admin_server(admin_socket.AdminHandler(node, log))
-                # Behind TLS there is no connection that another process could go on with.
                 handover = process.open_handover(node.store.find_hosts)
                 s3_server = HttpServer(
                     gateway, settings, emit=log, certificate=certificate, handover=handover

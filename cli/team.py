@@ -94,9 +94,17 @@ class Worker(OnlyProcess):
         inbox, stops, is_out = channels[self.index][0], self.team.stops, self.team.is_out
         stages = self.team.stages
         return Handover(
-            inbox, outboxes, find_worker,
+            inbox, outboxes, find_worker, self._list_turns(),
             is_end=lambda: bool(stops[0]), takes_clients=lambda worker: stages[worker] == WorkerStage.SERVING,
         )  # fmt: skip
+
+    def _list_turns(self) -> list[int | None]:
+        """Lists the workers that get new clients: one for each core, because more would find its caches cold.
+
+        The others get clients for their own keys. Behind TLS no client moves, so there all workers have a turn.
+        """
+        turns = [None if worker == self.index else worker for worker in range(len(self.team.nodes))]
+        return turns if self.config.tls_certificate else turns[: len(os.sched_getaffinity(0))]
 
     async def wait_until_ready(self, node: Node) -> None:
         """See OnlyProcess."""

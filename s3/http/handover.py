@@ -1,6 +1,6 @@
 """Hands clients from one worker process to another.
 
-New clients are dealt out, so that all workers have as many. Then each request is served by the worker that has its
+New clients are dealt out, so that all cores get as many. Then each request is served by the worker that has its
 key's drives.
 
 A client is handed on as the file descriptor of its connection, with the bytes that it has sent. The first worker then
@@ -10,7 +10,7 @@ forgets it. Where that is not possible, a worker serves the request itself, thro
 import array
 import itertools
 import socket
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Protocol
 from urllib.parse import unquote_to_bytes
 
@@ -36,10 +36,13 @@ class Handover:
         inbox: socket.socket,
         outboxes: Mapping[int, socket.socket],
         find_worker: FindWorker,
+        turns: Sequence[int | None],
         is_end: Callable[[], bool],
         takes_clients: Callable[[int], bool] = lambda _: True,
     ) -> None:
         """All sockets keep the boundaries of messages (SOCK_SEQPACKET).
+
+        `turns`: the workers to which new clients are dealt out. None stands for this one.
 
         `takes_clients`: whether a worker serves at the moment, and need not be waited for.
 
@@ -49,7 +52,7 @@ class Handover:
         self._inbox, self._outboxes = inbox, outboxes
         self._find_worker, self._is_end = find_worker, is_end
         self._takes_clients = takes_clients
-        self._turns = itertools.cycle([None, *outboxes])  # None: this worker
+        self._turns = itertools.cycle(turns)
         self._buffer = bytearray(_MOST_BYTES)
         for sock in (inbox, *outboxes.values()):
             sock.setblocking(False)

@@ -160,11 +160,16 @@ class NodeProcess:
 
 @contextlib.contextmanager
 def running_node(
-    root: Path, *, drives: int = 6, arguments: tuple[str, ...] = ()
+    root: Path, *, drives: int = 6, arguments: tuple[str, ...] = (), wrapper: tuple[str, ...] = ()
 ) -> Iterator[NodeProcess]:
     """A started node on fresh folders below `root`; killed at the end, if it still runs."""
     node = NodeProcess(
-        root, drives, "AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30), arguments
+        root,
+        drives,
+        "AK" + secrets.token_hex(9).upper(),
+        secrets.token_urlsafe(30),
+        arguments,
+        wrapper=wrapper,
     )
     for number in range(1, drives + 1):
         node.drive(number).mkdir(parents=True, exist_ok=True)

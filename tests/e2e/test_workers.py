@@ -6,9 +6,12 @@ import json
 import os
 import shutil
 import signal
+import socket
+import ssl
 import threading
 import time
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -19,10 +22,12 @@ from cluster.state_folder import CERTIFICATE_KEY_FILE
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.e2e.test_growing import said, wait_for
+from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.e2e
 
 TWO = ("--workers", "2")
+ONE_CORE = ("taskset", "--cpu-list", str(min(os.sched_getaffinity(0))))
 KEYS = [f"key-{number}" for number in range(12)]  # on both workers, but for one run in two thousand
 LARGE = os.urandom(300_000)
 PATIENCE = 120.0  # seconds, on a busy machine
@@ -127,6 +132,46 @@ def test_maintenance_is_that_of_all_workers(tmp_path):
             for _ in range(4):  # new clients are dealt out in turn
                 with client_of(node) as client:
                     assert client.ask("GET", "/-/ready")[0] == status
+
+
+def count_clients(pid: int) -> int:
+    """Counts the TCP connections that a process has."""
+    table = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    connected, count = {f"socket:[{fields[9]}]" for fields in table if fields[3] == "01"}, 0
+    for fd in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
+            count += fd.readlink().name in connected
+    return count
+
+
+def test_on_one_core_one_worker_gets_all_new_clients_and_both_serve_their_keys(tmp_path):
+    with running_node(tmp_path, arguments=TWO, wrapper=ONE_CORE) as node:
+        fill(node, "bucket")
+        check(node, "bucket")
+        with contextlib.ExitStack() as stack:
+            for _ in range(6):
+                assert stack.enter_context(client_of(node)).ask("GET", "/")[0] == 200
+            until(lambda: list(map(count_clients, workers_of(node))) == [6, 0])
+
+
+def test_behind_tls_both_workers_of_one_core_get_clients(tmp_path):
+    with running_node(tmp_path, arguments=TWO, wrapper=ONE_CORE) as node:
+        node.stop()
+        make_files(tmp_path)
+        node.settings = NO_RESERVE | {
+            "STORECTL_S3_TLS_CERTIFICATE": str(tmp_path / "cert.pem"),
+            "STORECTL_S3_TLS_KEY": str(tmp_path / "key.pem"),
+        }
+        node.start()
+        trust, port = (
+            ssl.create_default_context(cafile=tmp_path / "cert.pem"),
+            urlsplit(node.endpoint).port,
+        )
+        with contextlib.ExitStack() as stack:
+            for _ in range(6):
+                client = socket.create_connection((node.host, port))
+                stack.enter_context(trust.wrap_socket(client, server_hostname="localhost"))
+            until(lambda: all(map(count_clients, workers_of(node))))
 
 
 def test_no_thread_takes_a_signal_from_the_first_process(tmp_path):

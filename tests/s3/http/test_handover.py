@@ -44,7 +44,9 @@ class Pair:
             return None if owner == me else owner
 
         others = {1 - me: self.channels[1 - me][1]}
-        return Handover(self.channels[me][0], others, find_worker, is_end=lambda: self.is_end)
+        return Handover(
+            self.channels[me][0], others, find_worker, [None, *others], is_end=lambda: self.is_end
+        )
 
     def stop(self):
         self.is_end = True
@@ -181,7 +183,7 @@ def test_a_client_that_was_just_taken_over_when_the_node_stops_is_answered():
     with inbox, outbox, ours:
         with theirs:
             socket.send_fds(outbox, [request(b"/b/k")], [theirs.fileno()])
-        handover = Stopping(inbox, {}, lambda *_, **__: None, is_end=lambda: False)
+        handover = Stopping(inbox, {}, lambda *_, **__: None, [None], is_end=lambda: False)
         server = HttpServer(Named(b"only"), emit=print, handover=handover)
         trio.run(server.serve, [])
         assert ours.recv(1000).endswith(b"only /b/k ")
