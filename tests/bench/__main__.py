@@ -46,6 +46,7 @@ CASES = {
     "memory": cases.memory,
     "permissions": permissions.permissions,
     "workers": workers.workers,
+    "separate": workers.separate,
     "idle": footprint.idle,
     "start": footprint.start,
     "rebuild": repair.rebuild,

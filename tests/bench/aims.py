@@ -56,6 +56,7 @@ AIMS: Mapping[str, Aim] = {
     "workers.get-16m": {"ratio": 1.2},
     "workers.four": {"ratio": 0.9},
     "workers.replaced": {"seconds": 2},
+    "separate.put-4k": {},
     "transport.shards-tls": {},
     "transport.calls-tls": {},
     "transport.mixed-tls": {},

@@ -63,7 +63,7 @@ class LoadedNode:
     node: NodeProcess
     folder: Path
     seconds: float
-    peers: Sequence[NodeProcess] = ()  # of its cluster, which take their part of the load
+    peers: Sequence[NodeProcess] = ()  # other nodes, which take their part of the load
 
     def request(self, method, path, **more):
         """A signed request for `measure`."""
@@ -146,6 +146,9 @@ class Bench:
     seconds: float
     source: Path | None = None  # another checkout, whose servers are measured; None: this one's
     rows: list[Row] = attrs.field(factory=list)
+    keys: tuple[str, str] = attrs.field(
+        factory=lambda: ("AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30))
+    )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager
     def fresh_node(self, room=0, **settings):
@@ -158,8 +161,7 @@ class Bench:
         node = NodeProcess(
             folder,
             DRIVES,
-            "AK" + secrets.token_hex(9).upper(),
-            secrets.token_urlsafe(30),
+            *self.keys,
             settings={**NO_RESERVE, **{f"STORECTL_{n}": str(v) for n, v in settings.items()}},
             source=self.source or HERE,
         )

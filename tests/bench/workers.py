@@ -9,6 +9,8 @@ import signal
 import statistics
 import time
 
+import attrs
+
 from tests.bench.core import ALL, KIB, MIB, coded
 from tests.bench.measure import family
 from tests.bench.report import Row
@@ -36,18 +38,13 @@ def workers(bench):
         for node in nodes.values():
             node.put_many("hot-", 1000, 4 * KIB)
         for name, (times, load) in loads.items():
-            found = {count: [] for count in COUNTS}
-            for number in range(times):
-                for count in COUNTS if number % 2 == 0 else reversed(COUNTS):
-                    found[count].append(load(nodes[count], number))
-            rates = {n: statistics.mean(one.result.rate for one in found[n]) for n in COUNTS}
-            cpu = {n: round(statistics.mean(one.cpu for one in found[n]) * 1e6) for n in COUNTS}
+            rates, cpu, rss = _load_in_turn(nodes, load, times)
             fours[name] = round(rates[4] / rates[2], 3)
             bench.add(
                 Row(
                     row=f"workers.{name}", case=f"{name}, two workers", ops=round(rates[2], 1), cpu_us=cpu[2],
-                    rss_mib=found[2][-1].rss, ratio=round(rates[2] / rates[1], 3), baseline="one worker",
-                    note="; ".join(f"{n}: {rates[n]:.1f}/s, {cpu[n]} µs" for n in COUNTS),
+                    rss_mib=rss[2], ratio=round(rates[2] / rates[1], 3), baseline="one worker",
+                    note=_describe(rates, cpu),
                 )
             )  # fmt: skip
         _replace_workers(bench, nodes[2])
@@ -60,6 +57,38 @@ def workers(bench):
             baseline="two workers",
         )
     )
+
+
+def separate(bench):
+    """Four separate nodes against two, all of one worker: what sharing cores costs where no client moves."""
+    with contextlib.ExitStack() as stack:
+        groups = {}
+        for count in (2, 4):
+            first, *others = (stack.enter_context(bench.fresh_node()) for _ in range(count))
+            groups[count] = attrs.evolve(first, peers=[other.node for other in others])
+            groups[count].put_many("hot-", 1000, 4 * KIB)
+        rates, cpu, _ = _load_in_turn(groups, _put, 4 if bench.quick else 16)
+    bench.add(
+        Row(
+            row="separate.put-4k", case="put-4k, four separate nodes", ratio=round(rates[4] / rates[2], 3),
+            baseline="two separate nodes", note=_describe(rates, cpu),
+        )
+    )  # fmt: skip
+
+
+def _load_in_turn(nodes, load, times):
+    """Loads each node so many times. Returns their mean rates, their CPU of an operation in µs, and their last RSS."""
+    found = {count: [] for count in nodes}
+    for number in range(times):
+        for count in nodes if number % 2 == 0 else reversed(nodes):
+            found[count].append(load(nodes[count], number))
+    rates = {n: statistics.mean(one.result.rate for one in found[n]) for n in nodes}
+    cpu = {n: round(statistics.mean(one.cpu for one in found[n]) * 1e6) for n in nodes}
+    return rates, cpu, {n: found[n][-1].rss for n in nodes}
+
+
+def _describe(rates, cpu):
+    return "; ".join(f"{n}: {rates[n]:.1f}/s, {cpu[n]} µs" for n in rates)
 
 
 def _replace_workers(bench, node):
