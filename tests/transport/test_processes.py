@@ -67,6 +67,8 @@ async def test_a_short_stop_is_a_delay_and_a_long_one_a_death(prefer):
             with pytest.raises(trio.BrokenResourceError, match="silent"):
                 await stream.receive_some()
             assert trio.current_time() - began < 3.5  # 2 seconds, and what a busy machine adds
+            await wait_until(
+                lambda: not transport.statuses()
+            )  # the link for calls may end a beat later
             os.kill(process.pid, signal.SIGCONT)
-            await wait_until(lambda: not transport.statuses())
             assert await call(transport) == CALL
