@@ -214,6 +214,20 @@ async def test_part_rows_deleted_with_their_upload_are_neither_missing_nor_undec
         assert (await expect(drive, ListMissing(limit=10, epoch=1), MissingRows)).rows == []
 
 
+async def test_a_deleted_bucket_takes_the_parts_of_a_long_list_along(bench):
+    """A drive that has missed the deletion of the object still has its record when the bucket goes."""
+    ballot = at(bench, 1)
+    shard = header(1, ballot)
+    async with bench.open() as drive:
+        await stage(drive, shard, DATA)
+        await accept_list(drive, ballot, ballot, stored(ballot, shard).versions[0].parts[0])
+        await expect(drive, learn(ballot), Done)
+        await expect(drive, Fence(bucket=BUCKET, bucket_epoch=2, dead=True), Done)
+        with trio.fail_after(60):
+            while await is_left(drive, shard):
+                pass
+
+
 async def test_a_deleted_bucket_is_refused_at_every_epoch(bench):
     """Whoever settles or repairs a row names no epoch of its bucket; once swept, nobody would sweep it again."""
     ballot = at(bench, 1)

@@ -3,20 +3,24 @@
 A bucket's id is never used again; its fence stays until all is gone.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
 import msgspec
 
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
-from cluster.drives.index.rows import HeadRow, unpack_bodies
+from cluster.drives.index.rows import HeadRow, IndexReads, unpack_bodies
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import DropFences
 from cluster.register.keys import successor
-from cluster.register.mutations import record_data
-from cluster.register.records import decode_state
+from cluster.register.records import Part, decode_parts, decode_state
 
 ROWS_AT_A_TIME = 256
+_PARTS_AT_A_TIME = 2048  # after so many no further row is read
 
 
 class DeletedBuckets:
@@ -39,14 +43,9 @@ class DeletedBuckets:
         for bucket in unswept:
             accepted = self._accepted.setdefault(bucket, self._commits.newest)
             is_durable = accepted <= self._commits.durable
-            start, stop = RowKey(bucket), successor(bucket)
-            heads = await self._reads.run(
-                lambda index, start=start, stop=stop: index.scan_heads(  # type: ignore[misc]
-                    start, None if stop is None else RowKey(stop), ROWS_AT_A_TIME
-                )
-            )
-            for head in heads:
-                self._drop(head)
+            heads = await self._reads.run(partial(_read_some, bucket))
+            for head, parts, removed in heads:
+                self._drop(head, parts, removed)
             if not heads and is_durable and bucket in dead:
                 self._swept.add(bucket)
                 self._accepted.pop(bucket, None)
@@ -64,18 +63,36 @@ class DeletedBuckets:
             self._commits.batch.fences[bucket] = None
             self._commits.schedule()
 
-    def _drop(self, head: HeadRow) -> None:
-        try:
-            state = decode_state(head.state)
-        except msgspec.DecodeError:
-            data: set[DataId] = set()  # the search for unreferenced shards finds them
-        else:
-            data = {data_id for applied in state.ring for data_id in applied.removed}
-            data |= set(record_data(state))
-            self._rows.reference_checks.on_dead(head.row, state)
+    def _drop(self, head: HeadRow, parts: Sequence[Part], removed: set[DataId]) -> None:
+        self._rows.reference_checks.on_dead(head.row, parts)
         batch = self._commits.batch
         batch.delete_head(head.row)
         batch.drop_bodies.update(unpack_bodies(head.bodies).values())
         self._rows.on_deleted(head.row)
-        self._rows.superseded.discard(data)
+        self._rows.superseded.discard(removed | {part.data_id for part in parts})
         self._commits.schedule()
+
+
+def _read_some(
+    bucket: BucketId, index: IndexReads
+) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
+    """Reads some rows of a bucket, each with the parts that it names, and the data that it has removed lately."""
+    stop, found, left = successor(bucket), [], _PARTS_AT_A_TIME
+    for head in index.scan_heads(
+        RowKey(bucket), None if stop is None else RowKey(stop), ROWS_AT_A_TIME
+    ):
+        parts, removed = list[Part](), set[DataId]()
+        with suppress(msgspec.DecodeError):  # the search for unreferenced shards finds the others
+            state, rowids = decode_state(head.state), unpack_bodies(head.bodies)
+            removed.update(*(applied.removed for applied in state.ring))
+            for version in state.versions:
+                parts += version.parts
+                body = version.body
+                if body is not None and body.count and body.id in rowids:
+                    listed = index.body(rowids[body.id])
+                    parts += decode_parts(listed) if listed is not None else ()
+        found.append((head, parts, removed))
+        left -= len(parts)
+        if left <= 0:
+            break
+    return found

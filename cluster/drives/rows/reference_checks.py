@@ -24,14 +24,13 @@ from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
 from cluster.register.mutations import record_data
-from cluster.register.records import BOTTOM, KeyState, Part, Register, decode_state
+from cluster.register.records import BOTTOM, Part, Register, decode_state
 from cluster.register.remote_bodies import (
     BodyVerdict,
     ReferenceCheck,
     checks_on_change,
     checks_on_lists,
     first_check,
-    has_remote_body,
     make_check,
     unreferenced_remote_parts,
 )
@@ -96,14 +95,12 @@ class ReferenceChecks:
             # This ballot outranks the checks of earlier states.
             self._put(CheckKind.OUTGOING, make_check(row, home, part, chosen, upload), 0)
 
-    def on_dead(self, row: RowKey, state: KeyState) -> None:
+    def on_dead(self, row: RowKey, parts: Sequence[Part]) -> None:
         """Add checks for the bodies of a row that goes with its deleted bucket."""
         home = self._acceptor.set_id
-        if has_remote_body(state, home):
-            parts = [part for version in state.versions for part in version.parts]
-            for part in unreferenced_remote_parts(parts, (), home):
-                check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
-                self._put(CheckKind.OUTGOING, check, 0)
+        for part in unreferenced_remote_parts(parts, (), home):
+            check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
+            self._put(CheckKind.OUTGOING, check, 0)
 
     def _put(self, kind: CheckKind, check: ReferenceCheck, delay_ms: int) -> None:
         batch, key = self._commits.batch, (int(kind), DataId(check.data_id))
