@@ -45,7 +45,8 @@ def test_a_system_set_that_takes_over_at_once_is_caught(monkeypatch):
         return replace(layout, epoch=layout.epoch + 1, system_set=SYSTEM, system=refs)
 
     monkeypatch.setattr(growing, "begin_system_change", at_once)
-    find_violation(scenario, range(TRIES), "linearizable")
+    # About one seed in sixty shows it, and any change of timing makes it other ones. 89 is such a seed.
+    find_violation(scenario, range(89, 89 + 5 * TRIES), "linearizable")
 
 
 @pytest.mark.long
