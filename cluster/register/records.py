@@ -6,6 +6,8 @@ cluster only stores `attributes` (S3's metadata), and only compares `validator` 
 
 import enum
 import functools
+from collections.abc import Callable
+from contextlib import suppress
 from typing import NewType
 
 import msgspec
@@ -226,3 +228,14 @@ def decode_parts(data: bytes) -> tuple[Part, ...]:
         return _parts_decoder.decode(data)
     except UnicodeDecodeError as error:
         raise msgspec.DecodeError(str(error)) from error
+
+
+def named_parts(state: KeyState, find_list: Callable[[BodyId], bytes | None]) -> list[Part]:
+    """Lists the parts of all versions of a state. A long part list that is missing or damaged is left out."""
+    parts: list[Part] = []
+    for version in state.versions:
+        parts += version.parts
+        if version.body is not None and version.body.count:
+            with suppress(msgspec.DecodeError):
+                parts += decode_parts(find_list(version.body.id) or b"")
+    return parts

@@ -12,7 +12,7 @@ from cluster.drives.index.sqlite import Index
 from cluster.ids import DataId, RowKey
 from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
-from cluster.register.records import decode_parts, decode_state
+from cluster.register.records import decode_state, named_parts
 
 _ROW_BYTES = 200  # of a register's row, beside its state; roughly
 
@@ -114,11 +114,7 @@ class IndexCheck(Index):
 
 def _named_data(head: HeadRow, bodies: dict[bytes, bytes], set_id: int) -> Sequence[DataId]:
     """The bodies that a record names and whose shards lie in this set."""
-    found: list[DataId] = []
     with suppress(msgspec.DecodeError):  # the record's own checksum is right: readers report it
-        for version in decode_state(head.state).versions:
-            parts = version.parts
-            if version.body is not None and version.body.count:
-                parts = decode_parts(bodies.get(version.body.id, b""))
-            found += [part.data_id for part in parts if part.set_id == set_id]
-    return found
+        parts = named_parts(decode_state(head.state), bodies.get)
+        return [part.data_id for part in parts if part.set_id == set_id]
+    return ()

@@ -17,7 +17,7 @@ from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import DropFences
 from cluster.register.keys import successor
-from cluster.register.records import Part, decode_parts, decode_state
+from cluster.register.records import BodyId, Part, decode_state, named_parts
 
 ROWS_AT_A_TIME = 256
 _PARTS_AT_A_TIME = 2048  # after so many no further row is read
@@ -83,16 +83,16 @@ def _read_some(
     ):
         parts, removed = list[Part](), set[DataId]()
         with suppress(msgspec.DecodeError):  # the search for unreferenced shards finds the others
-            state, rowids = decode_state(head.state), unpack_bodies(head.bodies)
+            state = decode_state(head.state)
             removed.update(*(applied.removed for applied in state.ring))
-            for version in state.versions:
-                parts += version.parts
-                body = version.body
-                if body is not None and body.count and body.id in rowids:
-                    listed = index.body(rowids[body.id])
-                    parts += decode_parts(listed) if listed is not None else ()
+            parts = named_parts(state, partial(_read_body, index, head))
         found.append((head, parts, removed))
         left -= len(parts)
         if left <= 0:
             break
     return found
+
+
+def _read_body(index: IndexReads, head: HeadRow, body: BodyId) -> bytes | None:
+    rowid = unpack_bodies(head.bodies).get(body)
+    return None if rowid is None else index.body(rowid)
