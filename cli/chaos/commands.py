@@ -63,11 +63,12 @@ def chaos(
     if context.invoked_subcommand is not None:
         return
     from cli.chaos import report  # noqa: PLC0415 - loads what the node has, too
-    from cli.chaos.run import FAULTS, ChaosRun  # noqa: PLC0415
+    from cli.chaos.run import ChaosRun  # noqa: PLC0415
+    from cli.chaos.scenarios import SCENARIOS  # noqa: PLC0415
     from cli.local_cluster import StartError  # noqa: PLC0415
 
-    if unknown := [name for name in only if name not in FAULTS]:
-        fail(f"no fault {unknown[0]!r}: there are {', '.join(FAULTS)}", exits.USAGE)
+    if unknown := [name for name in only if name not in SCENARIOS]:
+        fail(f"no fault {unknown[0]!r}: there are {', '.join(SCENARIOS)}", exits.USAGE)
     seed = seed if seed is not None else random.SystemRandom().randrange(1_000_000)
     root = Path(tempfile.mkdtemp(prefix="storectl-chaos-"))
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -1,0 +1,87 @@
+"""The faults of a chaos run. Each function injects one fault, waits, and ends it."""
+
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Literal, NamedTuple
+
+from cli.chaos import faults
+from cli.chaos.cluster import ChaosCluster, ChaosDrive
+
+Inject = Callable[[ChaosCluster, ChaosDrive], None]
+
+
+class Scenario(NamedTuple):
+    """A kind of fault. It gets a random drive, and hits that drive, its node, or all nodes."""
+
+    scope: Literal["drive", "node", "cluster"]
+    inject: Inject
+
+    def target(self, drive: ChaosDrive) -> str:
+        """Name what the fault hits, for the verdict."""
+        if self.scope == "cluster":
+            return "all nodes"
+        node = f"node {drive.node.number}"
+        return node if self.scope == "node" else f"{node}, {drive.folder.name}"
+
+
+def _kill_drive(_: ChaosCluster, drive: ChaosDrive) -> None:
+    faults.kill_drive(drive.folder)
+    time.sleep(15)  # a node polls its drives' directories every ten seconds
+    faults.return_drive(drive.folder)
+
+
+def _wipe_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
+    faults.wipe_drive(drive.folder)
+    cluster.wait(lambda status: _state_of(status, drive) != "active")
+    subprocess.run(  # noqa: S603
+        [sys.executable, "-m", "cli.main", "drive", "replace", drive.name, "--yes", "--force", "--no-wait",
+         "--state", str(drive.node.state)],
+        check=False, stdout=subprocess.DEVNULL,
+    )  # fmt: skip
+
+
+def _corrupt_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
+    faults.corrupt_drive(drive.folder, cluster.rng)
+    cluster.start_scrub(drive.node)
+
+
+def _kill_node(_: ChaosCluster, drive: ChaosDrive) -> None:
+    process = drive.node.process
+    assert process is not None
+    process.kill()
+    process.wait()
+    time.sleep(5)
+    drive.node.start()
+
+
+def _cut_off_node(_: ChaosCluster, drive: ChaosDrive) -> None:
+    faults.cut_off(drive.node.state, is_cut_off=True)
+    time.sleep(15)
+    faults.cut_off(drive.node.state, is_cut_off=False)
+
+
+def _pretended(kind: str, seconds: float) -> Inject:
+    def inject(_: ChaosCluster, drive: ChaosDrive) -> None:
+        faults.pretend(drive.node.state, drive.name, kind)
+        time.sleep(seconds)
+        faults.pretend(drive.node.state, drive.name, "none")
+
+    return inject
+
+
+def _state_of(status: Any, drive: ChaosDrive) -> str:
+    return next((str(row["state"]) for row in status["drives"] if row["drive"] == drive.name), "")
+
+
+SCENARIOS: Mapping[str, Scenario] = {
+    "kill drive": Scenario("drive", _kill_drive),
+    "wipe drive": Scenario("drive", _wipe_drive),
+    "corrupt drive": Scenario("drive", _corrupt_drive),
+    "fill drive": Scenario("drive", _pretended("full", 10)),
+    "hang drive": Scenario("drive", _pretended("hang", 10)),
+    "slow drive": Scenario("drive", _pretended("slow", 15)),
+    "kill node": Scenario("node", _kill_node),
+    "cut off node": Scenario("node", _cut_off_node),
+}
