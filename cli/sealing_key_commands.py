@@ -12,7 +12,7 @@ from cli.asking import ask, show, tell
 from cli.exits import fail
 from cli.options import JSON, STATE
 from cluster.errors import ConfigError, SealedError
-from cluster.secrets import check_private, open_backup, seal_backup, write_private
+from cluster.secrets import describe_exposure, open_backup, seal_backup, write_private
 from cluster.state_folder import StateFolder
 
 _PASSPHRASE = click.option(
@@ -26,7 +26,8 @@ _FILE = click.argument("file", type=click.Path(path_type=Path))
 
 def _passphrase(file: Path | None, *, is_new: bool) -> str:
     if file is not None:
-        check_private(file)
+        if warning := describe_exposure(file):
+            print(f"storectl: warning: {warning}", file=sys.stderr)
         return file.read_text().rstrip("\n")
     given = os.environ.get("STORECTL_PASSPHRASE")
     if given is not None:

@@ -10,7 +10,9 @@ import trio
 
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
+from cli.log import open_log
 from cli.machine import MonotonicClock, hold_standard_streams, share_heaps
+from cli.permissions import check_user, protect_secrets
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
@@ -18,7 +20,7 @@ from cluster.joining.admission import Invitation, StartOptions
 from cluster.joining.worker_folders import count_workers, is_new_store, undo_failed_first_start
 from cluster.node import find_state_folder
 from cluster.preparation import open_state_folder
-from cluster.secrets import check_private
+from cluster.secrets import root_key_files
 
 _WORKER_BYTES = 256 << 20  # of memory, under load
 
@@ -37,8 +39,11 @@ def start_node(
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file)
         config = load_config(config_file, os.environ, flags)
-        state = find_state_folder(config, expand_drives(config.drives))
+        drives = expand_drives(config.drives)
+        state = find_state_folder(config, drives)
+        check_user(state, drives, allow_root=config.allow_root)
         open_state_folder(state).lock()
+        _warn_of_exposed_secrets(config, state, token_file)
         undo_failed_first_start(config, state)
         workers = _choose_workers(config, options, state)
         if workers > 1:
@@ -46,6 +51,13 @@ def start_node(
 
             sys.exit(run_workers(config, options, state, workers))
         trio.run(serve, config, options, clock=MonotonicClock())
+
+
+def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:
+    given = [Path(path) for path in (token_file, config.tls_key) if path]
+    with open_log(as_json=config.log_format == "json", requests="none") as log:
+        for event in protect_secrets(state, [*given, *root_key_files(os.environ)]):
+            log(event)
 
 
 def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
@@ -86,7 +98,6 @@ def _options(
     token = os.environ.get("STORECTL_JOIN_TOKEN", "")
     if token_file is not None and token_file.exists():  # a restart needs no token
         try:
-            check_private(token_file)
             token = token_file.read_text().strip()
         except (OSError, UnicodeDecodeError) as error:
             raise ConfigError(f"--token-file {token_file} cannot be read: {error}") from error

@@ -62,6 +62,11 @@ from cli.options import CONFIG_FILE, STATE
     help="The token that lets the node in; `storectl node token` prints one.",
 )
 @click.option(
+    "--allow-root",
+    is_flag=True,
+    help="Let root start a store of another user, who then needs `chown -R` to start it again.",
+)
+@click.option(
     "--memory",
     is_flag=True,
     help="For tests: run an empty store in memory, and print its endpoint and keys for a shell.",
@@ -80,6 +85,7 @@ def node_start(
     bootstrap: int | None,
     seeds: tuple[str, ...],
     token_file: Path | None,
+    allow_root: bool,
     memory: bool,
     config_file: Path | None,
 ) -> None:
@@ -96,6 +102,7 @@ def node_start(
         "workers": workers,
         "state": str(state) if state is not None else None,
         "erasure": erasure,
+        "allow_root": allow_root or None,
     }
     if memory:
         if any([*(flags | {"listen": None}).values(), bootstrap, seeds, token_file, config_file]):

@@ -2,6 +2,7 @@
 
 import ctypes
 import os
+import shutil
 import signal
 import traceback
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from cluster.config import Config, expand_drives
 from cluster.joining.admission import StartOptions
 from cluster.joining.worker_parts import with_addresses
 from cluster.joining.workers import configure_worker, is_admitted, prepare_workers
-from cluster.state_folder import StateFolder
+from cluster.state_folder import SOCKETS, StateFolder
 
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGCHLD})
 _PR_SET_PDEATHSIG = 1  # <linux/prctl.h>
@@ -32,6 +33,8 @@ _PAUSE_SECONDS = 1.0  # before the next start of a worker that died while it sta
 def run_workers(config: Config, options: StartOptions, state: Path, workers: int) -> int:
     """Runs the node until it is stopped. Returns its exit status. Raises ConfigError, OSError."""
     with_addresses(config, workers - 1)  # refuses a port that has too few above it
+    # The directory must be this user's alone. Since the last start, Kubernetes may have changed its mode or our user.
+    shutil.rmtree(state / SOCKETS, ignore_errors=True)
     team = trio.run(_open_team, config, options, state, workers)
     return _Supervisor(team, options).run()
 

@@ -68,6 +68,9 @@ class Config:
     state: str = _setting(
         "node.state", "", "state folder; empty: storectl-state beside the first drive"
     )
+    allow_root: bool = _setting(
+        "node.allow_root", False, "whether root may start a store that another user has written"
+    )
     erasure: str = _setting(
         "node.erasure", "", "data+parity, for example 4+2; empty: from the number of drives"
     )

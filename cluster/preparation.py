@@ -5,6 +5,7 @@ for drives that are not mounted, and a new store needs --bootstrap. That option 
 it forms only one store for each state folder, and never replaces that store.
 """
 
+import os
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from cluster.drives.drive import DriveState
 from cluster.drives.local.drive_list import store_list
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.folder_calls import call_for_folders
-from cluster.drives.local.format import FolderContent, FoundFolder, heal_copies
+from cluster.drives.local.format import SYSTEM_ENTRIES, FolderContent, FoundFolder, heal_copies
 from cluster.drives.local.start_plan import (
     AssignedNames,
     Plan,
@@ -31,12 +32,19 @@ from cluster.topology.formation import assign_positions
 
 
 def open_state_folder(path: Path) -> StateFolder:
-    """Create the state folder, if it is missing."""
-    path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    """Create the state folder, if it is missing. Raises ConfigError if this user cannot write to it."""
+    advice = "Give this user the directory, or name another one with --state"
+    try:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
+    except OSError as error:
+        raise ConfigError(
+            f"cannot use the state directory {path}: {error.strerror}. {advice}"
+        ) from error
+    if not os.access(path, os.W_OK | os.X_OK):
+        raise ConfigError(f"cannot write to the state directory {path}. {advice}")
     # A folder that holds other folders may have other users: its rights stay.
-    others = (
-        entry for entry in path.iterdir() if not entry.name.startswith((WORKER_PREFIX, SOCKETS))
-    )
+    others = (entry for entry in entries if not entry.name.startswith((WORKER_PREFIX, SOCKETS)))
     if not any(entry.is_dir() for entry in others):
         make_private(path)
     return StateFolder(path)

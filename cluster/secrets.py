@@ -56,6 +56,12 @@ def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
     return KeyPair(access_key=access, secret_key=secret)
 
 
+def root_key_files(environment: Mapping[str, str]) -> list[Path]:
+    """The file from which `read_root_key_pair` takes the secret key, if the environment names one."""
+    path = environment.get("STORECTL_ROOT_SECRET_KEY_FILE")
+    return [] if path is None else [Path(path)]
+
+
 def _given(environment: Mapping[str, str], name: str) -> str | None:
     path = environment.get(f"{name}_FILE")
     if path is None:
@@ -63,23 +69,33 @@ def _given(environment: Mapping[str, str], name: str) -> str | None:
     if name in environment:
         raise ConfigError(f"give {name} or {name}_FILE, not both")
     try:
-        check_private(Path(path))
         return Path(path).read_text().strip()
     except OSError as error:
         raise ConfigError(f"{name}_FILE: {path}: {error.strerror}") from error
 
 
-def check_private(path: Path) -> None:
-    """Raise ConfigError if others than the owner may read the file."""
-    mode = stat.S_IMODE(path.stat().st_mode)
-    if mode & 0o077:
-        raise ConfigError(f"{path} may be read by others (mode {mode:o}): chmod 600 it")
+def describe_exposure(path: Path) -> str:
+    """Returns a warning if other users can read a secret file, and "" if they cannot or the file does not exist.
+
+    Access for a group of this process is no exposure: that is how Kubernetes (`fsGroup`) and Debian (`ssl-cert`) hand
+    secrets to a service.
+    """
+    try:
+        found = path.stat()
+    except OSError:
+        return ""
+    is_own_group = found.st_gid in {os.getegid(), *os.getgroups()}
+    if not found.st_mode & (stat.S_IROTH if is_own_group else stat.S_IROTH | stat.S_IRGRP):
+        return ""
+    return (
+        f"other users can read the secret in {path} (mode {stat.S_IMODE(found.st_mode):04o}). "
+        "Change its mode to 0600, or to 0440 with a group of this process if it is a mounted secret"
+    )
 
 
 def read_private(path: Path) -> bytes:
-    """Read a file that only its owner may read. Raises ConfigError."""
+    """Read a file that holds a secret. Raises ConfigError."""
     try:
-        check_private(path)
         return path.read_bytes()
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from error

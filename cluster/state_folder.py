@@ -18,7 +18,7 @@ import msgspec
 from cluster.config import WORKER_PREFIX
 from cluster.errors import ConfigError, SealedError
 from cluster.ids import ClusterId, DriveId, NodeId
-from cluster.secrets import KeyPair, check_private, read_private, write_private
+from cluster.secrets import KeyPair, read_private, write_private
 
 NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
@@ -33,6 +33,7 @@ CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
 FORMING_FILE = "forming"  # the first start of workers without peers is not finished
+SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
 _FILES_OF_A_STORE = (
@@ -119,15 +120,12 @@ class StateFolder(msgspec.Struct, frozen=True):
         return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
 
     def read_key(self) -> bytes:
-        """Read the sealing key. Raises SealedError if it is missing, malformed or readable by others."""
+        """Read the sealing key. Raises SealedError if it is missing, unreadable or malformed."""
         path = self.key_path
         try:
-            check_private(path)
             key = bytes.fromhex(path.read_text().strip())
         except FileNotFoundError:
             raise SealedError(f"{path} is missing") from None
-        except ConfigError as error:
-            raise SealedError(str(error)) from error
         except (OSError, ValueError) as error:
             raise SealedError(f"{path} cannot be read: {error}") from error
         if len(key) != KEY_BYTES:

@@ -66,7 +66,8 @@ def read_authority(state: Path) -> Authority | None:
 
 def write_identity(state: Path, authority: Authority, certificate: bytes) -> PeerIdentity:
     """Stores a certificate for the node's key. Raises ConfigError if the two do not belong together."""
-    write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
+    if read_authority(state) != authority:  # the file may be a read-only mount
+        write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
     write_private(state / CERTIFICATE_FILE, certificate)  # last: with it there is an identity
     identity = read_identity(state)
     assert identity is not None

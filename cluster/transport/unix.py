@@ -28,7 +28,10 @@ def listen_unix(path: Path) -> trio.SocketListener:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         found = folder.lstat()
         if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid() or found.st_mode & 0o077:
-            raise ConfigError(f"{folder} must be a folder that belongs to this user alone")
+            raise ConfigError(
+                f"{folder} must be a directory that belongs to this user alone: "
+                "remove it, or change its owner and set its mode to 0700"
+            )
         path.unlink(missing_ok=True)  # left by a process that was killed
         listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:

@@ -1,7 +1,6 @@
 """Settings, set formation and what a layout tolerates; quorum arithmetic against the table that it must give."""
 
 import itertools
-import stat
 
 import pytest
 from click.testing import CliRunner
@@ -204,12 +203,9 @@ def test_the_sealing_key_is_kept_private_and_never_overwritten(tmp_path):
     assert state.read_key() == b"m" * 32
     old = {path.read_text().strip() for path in tmp_path.glob("cluster.key.old*")}
     assert old == {(b"k" * 32).hex(), (b"l" * 32).hex()}
-    state.key_path.chmod(0o644)
-    with pytest.raises(SealedError, match="chmod 600"):
-        state.read_key()
+    assert state.key_path.stat().st_mode & 0o077 == 0
     for nonsense in ("", "xyz", "00"):
         state.key_path.write_text(nonsense)
-        state.key_path.chmod(0o600)
         with pytest.raises(SealedError):
             state.read_key()
 
@@ -236,10 +232,9 @@ def test_a_backup_of_the_sealing_key_opens_with_its_passphrase_alone():
         secrets.seal_backup(b"k" * 32, b"", "short")
 
 
-def test_given_keys_come_from_environment_or_private_files(tmp_path):
+def test_given_keys_come_from_environment_or_files(tmp_path):
     path = tmp_path / "secret"
     path.write_text("a-long-secret\n")
-    path.chmod(stat.S_IRUSR | stat.S_IWUSR)
     given = secrets.read_root_key_pair(
         {"STORECTL_ROOT_ACCESS_KEY": "me1", "STORECTL_ROOT_SECRET_KEY_FILE": str(path)}
     )
@@ -254,11 +249,6 @@ def test_given_keys_come_from_environment_or_private_files(tmp_path):
     ):
         with pytest.raises(ConfigError):
             secrets.read_root_key_pair(bad)
-    path.chmod(0o644)
-    with pytest.raises(ConfigError, match="read by others"):
-        secrets.read_root_key_pair(
-            {"STORECTL_ROOT_ACCESS_KEY": "me1", "STORECTL_ROOT_SECRET_KEY_FILE": str(path)}
-        )
 
 
 def test_the_command_line_shows_and_checks_settings(tmp_path):

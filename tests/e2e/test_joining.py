@@ -103,11 +103,6 @@ def test_a_token_that_lets_nobody_in_is_refused(tmp_path, first, token_file):
         tmp_path, first.seed, f"--token-file={token_file}", f"--peer-listen=127.0.0.1:{free_port()}"
     )
     token_file.chmod(0o644)
-    assert refused(node) == (
-        exits.CONFIG,
-        f"storectl: {token_file} may be read by others (mode 644): chmod 600 it\n",
-    )
-    token_file.chmod(0o600)
     short = first.cluster.token(0, "--expires", "1s")
     time.sleep(1.1)
     for text, says in (("password", "this is no join token"), (short, "has expired")):
@@ -115,6 +110,7 @@ def test_a_token_that_lets_nobody_in_is_refused(tmp_path, first, token_file):
         status, log = refused(node)
         assert status == exits.CONFIG
         assert says in log
+        assert f"other users can read the secret in {token_file}" in log
     token_file.unlink()
     status, log = refused(node)
     assert status == exits.CONFIG

@@ -14,6 +14,7 @@ from cluster.drives.index.sqlite import Index
 from cluster.drives.local.ballast import Ballast
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.folder_guard import DriveLock, FolderGuard
+from cluster.drives.local.format import SYSTEM_ENTRIES
 from cluster.drives.local.shard_files import skip_empty_folders
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.ids import DriveId
@@ -38,7 +39,8 @@ class DriveFolder:
         self._lock = DriveLock(root)
         try:
             for path in root.iterdir():
-                make_private(path)  # an earlier version, or a restored backup, left more rights
+                if path.name not in SYSTEM_ENTRIES:
+                    make_private(path)  # a restored backup, or Kubernetes, has left more rights
             self.writer = Index(root, vfs=vfs, writable=True)
             files.sync_directory(root)
             self.control = self.writer.control()

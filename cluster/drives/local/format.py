@@ -18,7 +18,21 @@ from cluster.ids import ClusterId, DriveId, NodeId
 
 _VERSION = 1
 COPIES = ("format.json", "format.json.1", "format.json.2")
-_IGNORED = frozenset({"lost+found"}) | {
+# Entries that file systems and NAS appliances put on an empty volume. They are neither read nor changed.
+SYSTEM_ENTRIES = frozenset({
+    "lost+found",  # ext4, XFS
+    ".zfs",  # ZFS, TrueNAS
+    ".snapshot", "~snapshot",  # NetApp, Isilon
+    ".snapshots",  # Snapper, IBM Storage Scale
+    ".snap",  # CephFS, UFS
+    ".ckpt", ".etc",  # Dell Unity
+    "@eaDir", "#snapshot", "#recycle",  # Synology
+    "@Recently-Snapshot", "@Recycle", ".@__thumb",  # QNAP
+    ".trashcan",  # GlusterFS
+    "aquota.user", "aquota.group",  # disk quotas
+    "System Volume Information", "$RECYCLE.BIN",  # Windows shares
+})  # fmt: skip
+_IGNORED = SYSTEM_ENTRIES | {
     f"{name}.new"
     for name in COPIES  # of an interrupted first start
 }

@@ -1,0 +1,111 @@
+"""Checks who owns the files of a store, and who can read its secrets. Everything here blocks.
+
+File modes never prevent a start, because container platforms set them: Kubernetes opens a volume to the pod's `fsGroup`
+at every mount, and secrets are mounted read-only with mode 0444 or 0644. The wrong user does prevent a start, because
+the files that root creates in another user's store would be unreadable for that user.
+"""
+
+import os
+import pwd
+import shlex
+import stat
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from cluster.config import WORKER_PREFIX
+from cluster.drives.local.file_ops import make_private
+from cluster.drives.local.folder_calls import call_for_folders
+from cluster.drives.local.format import COPIES
+from cluster.errors import ConfigError
+from cluster.secrets import describe_exposure, write_private
+from cluster.state_folder import NODE_FILE, SECRET_FILES
+
+# An empty file in the state directory. While its owner cannot read it, the same goes for files on the drives.
+_ROOT_MARKER = "written-by-root"
+
+
+class SecretExposed(msgspec.Struct, frozen=True):
+    """Event: other users of this machine can read a file that holds a secret."""
+
+    warning: str
+
+
+def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False) -> None:
+    """Checks that this process may write to a store without locking out the store's owner.
+
+    Args:
+        state: The node's state directory. It need not exist.
+        drives: The node's drives. They tell the owner if the state directory is new.
+        allow_root: Lets root write to the store of another user.
+
+    Raises:
+        ConfigError: This is root and another user owns the store, or this is another user and root has written to the
+            store. The message gives the command to run.
+    """
+    marker = state / _ROOT_MARKER
+    paths = shlex.join(str(path) for path in (state, *drives))
+    if os.geteuid():
+        if not os.access(marker, os.F_OK):
+            return
+        if not os.access(marker, os.R_OK | os.W_OK):
+            raise ConfigError(
+                "root has written to this store, and this user cannot read the new files. "
+                f"Run as root: chown -R {_user_name(os.geteuid())} {paths}"
+            )
+        marker.unlink()
+    elif owner := _find_owner(state, drives):
+        user = _user_name(owner)
+        if not allow_root:
+            raise ConfigError(
+                f"this store belongs to the user {user}, who could not read the files that root would create. "
+                f"Run the command as that user (runuser -u {user} -- storectl …), or hand the store over to root "
+                f"(chown -R root {paths}). `storectl node start --allow-root` starts it as it is"
+            )
+        state.mkdir(mode=0o700, parents=True, exist_ok=True)
+        write_private(marker, b"")
+
+
+def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:
+    """Makes the secrets in the state directory private again, and reports those that other users can still read.
+
+    `given` names secret files that the operator manages. Their modes are never changed, and neither is the mode of a
+    file that a symbolic link in the state directory leads to.
+    """
+    own = [path for path in _secret_files(state) if path.is_file()]
+    for path in own:
+        if not path.is_symlink():
+            make_private(path)
+    is_closed = not state.stat().st_mode & (stat.S_IXGRP | stat.S_IXOTH)
+    reachable = [path.resolve() for path in own if path.is_symlink() or not is_closed]
+    warnings = (describe_exposure(path) for path in dict.fromkeys((*reachable, *given)))
+    return [SecretExposed(warning) for warning in warnings if warning]
+
+
+def _secret_files(state: Path) -> Iterator[Path]:
+    for directory in (state, *state.glob(f"{WORKER_PREFIX}[0-9]*")):
+        yield from (directory / name for name in SECRET_FILES)
+
+
+def _find_owner(state: Path, drives: Sequence[Path]) -> int:
+    """Returns the id of the user who has written the store; 0 for root, and for a new store."""
+    owner = _owner_of(state / NODE_FILE)
+    if owner is not None:
+        return owner
+    found = call_for_folders(lambda drive: _owner_of(drive / COPIES[0]), drives)
+    return max((owner or 0 for owner in found.values()), default=0)
+
+
+def _owner_of(path: Path) -> int | None:
+    with suppress(OSError):
+        return path.stat().st_uid
+    return None
+
+
+def _user_name(user: int) -> str:
+    try:
+        return pwd.getpwuid(user).pw_name
+    except KeyError:  # containers often run as a user without a name
+        return str(user)
