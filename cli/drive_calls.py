@@ -9,6 +9,7 @@ from cluster.drives.drive import DriveState
 from cluster.errors import ConfigError
 from cluster.known_drives import KnownDrive, known_drives
 from cluster.layout.document import Position
+from cluster.layout.names import name_of
 from cluster.node import Node
 from cluster.replacement import Replacement, plan_replacement, plan_replacements, replace
 from cluster.retirement import (
@@ -30,6 +31,7 @@ def _describe(node: Node, drive: KnownDrive) -> dict[str, Any]:
     return {
         "drive": drive.ref.drive.hex(),
         "node": drive.ref.node,
+        "node_name": drive.node_name,
         "machine": node.layout.machines[drive.ref.node],
         "path": status.path,
         "set": place.set_id if place is not None else None,
@@ -101,6 +103,7 @@ async def _check_folder(node: Node, arguments: Arguments) -> Any:
         await node.node_drives.check_mount(folder)
     return {
         "node": node.core.me,
+        "node_name": name_of(node.layout, node.core.me),
         "folder": str(folder),
         "total_bytes": await node.node_drives.measure(folder),
     }
@@ -135,6 +138,7 @@ def _describe_retirement(node: Node, planned: DriveRetirement) -> Any:
         "old": _describe(node, planned.drive),
         "drive": new.drive.hex() if new is not None else None,
         "node": new.node if new is not None else None,
+        "node_name": name_of(node.layout, new.node) if new is not None else None,
         "has_begun": planned.has_begun,
     }
 

@@ -55,8 +55,8 @@ class LocalNode:
         """What starts the node once it is a member, for people to copy."""
         drives = f"'{self.folder}/drive{{1...{DRIVES}}}'"
         return (
-            f".venv/bin/storectl node start --state {self.state} --drives {drives} "
-            f"--listen {self.s3} --peer-listen {self.peers}"
+            f".venv/bin/storectl node start --name node{self.number} --state {self.state} "
+            f"--drives {drives} --listen {self.s3} --peer-listen {self.peers}"
         )
 
     def start(self, *arguments: str) -> None:

@@ -8,8 +8,9 @@ import msgspec
 
 from cli.access_calls import AdminCall, Arguments
 from cluster.admin import describe_nodes
-from cluster.errors import ConfigError, NotFoundError
+from cluster.errors import ConfigError
 from cluster.joining.tokens import MAX_USES
+from cluster.layout.names import find_node
 from cluster.node import Node
 from cluster.retirement import keep_node, retire_node
 from cluster.topology.members import remove_node
@@ -45,16 +46,29 @@ async def _list(node: Node, _: Arguments) -> Any:
     return describe_nodes(node)
 
 
-async def _remove(node: Node, arguments: Arguments) -> Any:
-    name = arguments.get("node", "")
-    entry = next((one for one in node.layout.nodes if str(one.node) == name), None)
-    if entry is None:
-        raise NotFoundError("node", f"{name} (`storectl node list` shows the nodes)")
-    if entry.node == node.core.me:
+async def _find(node: Node, arguments: Arguments) -> Any:
+    """The workers of the node that the operator names."""
+    found = {entry.node for entry in find_node(node.layout, arguments.get("node", ""))}
+    return [row for row in describe_nodes(node) if row["node"] in found]
+
+
+async def _check_removal(node: Node, arguments: Arguments) -> Any:
+    """The workers of the named node, after a check that each of them can be removed."""
+    rows = await _find(node, arguments)
+    if any(row["is_asked"] for row in rows):
         raise ConfigError("a node does not remove itself: ask another one")
-    core = node.core
-    layout = await core.agreement.propose(core.table, partial(remove_node, node=entry.node))
-    return {"node": entry.node, "epoch": layout.epoch}
+    for row in rows:
+        remove_node(node.layout, row["node"])
+    return rows
+
+
+async def _remove(node: Node, arguments: Arguments) -> Any:
+    core, done = node.core, []
+    # The first worker goes last, so that the node keeps its name if the command is interrupted.
+    for row in reversed(await _check_removal(node, arguments)):
+        layout = await core.agreement.propose(core.table, partial(remove_node, node=row["node"]))
+        done.append({"node": row["node"], "name": row["name"], "epoch": layout.epoch})
+    return done[::-1]
 
 
 async def _show_retirement(node: Node, arguments: Arguments) -> Any:
@@ -81,6 +95,8 @@ async def _maintain(node: Node, arguments: Arguments) -> Any:
 NODE_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
     ("POST", b"/node/token"): _token,
     ("GET", b"/nodes"): _list,
+    ("GET", b"/node"): _find,
+    ("GET", b"/node/remove"): _check_removal,
     ("POST", b"/node/remove"): _remove,
     ("GET", b"/node/retire"): _show_retirement,
     ("POST", b"/node/retire"): _retire,

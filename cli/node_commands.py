@@ -42,22 +42,22 @@ def node_list(*, state: Path | None, as_json: bool) -> None:
     show(ask(state, "/nodes"), render_topology.nodes, as_json=as_json)
 
 
-def _find_workers(state: Path | None, name: str) -> list[str]:
-    """Finds the nodes that a name means: one, or all workers of a machine. The first worker has the machine's name."""
-    rows = ask(state, "/nodes")
-    return [str(row["node"]) for row in rows if name in {str(row["node"]), row["machine"]}] or [
-        name
-    ]
-
-
 @click.command("remove")
 @click.argument("name", metavar="NODE")
+@YES
 @STATE
 @JSON
-def node_remove(*, name: str, state: Path | None, as_json: bool) -> None:
-    """Take a node out of the cluster for good, with all its workers. Refused while its drives are in sets."""
-    done = [tell(state, "/node/remove", node=one) for one in _find_workers(state, name)]
-    show(done, lambda _: print(f"node {name} is no member any more"), as_json=as_json)
+def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> None:
+    """Take a node out of the cluster for good, with all its workers. Refused while its drives are in sets.
+
+    NODE is a name from `node list`, a peer address, or an id.
+    """
+    listed = ", ".join(row["name"] for row in ask(state, "/node/remove", node=name))
+    if not as_json:
+        print(f"This removes {listed} for good. To join again, a node needs empty drives.")
+    confirm(yes=yes)
+    done = tell(state, "/node/remove", node=name)
+    show(done, lambda _: print(f"node {name} is no longer a member"), as_json=as_json)
 
 
 @click.command("retire")
@@ -74,9 +74,10 @@ def node_retire(
 ) -> None:
     """Empty a node, with all its workers: the places of its drives move to free drives of others, one after the other.
 
-    Clients go on. A node that is dead is replaced in the same way. Then `node remove` takes it out.
+    Clients go on. A node that is dead is replaced in the same way. Then `node remove` takes it out. NODE is a name
+    from `node list`, a peer address, or an id.
     """
-    workers = _find_workers(state, name)
+    workers = [str(row["node"]) for row in ask(state, "/node", node=name)]
     if stop:
         left = [tell(state, "/node/keep", node=one) for one in workers]
         show(left, lambda _: print(f"node {name} keeps what it has"), as_json=as_json)

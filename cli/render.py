@@ -117,7 +117,7 @@ def show_cluster_status(status: dict[str, Any]) -> None:
     drives = [
         (
             short_id(row["drive"]),
-            *([_number(row["node"])] if has_nodes else []),
+            *([row["node_name"]] if has_nodes else []),
             _number(row["set"]),
             _number(row["position"]),
             row["state"],

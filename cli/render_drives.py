@@ -14,11 +14,11 @@ COLOURS = {
 def drives(rows: list[dict[str, Any]]) -> None:
     """`storectl drive list`."""
     has_nodes = len({row["node"] for row in rows}) > 1
-    has_machines = 1 < len({row["machine"] for row in rows}) < len({row["node"] for row in rows})
+    has_machines = render_topology.names_machines(rows)
     cells = [
         (
             short_id(row["drive"]),
-            *([row["node"]] if has_nodes else []),
+            *([row["node_name"]] if has_nodes else []),
             *([row["machine"].removeprefix("machine ")] if has_machines else []),
             "-" if row["set"] is None else f"{row['set']}/{row['position']}",
             row["state"],
@@ -84,7 +84,7 @@ def _replacement(planned: dict[str, Any]) -> None:
     what = f"The free {name(new)}" if new else f"The empty folder {folder}"
     if planned["renews_index"]:
         what = f"The folder {folder} gets a new index, keeps its shards, and"
-    where = f" of node {new['node']}" if new and new["node"] != old["node"] else ""
+    where = f" of node {new['node_name']}" if new and new["node"] != old["node"] else ""
     paragraph(
         f"{what}{where} takes its place: position {old['position']} of set {old['set']}. "
         + _meanwhile(old["set"], planned["tolerates_drives"], planned["tolerates_drives_then"])
@@ -114,7 +114,7 @@ def adding(rows: list[dict[str, Any]]) -> None:
     """What `storectl drive add` is about to do."""
     for row in rows:
         paragraph(
-            f"{row['folder']} ({size(row['total_bytes'])}) becomes a drive of node {row['node']}"
+            f"{row['folder']} ({size(row['total_bytes'])}) becomes a drive of node {row['node_name']}"
         )
 
 
@@ -137,7 +137,7 @@ def retirement(planned: list[dict[str, Any]]) -> None:
             continue
         paragraph(
             f"position {old['position']} of set {old['set']} moves from {name(old)} to the free drive "
-            f"{one['drive'][:8]} of node {one['node']}. The old drive serves its data until the new one has all of it."
+            f"{one['drive'][:8]} of node {one['node_name']}. The old drive serves its data until the new one has all of it."
         )
 
 
@@ -173,5 +173,5 @@ def leaving(node: str, planned: list[dict[str, Any]]) -> None:
 def node_retirement(left: dict[str, Any]) -> str:
     """One line about a node that is being emptied."""
     if left["places"]:
-        return f"{left['places']} places are still on node {left['node']}"
-    return f"the drives that took over from node {left['node']} are being filled"
+        return f"{left['places']} places are still on node {left['name']}"
+    return f"the drives that took over from node {left['name']} are being filled"

@@ -11,10 +11,10 @@ _COLOURS = {"up": "green", "DOWN": "red"}
 
 def nodes(rows: list[dict[str, Any]]) -> None:
     """`storectl node list`, and the nodes in `cluster status`."""
-    has_machines = any(row["machine"] for row in rows)
+    has_machines = names_machines(rows)
     cells = [
         (
-            row["node"],
+            row["name"],
             "up" if row["is_up"] else "DOWN",
             row["drives"] if row["is_up"] else "-",
             "this node" if row["is_asked"] else _connections(row["connected_over"]),
@@ -27,6 +27,12 @@ def nodes(rows: list[dict[str, Any]]) -> None:
     machine = ["machine"] if has_machines else []
     names = ("node", "state", "drives", "connected over", "clock", *machine, "address")
     table(names, cells, colours=_COLOURS)
+
+
+def names_machines(rows: list[dict[str, Any]]) -> bool:
+    """Whether an operator has named a machine. By default a machine is called by the id of its first worker."""
+    ids = {str(row["node"]) for row in rows}
+    return any(row["machine"] and row["machine"].split()[-1] not in ids for row in rows)
 
 
 def _connections(medium_of: dict[str, str]) -> str:
@@ -51,9 +57,9 @@ def layout_table(content: dict[str, Any]) -> None:
     paragraph(f"the system set is on {_spread(content['system'])}{changing}")
     for row in content["free_drives"]:
         if row["drives"] is None:
-            paragraph(f"node {row['node']} does not answer: its free drives are not known")
+            paragraph(f"node {row['node_name']} does not answer: its free drives are not known")
         elif row["drives"]:
-            paragraph(f"free drives on node {row['node']}: {len(row['drives'])}")
+            paragraph(f"free drives on node {row['node_name']}: {len(row['drives'])}")
 
 
 def _state(positions: list[dict[str, Any]]) -> str:
@@ -63,7 +69,7 @@ def _state(positions: list[dict[str, Any]]) -> str:
 
 
 def _spread(refs: list[dict[str, Any]]) -> str:
-    count = Counter(ref["node"] for ref in refs)
+    count = Counter(ref["node_name"] for ref in refs)
     return ", ".join(
         f"{node} ({drives})" if drives > 1 else f"{node}" for node, drives in count.items()
     )

@@ -32,7 +32,7 @@ def heal_table(content: dict[str, Any]) -> None:
     total = "unknown, because drives do not answer" if debt is None else f"{debt}"
     paragraph(f"shards that are missing or damaged: {total}")
     cells = [
-        (short_id(row["drive"]), row["node"], _known(row["heal_debt"]), row["path"])
+        (short_id(row["drive"]), row["node_name"], _known(row["heal_debt"]), row["path"])
         for row in content["drives"]
         if row["heal_debt"] != 0
     ]
@@ -68,7 +68,7 @@ def scrub_table(content: dict[str, Any]) -> None:
     cells = [
         (
             short_id(row["drive"]),
-            row["node"],
+            row["node_name"],
             "unknown" if row["share"] is None else f"{100 * row['share']:.0f}%",
             "-" if row["end_ms"] is None else _span(row["end_ms"] - now_ms),
             "-" if row["checked_ms"] is None else _span(now_ms - row["checked_ms"]),

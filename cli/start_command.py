@@ -19,6 +19,9 @@ from cli.options import CONFIG_FILE, STATE
     help="Folders that are drives. May be repeated.",
 )
 @click.option(
+    "--name", help="What the status, the log and commands call this node. Default: the host name."
+)
+@click.option(
     "--listen", metavar="HOST:PORT", help="Address of the S3 listener; port 0 takes a free one."
 )
 @click.option(
@@ -75,6 +78,7 @@ from cli.options import CONFIG_FILE, STATE
 def node_start(
     *,
     drives: tuple[str, ...],
+    name: str | None,
     listen: str | None,
     peer_listen: str | None,
     peer_address: str | None,
@@ -95,6 +99,7 @@ def node_start(
     """
     flags = {
         "drives": drives or None,
+        "name": name,
         "listen": listen,
         "peer_listen": peer_listen,
         "peer_address": peer_address,

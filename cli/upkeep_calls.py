@@ -16,6 +16,7 @@ from cluster.errors import ClusterError, ConfigError
 from cluster.healing.copying import Copier
 from cluster.healing.lost_data import LostData, find_lost_data
 from cluster.healing.settings import HealingSettings
+from cluster.layout.names import name_of
 from cluster.node import Node
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of
 
@@ -53,7 +54,12 @@ async def _placed_drives(node: Node) -> Sequence[DriveStatus]:
 
 def _name(node: Node, status: DriveStatus) -> dict[str, Any]:
     at = {ref.drive: ref.node for ref in node.layout.all_drives()}
-    return {"drive": status.drive.hex(), "node": at[status.drive], "path": status.path}
+    return {
+        "drive": status.drive.hex(),
+        "node": at[status.drive],
+        "node_name": name_of(node.layout, at[status.drive]),
+        "path": status.path,
+    }
 
 
 async def _find_lost(node: Node) -> tuple[list[dict[str, Any]], bool]:

@@ -19,6 +19,7 @@ from cluster.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.ids import DriveId, NodeId
 from cluster.joining.worker_folders import disk_of
 from cluster.layout.document import ErasureSet, Layout, NodeEntry
+from cluster.layout.names import name_of, node_names
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import adaptive_data_shards, durable_shards
 from cluster.metadata.table import RegisterRef
@@ -83,15 +84,17 @@ def describe_scrub(node: Node, drives: Sequence[DriveStatus]) -> dict[str, Any]:
 
 def describe_nodes(node: Node) -> list[dict[str, Any]]:
     """The members of the cluster as this node sees them. It asks none of them, so it waits for none."""
-    return [_describe_node(node, entry) for entry in node.layout.nodes]
+    names = node_names(node.layout.nodes)
+    return [_describe_node(node, entry, names[entry.node]) for entry in node.layout.nodes]
 
 
-def _describe_node(node: Node, entry: NodeEntry) -> dict[str, Any]:
+def _describe_node(node: Node, entry: NodeEntry, name: str) -> dict[str, Any]:
     is_asked = entry.node == node.core.me
     peer = None if is_asked else node.core.peers.node(entry.node)
     links = node.member.transport.statuses() if node.member is not None else ()
     return {
         "node": entry.node,
+        "name": name,
         "address": entry.address,
         "machine": entry.machine,
         "drives": len(node.drives if peer is None else peer.drives),
@@ -169,6 +172,7 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
     return {
         "drive": status.drive.hex(),
         "node": node.core.me if is_free else place,
+        "node_name": name_of(node.layout, node.core.me if place is None else place),
         "path": status.path,
         "disk": disk_of(status.path),
         "set": None if is_free else status.set_id,

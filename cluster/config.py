@@ -3,6 +3,7 @@
 `node.listen` in the file is `STORECTL_NODE_LISTEN` in the environment. An unknown or badly typed setting is an error.
 """
 
+import os
 import re
 import tomllib
 from collections.abc import Mapping
@@ -32,6 +33,11 @@ class Config:
 
     drives: tuple[str, ...] = _setting(
         "node.drives", (), "folders that are drives; {1...6} expands"
+    )
+    name: str = _setting(
+        "node.name",
+        "",
+        "what the status, the log and commands call this node; empty: the host name",
     )
     listen: str = _setting(
         "node.listen", "127.0.0.1:9000", "address of the S3 listener; port 0 takes a free one"
@@ -182,6 +188,10 @@ class Config:
         for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):
             if address:
                 _split_address(f"node.peer_{name}", address)
+        if not re.fullmatch(r"(\w[\w.-]{0,62})?", self.name, re.ASCII):
+            raise ConfigError(
+                f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
+            )
         for domain in self.domains:
             if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
                 raise ConfigError(f"s3.domains: {domain!r} is no domain name in small letters")
@@ -193,6 +203,11 @@ class Config:
                     raise ConfigError(f"{name} must be at least {least:g}, not {value}")
                 if value > most:
                     raise ConfigError(f"{name} must be at most {most:g}, not {value}")
+
+    @property
+    def node_name(self) -> str:
+        """`name`, or else the host name without its domain."""
+        return self.name or os.uname().nodename.partition(".")[0]
 
     @property
     def address(self) -> tuple[str, int]:

@@ -9,6 +9,7 @@ from itertools import count
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.data_keys import DataKeys
@@ -33,6 +34,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.healing.upkeep_orders import UpkeepControl
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.names import name_of
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.service import Membership
 from cluster.metadata.commit import TableSettings
@@ -96,6 +98,7 @@ class Core:
         identity = CallerIdentity(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
             start=runtime.rng.getrandbits(63), on_newer=self._fetch_layout,
+            name_of=lambda node: name_of(self.layout, node),
         )  # fmt: skip
 
         def make_peer(node: NodeId) -> RemoteNode:
@@ -184,7 +187,9 @@ class Core:
         found: dict[DriveId, DriveStatus] = {}
 
         async def ask(set_id: int, number: int, drive: Drive) -> None:
-            found[drive.drive_id] = await ask_status(drive, set_id, number)
+            # The layout alone knows the position: a drive that is out cannot read its copy of it.
+            status = await ask_status(drive)
+            found[drive.drive_id] = replace(status, set_id=set_id, position=number)
 
         async with trio.open_nursery() as nursery:
             for place in places:
@@ -279,11 +284,11 @@ class Core:
             self.membership.ping_soon(peer)
 
 
-async def ask_status(drive: Drive, set_id: int = 0, position: int = 0) -> DriveStatus:
+async def ask_status(drive: Drive) -> DriveStatus:
     """The status of a drive; after STATUS_SECONDS it counts as MISSING."""
     with trio.move_on_after(STATUS_SECONDS):
         return await drive.status()
     return DriveStatus(
-        drive=drive.drive_id, path="-", set_id=set_id, position=position, usage=None, heal_debt=None,
+        drive=drive.drive_id, path="-", set_id=0, position=0, usage=None, heal_debt=None,
         state=DriveState.MISSING, reason="it does not answer",
     )  # fmt: skip

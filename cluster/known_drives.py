@@ -12,6 +12,7 @@ from cluster.drives.drive import DriveStatus
 from cluster.errors import ConfigError, NotFoundError
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
+from cluster.layout.names import node_names
 from cluster.node import Node
 from cluster.topology.changes import PositionRef, find_place
 
@@ -23,6 +24,7 @@ class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
     """A drive, and what it has to do."""
 
     ref: DriveRef
+    node_name: str
     status: DriveStatus
     place: PositionRef | None
     # Without a place: a drive that waits for one, is about to get one, or hands its own over.
@@ -40,6 +42,7 @@ async def known_drives(node: Node) -> list[KnownDrive]:
     core, layout = node.core, node.layout
     named = {ref.drive: ref for ref in layout.all_drives()}
     learners = {p.learner.drive for s in layout.sets for p in s.positions if p.learner is not None}
+    names = node_names(layout.nodes)
     found: list[KnownDrive] = []
 
     def add(status: DriveStatus, ref: DriveRef) -> None:
@@ -47,7 +50,9 @@ async def known_drives(node: Node) -> list[KnownDrive]:
         role: Role = "placed" if place is not None else "free"
         if place is None and drive in named:
             role = "coming" if drive in learners else "leaving"
-        found.append(KnownDrive(ref=ref, status=status, place=place, role=role))
+        found.append(
+            KnownDrive(ref=ref, node_name=names[ref.node], status=status, place=place, role=role)
+        )
 
     for status in await core.drive_statuses():
         add(status, named.get(status.drive) or DriveRef(status.drive, core.me))
@@ -90,7 +95,7 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
     if not matches:
         raise NotFoundError("drive", f"{name} (`storectl drive list` shows the drives)")
     if len(matches) > 1:
-        listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.ref.node}" for one in matches)
+        listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)
         raise ConfigError(f"{name} may be any of {listed}: name one by its id")
     return matches[0]
 

@@ -34,6 +34,7 @@ from cluster.errors import ConfigError, QuorumError, SealedError, UnavailableErr
 from cluster.healing.settings import HealingSettings
 from cluster.joining.admission import Admission, StartOptions, forget_admission
 from cluster.joining.optional import enter_if_wanted, open_member_if_reachable
+from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
 from cluster.layout.document import Layout, NodeEntry as LayoutNode
@@ -210,7 +211,7 @@ async def open_node(
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files)
         )
-        layout = _find_layout(plan, slots, admission)
+        layout = _find_layout(plan, slots, admission, config.node_name)
         transport = LateTransport()
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)
@@ -250,6 +251,8 @@ async def open_node(
                 "own entry": member.keep_entry,
                 "certificate": member.renew,
             }
+        else:
+            services["own entry"] = partial(keep_own_entry, core, name=config.node_name)
         # Clients go to other nodes until this one listens to them: better than 503 from one that knows nobody yet.
         await core.wait_quorum(PEERS_SECONDS)
         try:
@@ -340,7 +343,7 @@ def _core_settings(config: Config, plan: Plan) -> CoreSettings:
     )
 
 
-def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None) -> Layout:
+def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, name: str) -> Layout:
     """The layout from a drive, from the cluster that the node joins, or a new one.
 
     Raises ConfigError if none can be had.
@@ -358,16 +361,16 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None) -> 
         raise ConfigError(
             "none of this node's drives can be opened, and they alone know the cluster's layout"
         )
-    return _first_layout(plan)
+    return _first_layout(plan, name)
 
 
-def _first_layout(plan: Plan) -> Layout:
+def _first_layout(plan: Plan, name: str) -> Layout:
     profile = parse_profile(plan.code)
     members = [slot.member for slot in plan.slots]
     return Layout(
         epoch=1,
         cluster=plan.cluster,
-        nodes=(LayoutNode(node=plan.node, address=""),),
+        nodes=(LayoutNode(node=plan.node, address="", name=name),),
         sets=form_sets([(m.drive, plan.node, m.set_id, m.position) for m in members], profile),
         system_set=0,
         k=profile.k,

@@ -127,7 +127,7 @@ async def _choose_new(
         spare = find_known_drive(free, new, me)
         await _refuse_used_drive(node, spare)
         return None, spare
-    why = f"Its node {dead.ref.node} can take in a folder: run the command there"
+    why = f"Its node {dead.node_name} can take in a folder: run the command there"
     if new or (dead.ref.node == me and dead.status.path != "-"):
         folder = Path(new or dead.status.path)
         for one in free:

@@ -14,6 +14,7 @@ from cluster.errors import ConfigError
 from cluster.ids import DriveId, NodeId
 from cluster.known_drives import KnownDrive, find_known_drive, known_drives, roomy_spares
 from cluster.layout.document import DriveRef, Layout
+from cluster.layout.names import name_of
 from cluster.node import Node
 from cluster.topology.changes import PositionRef, begin_move, cancel_move, find_place
 from cluster.topology.growth import FreeDrives
@@ -36,7 +37,9 @@ async def plan_drive_retirement(node: Node, name: str) -> DriveRetirement:
     drive = find_known_drive(drives, name, node.core.me)
     if drive.role == "free":
         if drive.ref.node != node.core.me:
-            raise ConfigError(f"{drive.name} is free: run the command on its node {drive.ref.node}")
+            raise ConfigError(
+                f"{drive.name} is free: run the command on its node {drive.node_name}"
+            )
         return DriveRetirement(drive=drive, new=None)
     successor = _find_successor(node.layout, drive.ref)
     if successor is not None:
@@ -130,6 +133,7 @@ class NodeRetirement(msgspec.Struct, frozen=True, kw_only=True):
     """What a node still has."""
 
     node: NodeId
+    name: str
     places: int  # positions of its drives
     is_draining: bool
     is_empty: bool  # `node remove` works
@@ -146,7 +150,8 @@ def describe_node_retirement(node: Node, name: str) -> NodeRetirement:
         raise ConfigError(f"no node {name}: `storectl node list` shows the nodes")
     places = sum(p.node == entry.node for one in layout.sets for p in one.positions)
     return NodeRetirement(
-        node=entry.node, places=places, is_draining=entry.state == "draining",
+        node=entry.node, name=name_of(layout, entry.node), places=places,
+        is_draining=entry.state == "draining",
         is_empty=not uses_of(layout, entry.node), weak_sets=_find_weak_sets(node, entry.node),
     )  # fmt: skip
 

@@ -27,6 +27,7 @@ from cluster.joining.tokens import (
     sign_token,
 )
 from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.names import name_of
 from cluster.runtime import Runtime
 from cluster.transport.identity import (
     Authority,
@@ -44,7 +45,7 @@ MAX_CLOCK_MS = 30_000  # peers refuse calls of a node that is a minute ahead
 class NodeJoins(msgspec.Struct, frozen=True):
     """Event: a node became a member, or asks to become one."""
 
-    node: NodeId
+    node: str  # its name
     address: str
     outcome: str
 
@@ -125,14 +126,15 @@ class JoinDesk:
         await check_address(request.address, key)
         node = node_of(key)
         entry = NodeEntry(
-            node=node, address=request.address, fingerprint=key, machine=request.machine
-        )
+            node=node, address=request.address, fingerprint=key, machine=request.machine,
+            name=request.name,
+        )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
         workers = await _check_workers(request)
         layout = await self.admit(
             Applicant(entry=entry, drives=drives, token=token, workers=workers)
         )
-        self._runtime.emit(NodeJoins(node, request.address, "is a member"))
+        self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
         return Welcome(
             node=node, layout=encode_layout(layout), sealing_key=secrets.sealing_key,
@@ -148,7 +150,7 @@ async def _check_workers(request: JoinRequest) -> tuple[Founder, ...]:
         await check_address(worker.address, worker.key)
         entry = NodeEntry(
             node=node_of(worker.key), address=worker.address, fingerprint=worker.key,
-            machine=request.machine, worker=number,
+            machine=request.machine, worker=number, name=request.name,
         )  # fmt: skip
         founders.append(Founder(entry, tuple(DriveId(drive) for drive in worker.drives)))
     return tuple(founders)

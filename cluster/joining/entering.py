@@ -117,7 +117,7 @@ async def found_cluster(
         port = split_address(transport.address)[1]
         entry = NodeEntry(
             node=name.node, address=peer_address(config, port), machine=config.machine,
-            fingerprint=key_fingerprint(identity.credentials.certificate),
+            fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
         )  # fmt: skip
         drives = drive_ids(identity.credentials.key, paths)
         founders = [Founder(entry, drives), *workers]
@@ -185,6 +185,7 @@ async def join_cluster(
         request = JoinRequest(
             protocol=PROTOCOL, token=invitation.token, signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
+            name=config.node_name,
             workers=tuple(
                 FurtherWorker(one.entry.fingerprint, one.entry.address, one.drives) for one in workers
             ),

@@ -1,19 +1,19 @@
 """Does the duties of a member: lets new nodes in, keeps its entry in the layout true, renews its certificate."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import trio
-from msgspec.structs import replace
 
 from cluster.config import Config
 from cluster.core import Core
-from cluster.errors import ClusterError, ConfigError
+from cluster.errors import ConfigError
 from cluster.ids import NodeId
 from cluster.joining.address import peer_address
 from cluster.joining.desk import Applicant, ClusterSecrets, JoinDesk
+from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.peer_identity import (
     PeerIdentity,
     make_identity,
@@ -26,12 +26,11 @@ from cluster.layout.document import Layout, NodeEntry
 from cluster.runtime import Runtime
 from cluster.state_folder import StateFolder
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.members import add_node, change_node
+from cluster.topology.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
 
-_LOOK_SECONDS = 5.0  # between two looks whether the layout names this node as it is
 RENEW_SECONDS = 3600.0  # between two looks at the certificate's age
 
 
@@ -95,23 +94,14 @@ class ClusterMember:
         return await core.agreement.propose(core.table, partial(add_node, node=entry))
 
     async def keep_entry(self) -> None:
-        """Updates this node's address, key and machine in the layout when they differ, until cancelled."""
+        """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
         address = self.transport.address
         if address:
             address = peer_address(self._config, split_address(address)[1])
         fingerprint = key_fingerprint(self._identity.credentials.certificate)
         facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
-        core = self._core
-        while True:
-            if any(
-                now.node == core.me and replace(now, **facts) != now for now in core.layout.nodes
-            ):
-                with suppress(ClusterError):  # no quorum: the next look does it
-                    await core.agreement.propose(
-                        core.table, partial(change_node, node=core.me, **facts)
-                    )
-            await trio.sleep(_LOOK_SECONDS)
+        await keep_own_entry(self._core, name=self._config.node_name, **facts)
 
     async def renew(self) -> None:
         """Replaces the certificate after two thirds of its life, until cancelled."""

@@ -36,6 +36,7 @@ class JoinRequest(_Word, frozen=True):
     drives: tuple[bytes, ...]  # ids of its drives, which hold nothing yet
     now_ms: int  # its clock
     workers: tuple[FurtherWorker, ...] = ()
+    name: str = ""  # the setting node.name
 
 
 class Wait(_Word, frozen=True):
@@ -85,7 +86,8 @@ def decode_request(data_untrusted: bytes) -> JoinRequest:
         )
     workers = request.workers
     texts = (
-        request.token, request.address, request.machine, *(worker.address for worker in workers)
+        request.token, request.address, request.machine, request.name,
+        *(worker.address for worker in workers),
     )  # fmt: skip
     drives = [*request.drives, *(drive for worker in workers for drive in worker.drives)]
     if max(len(drives), len(workers)) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):

@@ -69,7 +69,7 @@ async def present_workers(
             port = await stack.enter_async_context(listen_for_proof(own.peer_listen, fingerprint))
             entry = NodeEntry(
                 node=node_of(fingerprint), address=peer_address(own, port), fingerprint=fingerprint,
-                machine=config.machine, worker=worker,
+                machine=config.machine, worker=worker, name=config.node_name,
             )  # fmt: skip
             drives = drive_ids(key, [worker_folder(path, worker) for path in paths])
             founders.append(Founder(entry, drives))

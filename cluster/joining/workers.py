@@ -222,7 +222,7 @@ def _entry_of(identity: PeerIdentity, config: Config, worker: int) -> NodeEntry:
     return NodeEntry(
         node=identity.name.node, address=peer_address(own) if own.peer_listen else "",
         machine=config.machine, fingerprint=key_fingerprint(identity.credentials.certificate),
-        worker=worker,
+        worker=worker, name=config.node_name,
     )  # fmt: skip
 
 

@@ -101,6 +101,7 @@ class NodeEntry(_Document, frozen=True):
     worker: int = (
         0  # its number among the workers of its machine, each of which has a drive on every disk
     )
+    name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
 
 
 class Pool(_Document, frozen=True):
@@ -256,6 +257,7 @@ def _check_nodes(layout: Layout) -> None:
         _check(0 <= node.node <= MAX_NODE_ID, f"node id {node.node}")
         _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
         _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
+        _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
         _check(0 <= node.worker < MAX_NODES, f"the number of worker {node.node}")
         _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
     if ids:

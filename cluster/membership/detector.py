@@ -42,6 +42,7 @@ class PeerStateChanged(msgspec.Struct, frozen=True):
     before: PeerState
     state: PeerState
     silent_seconds: float
+    name: str = ""  # of the node; the detector leaves it to its driver
 
 
 class Detector:

@@ -5,10 +5,12 @@ from typing import Protocol
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.errors import ClusterError
 from cluster.ids import NodeId
 from cluster.layout.document import Layout
+from cluster.layout.names import name_of
 from cluster.membership.detector import Detector, DetectorSettings, PeerStateChanged
 from cluster.membership.messages import (
     Heartbeat,
@@ -59,7 +61,7 @@ class LayoutHolder(Protocol):
 class LayoutNotAdopted(msgspec.Struct, frozen=True):
     """Event: this node refused a layout that a peer sent."""
 
-    peer: NodeId
+    peer: str  # its name
     reason: str
 
 
@@ -155,7 +157,7 @@ class Membership:
         try:
             is_newer = await self._layouts.adopt(heartbeat.layout)
         except ClusterError as error:
-            self._runtime.emit(LayoutNotAdopted(peer, str(error)))
+            self._runtime.emit(LayoutNotAdopted(name_of(self._layouts.current, peer), str(error)))
             return
         if is_newer:
             self.wake()
@@ -174,7 +176,7 @@ class Membership:
 
     def _publish(self, changes: list[PeerStateChanged]) -> None:
         for change in changes:
-            self._runtime.emit(change)
+            self._runtime.emit(replace(change, name=name_of(self._layouts.current, change.node)))
 
     def _heartbeat(self, their_epoch: float) -> Heartbeat:
         mine = self._layouts.current.epoch

@@ -31,6 +31,7 @@ from cluster.layout.document import (
     Position,
     check_layout,
 )
+from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
 from cluster.topology.formation import CrowdedNodeError
 from cluster.topology.refusals import (
@@ -340,13 +341,13 @@ def _count_with(layout: Layout, place: PositionRef, node: NodeId) -> int:
 
 def _refuse_crowded(layout: Layout, place: PositionRef, new: DriveRef, *, force: bool) -> None:
     if not force and is_crowded(layout, place, new.node):
-        roomy = [n.node for n in layout.nodes if not is_crowded(layout, place, n.node)]
-        choices = (
-            f"take a drive of node {' or '.join(map(str, roomy[:3]))}" if roomy else "add a node"
-        )
+        roomy = [
+            name_of(layout, n.node) for n in layout.nodes if not is_crowded(layout, place, n.node)
+        ]
+        choices = f"take a drive of node {' or '.join(roomy[:3])}" if roomy else "add a node"
         raise CrowdedNodeError(
-            f"set {place.set_id} would have {_count_with(layout, place, new.node)} drives on "
-            f"{layout.machines[new.node]}, and survives the loss of {layout.m}: {choices}, or force it"
+            f"set {place.set_id} would have {_count_with(layout, place, new.node)} drives on the machine of "
+            f"node {name_of(layout, new.node)}, and survives the loss of {layout.m}: {choices}, or force it"
         )
 
 

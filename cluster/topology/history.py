@@ -5,7 +5,8 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from cluster.layout.document import MAX_HISTORY, Layout, LayoutChange, Position
+from cluster.layout.document import MAX_HISTORY, Layout, LayoutChange, NodeEntry, Position
+from cluster.layout.names import name_of, node_names
 from cluster.topology.changes import PositionRef
 
 _MAX_TEXT = 500
@@ -35,12 +36,26 @@ def describe_change(old: Layout, new: Layout) -> str:
 def _of_nodes(old: Layout, new: Layout) -> Iterator[str]:
     before = {entry.node: entry for entry in old.nodes}
     after = {entry.node: entry for entry in new.nodes}
+    old_names, names = node_names(old.nodes), node_names(new.nodes)
     for node, entry in after.items():
         if node not in before:
-            yield f"node {node} joined"
+            yield f"node {names[node]} joined"
         elif entry != before[node]:
-            yield f"node {node} has another address, key, machine or state"
-    yield from (f"node {node} was removed" for node in before if node not in after)
+            yield f"node {old_names[node]} {' and '.join(_of_a_node(before[node], entry))}"
+    yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
+
+
+def _of_a_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
+    if new.name != old.name:
+        yield f"was renamed to {new.name}"
+    if new.address != old.address:
+        yield f"has the address {new.address}" if new.address else "has no address any more"
+    if new.fingerprint != old.fingerprint:
+        yield "has a new key"
+    if new.machine != old.machine:
+        yield f"is on machine {new.machine}" if new.machine else "is on a machine of its own"
+    if new.state != old.state:
+        yield "is being retired" if new.state == "draining" else "is no longer being retired"
 
 
 def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
@@ -52,12 +67,13 @@ def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
         pairs = zip(erasure_set.positions, former.positions, strict=True)
         for number, (now, before) in enumerate(pairs):
             if now != before:
-                yield f"{PositionRef(erasure_set.set_id, number)} {_of_a_position(before, now)}"
+                change = _of_a_position(before, now, name_of(new, now.node))
+                yield f"{PositionRef(erasure_set.set_id, number)} {change}"
 
 
-def _of_a_position(old: Position, new: Position) -> str:
+def _of_a_position(old: Position, new: Position, node: str) -> str:
     if new.drive != old.drive:
-        return f"went to drive {new.drive.hex()[:8]} of node {new.node}"
+        return f"went to drive {new.drive.hex()[:8]} of node {node}"
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "does not move any more"
     if new.voting != old.voting:

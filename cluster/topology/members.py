@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from cluster.erasure.profile import Profile
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout, NodeEntry, Pool
+from cluster.layout.names import name_of
 from cluster.topology.changes import PositionRef, next_epoch, refuse_in_flight, refuse_used
 from cluster.topology.formation import divide_by_worker, form_pool
 from cluster.topology.refusals import (
@@ -24,7 +25,9 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
     if entry is None:
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
     if entry.state == state:
-        raise WrongStepError(f"node {node} is {state} already: nothing is to be done")
+        raise WrongStepError(
+            f"node {name_of(layout, node)} is {state} already: nothing is to be done"
+        )
     return change_node(layout, node, state=state)
 
 
@@ -49,11 +52,11 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
     """Removes a node. Its drives must be formatted before they can be used again. Raises StillInUseError."""
     if all(node != known.node for known in layout.nodes):
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
-    uses = sorted(uses_of(layout, node))
+    uses, name = sorted(uses_of(layout, node)), name_of(layout, node)
     if uses:
         raise StillInUseError(
-            f"node {node} still has {', '.join(uses[:6])}{' and more' if len(uses) > 6 else ''}: move or replace "
-            f"these drives, and wait until that is complete"
+            f"node {name} still has {', '.join(uses[:6])}{' and more' if len(uses) > 6 else ''}: "
+            f"move them to other nodes with `storectl node retire {name}`, and wait until that is complete"
         )
     return next_epoch(layout, nodes=tuple(known for known in layout.nodes if known.node != node))
 

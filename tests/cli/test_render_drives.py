@@ -6,11 +6,12 @@ from cli import render_drives, table
 
 ROW = {
     "drive": "79d8b4c0" * 4, "node": 3368194201, "machine": "node 3368194201", "path": "/srv/storage/disks/drive3",
-    "set": 12, "position": 11, "state": "rebuilding", "reason": "", "votes": False, "is_complete": False,
+    "node_name": "storage-12", "set": 12, "position": 11, "state": "rebuilding", "reason": "", "votes": False, "is_complete": False,
     "total_bytes": 18_000_000_000_000, "used_bytes": 17_000_000_000_000, "heal_debt": 12345,
 }  # fmt: skip
 OTHER = ROW | {
     "node": 5,
+    "node_name": "storage-5",
     "machine": "node 5",
     "set": None,
     "state": "missing",
@@ -24,7 +25,7 @@ def test_the_list_of_drives_fits_80_columns(monkeypatch, capsys):
     render_drives.drives([ROW, OTHER])
     lines = capsys.readouterr().out.splitlines()
     assert max(map(len, lines)) <= 80
-    assert lines[1].split()[:5] == ["79d8b4c0", "3368194201", "12/11", "rebuilding", "16"]
+    assert lines[1].split()[:5] == ["79d8b4c0", "storage-12", "12/11", "rebuilding", "16"]
     assert lines[1].endswith("drive3")
 
 

@@ -19,7 +19,13 @@ def known(node, index, path, *, place=None, total=100, free=50):
         drive=ref.drive, path=path, set_id=0, position=0, state=DriveState.ACTIVE, reason="", heal_debt=0,
         usage=DriveUsage(total=total, free=free, room=free),
     )  # fmt: skip
-    return KnownDrive(ref=ref, status=status, place=place, role="placed" if place else "free")
+    return KnownDrive(
+        ref=ref,
+        node_name=str(ref.node),
+        status=status,
+        place=place,
+        role="placed" if place else "free",
+    )
 
 
 OLD, OTHERS = (

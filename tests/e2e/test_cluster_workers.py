@@ -61,7 +61,7 @@ def test_nodes_of_two_workers_form_a_cluster_and_survive_the_loss_of_one(tmp_pat
         retire = ("node", "retire", dead, "--yes", "--no-wait")
         until(lambda: fourth.storectl(*retire).returncode == 0)  # as soon as the free drives answer
         assert [one["is_empty"] for one in said(fourth, *retire[:-1])] == [True] * 2
-        assert len(said(fourth, "node", "remove", dead)) == 2
+        assert len(said(fourth, "node", "remove", dead, "--yes")) == 2
         assert len(said(first, "node", "list")) == 6
         assert second.stop() == 0
         until(lambda: is_whole(fourth, "some") and is_whole(first, "more"))

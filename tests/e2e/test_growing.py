@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cli import exits
+from cluster.config import Config
 from tests.e2e.cluster import ClusterOfProcesses, free_port, is_ready
 from tests.e2e.node import running_node
 from tests.e2e.test_cluster import ask, body
@@ -107,7 +108,7 @@ def use_new_sets(cluster):
     wait_for(list_missing)  # a dead node is noticed within two seconds, not at once
     (away,) = list_missing()
     assert away["node"] == ids[0]
-    assert f"node {ids[0]}" in away["reason"]
+    assert f"node {away['name']}" in away["reason"]
 
 
 def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
@@ -133,7 +134,13 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         said(second, "node", "maintenance", "off")
         assert is_ready(second)
 
-        said(second, "node", "remove", str(guest))
+        host = Config().node_name
+        names = {row["node"]: row["name"] for row in said(first, "node", "list")}
+        assert [names[one] for one in (own, other, guest)] == [f"{host}:{port}" for port in cluster.peer_ports]  # fmt: skip
+        status, why = refused(second, "node", "remove", host)
+        assert (status, names[guest] in why) == (exits.CONFIG, True)
+        assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
+        said(second, "node", "remove", names[guest], "--yes")
         assert [row["node"] for row in said(first, "node", "list")] == [own, other]
         wait_for(lambda: not is_ready(third))
         assert is_ready(first)
@@ -141,4 +148,4 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         second.kill()
         wait_for(lambda: not said(first, "node", "list")[1]["is_up"])
         table = first.storectl("cluster", "status").stdout
-        assert re.search(rf"^{other} +DOWN", table, re.MULTILINE)
+        assert re.search(rf"^{names[other]} +DOWN", table, re.MULTILINE)

@@ -198,6 +198,6 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         assert re.search(r"[Ss]et 0\s+(may\s+lose|serves\s+no)", told), told
         retired = first.storectl("node", "retire", str(dead), "--yes", "--json", timeout=600)
         assert [one["is_empty"] for one in json.loads(retired.stdout)] == [True], retired.stderr
-        said(first, "node", "remove", str(dead))
+        said(first, "node", "remove", str(dead), "--yes")
         second.kill()
         check(first)

@@ -25,7 +25,7 @@ def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
     copies = [b"SCLY", b"", encode_layout(old), encode_layout(new)]
     drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
     slots = SimpleNamespace(drives=[SimpleNamespace(layout=None), *drives])
-    assert _find_layout(None, slots, None) == new
+    assert _find_layout(None, slots, None, "name") == new
 
 
 @pytest.mark.parametrize("address", ["node7", "node7:port", "a..b:1", "a" * 200 + ":1"])

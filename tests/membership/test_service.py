@@ -238,7 +238,7 @@ async def test_bad_answers_and_bad_layouts_harm_nobody(autojump_clock):
         await trio.sleep(20)
         refused = [e for e in world.runtimes[first].events if isinstance(e, LayoutNotAdopted)]
         assert refused
-        assert (refused[0].peer, world.holders[first].current.epoch) == (liar, 1)
+        assert (refused[0].peer, world.holders[first].current.epoch) == (str(liar), 1)
 
 
 async def test_a_ping_in_another_name_is_refused(autojump_clock):

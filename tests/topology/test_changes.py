@@ -163,7 +163,7 @@ def test_drives_with_a_place_unknown_nodes_and_crowds_are_refused():
     with pytest.raises(NotInLayoutError):
         replace_drive(LAYOUT, PositionRef(0, 6), NEW)
     crowded = make_layout(3, 2, 4, 2)
-    with pytest.raises(CrowdedNodeError, match="3 drives on node 2"):
+    with pytest.raises(CrowdedNodeError, match="3 drives on the machine of node 2"):
         replace_drive(crowded, FIRST, OTHER)
     assert replace_drive(crowded, FIRST, OTHER, force=True)
     assert replace_drive(crowded, FIRST, NEW)

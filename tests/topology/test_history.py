@@ -22,7 +22,9 @@ SYSTEM = begin_system_change(LAYOUT, 3)
     [
         (LAYOUT, JOINED, "node 9 joined"),
         (JOINED, remove_node(JOINED, NodeId(9)), "node 9 was removed"),
-        (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has another address, key, machine or state"),
+        (JOINED, change_node(JOINED, NodeId(9), address="n9:2"), "node 9 has the address n9:2"),
+        (JOINED, change_node(JOINED, NodeId(9), state="draining"), "node 9 is being retired"),
+        (JOINED, change_node(JOINED, NodeId(9), name="b", fingerprint=bytes(32)), "node 9 was renamed to b and has a new key"),
         (LAYOUT, add_pool(LAYOUT, "pool-2", {NodeId(i): [drive_ref(i, 7).drive] for i in range(1, 7)}), "pool-2 was formed: set 1"),
         (LAYOUT, MOVING, "position 2 of set 0 is about to move"),
         (MOVING, cancel_move(MOVING, PositionRef(0, 2)), "position 2 of set 0 does not move any more"),
@@ -45,4 +47,4 @@ def test_the_layout_remembers_its_last_changes_and_no_more():
     assert decode_layout(encode_layout(layout)) == layout
     assert [change.epoch for change in layout.history] == list(range(7, MAX_HISTORY + 7))
     assert layout.history[-1].at_ms == MAX_HISTORY + 4
-    assert layout.history[-1].text == "node 9 has another address, key, machine or state"
+    assert layout.history[-1].text == f"node 9 has the address n9:{MAX_HISTORY + 4}"

@@ -90,7 +90,7 @@ class RemoteDrive:
             except CALL_ERRORS as error:
                 raise DriveError(str(error)) from error
             return _check_blocks(header, first, reply, body)
-        raise DriveError(f"node {node.peer} did not answer in time")
+        raise DriveError(f"node {node.name} did not answer in time")
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
@@ -127,10 +127,10 @@ class RemoteDrive:
         except PeerDownError as error:
             reason = str(error)
         except DriveError as error:
-            reason = f"node {self._node.peer}: {error}"
+            reason = f"node {self._node.name}: {error}"
         set_id, position = self._place
         return DriveStatus(
-            drive=self._drive_id, path=f"node {self._node.peer}", set_id=set_id, position=position,
+            drive=self._drive_id, path=f"node {self._node.name}", set_id=set_id, position=position,
             state=DriveState.MISSING, reason=reason, usage=None, heal_debt=None,
         )  # fmt: skip
 

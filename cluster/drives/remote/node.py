@@ -58,12 +58,13 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
+    name_of: Callable[[NodeId], str] = str  # what messages call a node
 
 
 class PeerChanged(msgspec.Struct, frozen=True):
     """Event: a peer has begun or stopped to answer."""
 
-    peer: NodeId
+    peer: str  # its name
     is_up: bool
     reason: str
 
@@ -109,13 +110,18 @@ class RemoteNode:
         self._states: dict[DriveId, DriveState] = {}
         self.dropped: set[DriveId] = set()  # drives that we asked for, and the peer has let go
         self._watermarks: rpc.Watermarks = {}
-        self.is_up, self.reason = False, f"node {peer} has not answered yet"
+        self.is_up, self.reason = False, f"node {self.name} has not answered yet"
         self.outages = 0  # how often it has stopped to answer
         self.clock_ahead_ms: int | None = None  # of ours, as the last ping found; None: not known
         self._latency = SmoothedLatency()
         self._while_up: set[trio.CancelScope] = set()
         self._changed = trio.Event()
         self._called = trio.Event()  # see ping_if_down
+
+    @property
+    def name(self) -> str:
+        """What messages call the peer."""
+        return self._me.name_of(self.peer)
 
     # -- the peer's condition
 
@@ -176,7 +182,7 @@ class RemoteNode:
             if not is_up:
                 for scope in self._while_up:
                     scope.cancel()
-            self._runtime.emit(PeerChanged(self.peer, is_up, reason))
+            self._runtime.emit(PeerChanged(self.name, is_up, reason))
             changed, self._changed = self._changed, trio.Event()
             changed.set()
 
@@ -233,7 +239,7 @@ class RemoteNode:
         except PeerDownError as error:
             self._set_reachable(
                 is_up=False,
-                reason=f"node {self.peer} cannot be reached: {error}",
+                reason=f"node {self.name} cannot be reached: {error}",
                 is_refused=isinstance(error, RefusedHereError),
             )
             raise
@@ -243,7 +249,7 @@ class RemoteNode:
         with trio.move_on_after(self.settings.call_seconds):
             async with self.open_call(request, seconds=self.settings.call_seconds) as call:
                 return await self.receive(call)
-        raise TransportError(f"node {self.peer} did not answer in time")
+        raise TransportError(f"node {self.name} did not answer in time")
 
     async def invalidate_documents(self, names: Sequence[bytes]) -> None:
         """Tell the peer that these system documents have changed: it reads them again. Raises CALL_ERRORS."""
@@ -285,7 +291,7 @@ class RemoteNode:
         if not self.is_up:
             reply(Failed(self.reason))
         elif len(self._operations) >= self.settings.max_waiting:
-            reply(Failed(f"{len(self._operations)} operations wait for node {self.peer}"))
+            reply(Failed(f"{len(self._operations)} operations wait for node {self.name}"))
         else:
             if reply is ignore_reply:
                 self._operations.tell(drive, request)
@@ -356,7 +362,7 @@ class RemoteNode:
         settings = self.settings
         while True:
             self._called = trio.Event()
-            reason = f"node {self.peer} does not answer"
+            reason = ""
             reply: rpc.NodeReply | None = None
             asked_at, asked_ms = trio.current_time(), self._runtime.wall_ms()
             with trio.move_on_after(settings.ping_timeout_seconds):
@@ -368,7 +374,7 @@ class RemoteNode:
                 except PeerDownError:
                     reason = self.reason
                 except CALL_ERRORS as error:
-                    reason = f"node {self.peer} does not answer: {error}"
+                    reason = f"node {self.name} does not answer: {error}"
             if isinstance(reply, rpc.Pong):
                 self._latency.add(trio.current_time() - asked_at)
                 # The peer looked at its clock about half way between.
@@ -377,6 +383,7 @@ class RemoteNode:
                 self._merge_watermarks(reply)
                 self._set_reachable(is_up=True, reason="")
             else:
+                reason = reason or f"node {self.name} does not answer"
                 self._set_reachable(is_up=False, reason=reason)
             self._operations.forget(trio.current_time() - settings.call_seconds)
             if self._operations.is_idle():  # its connection may not be needed any more
