@@ -8,8 +8,8 @@ from cluster.errors import PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
 from cluster.objects.get import choose_version
 from cluster.objects.model import Bucket
-from cluster.objects.spilled import change_version, find_register
-from cluster.register.mutations import AttributesAre, SetAttributes
+from cluster.objects.spilled import change_version, locate_version
+from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
 from cluster.register.records import Version
 
 _MAX_TRIES = 8  # while other requests change the same version
@@ -25,17 +25,17 @@ async def change_attributes(
     """See Objects.change_attributes."""
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_TRIES):
-        state = (await context.table.read(ref)).state
-        _, state = await find_register(context.table, ref, state, version_id)
+        _, state = await locate_version(context.table, ref, version_id)
         version = choose_version(state, version_id)
         attributes = change(version.attributes)
         if attributes == version.attributes:
             return version
         unchanged = AttributesAre(stamp=version.stamp, attributes=version.attributes)
+        is_current = (HeadIs(stamp=version.stamp),) if version_id is None else ()
         mutation = SetAttributes(stamp=version.stamp, attributes=attributes)
         try:
             done = await change_version(
-                context.table, ref, version.version_id, mutation, (unchanged,)
+                context.table, ref, version.version_id, mutation, (unchanged, *is_current)
             )
         except PreconditionError:
             continue

@@ -25,7 +25,7 @@ from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Reader
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.shard_rooms import ShardRooms
-from cluster.objects.spilled import find_register
+from cluster.objects.spilled import find_register, locate_version
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
@@ -117,7 +117,7 @@ class StoredObject:
                     Piece(part, shape, run, low, high) for run in shape.chunks_for(low, high)
                 ]
             offset += part.size
-        reader = PartsReader(self._context, self._ref, pieces)
+        reader = PartsReader(self._context, self._ref, version.version_id, pieces)
         try:
             await reader.load_first()
         except UnavailableError:
@@ -126,9 +126,10 @@ class StoredObject:
         return reader
 
     async def _require_current(self) -> Version:
-        """Reads the version again. Raises SupersededError if it is gone, which explains why a read has failed."""
+        """Finds the version again. Raises SupersededError if it is gone, which explains why a read has failed."""
         try:
-            state = (await self._context.table.read(self._ref)).state
+            table, version_id = self._context.table, self.version.version_id
+            self._ref, state = await locate_version(table, self._ref, version_id)
         except StaleBucketError:
             # The bucket may still exist: another get of the version finds that out.
             raise SupersededError("the bucket was fenced while the version was read") from None
@@ -139,14 +140,14 @@ class StoredObject:
 
     async def _body(self) -> bytes:
         body, tried = self.version.body, None
-        while body is not None and body != tried:
+        while body is not None and (self._ref, body) != tried:
             data = self._bodies.get(body.id)
             if data is None:
                 data = await self._context.table.read_body(self._ref, body)
             if data is not None:
                 return data
-            # A version gets another part list when parts move.
-            tried, body = body, (await self._require_current()).body
+            # A version may move to another register, and gets another part list when its parts move.
+            tried, body = (self._ref, body), (await self._require_current()).body
         raise UnavailableError("no drive that answers has the record's body")
 
 
@@ -178,11 +179,9 @@ class PartsReader:
     """
 
     def __init__(
-        self,
-        context: StoreContext,
-        ref: RegisterRef,
-        pieces: list[Piece],
+        self, context: StoreContext, ref: RegisterRef, version_id: bytes | None, pieces: list[Piece]
     ) -> None:
+        self._version_id = version_id
         self._context, self._ref, self._owner = context, ref, owner_row(ref.row)
         self._copies: dict[_Content, Part] = {}  # of parts that have moved to another set
         self._pieces = pieces[::-1]
@@ -316,9 +315,10 @@ class PartsReader:
 
     async def _find_copies(self, part: Part) -> bool:
         """Finds the same bytes under another data id: parts may have moved to another set during a long download."""
-        for version in (await self._context.table.read(self._ref)).state.versions:
+        ref, state = await locate_version(self._context.table, self._ref, self._version_id)
+        for version in state.versions:
             with suppress(ClusterError):  # another version may have the copy
-                parts = await StoredObject(self._context, self._ref, version, {}).parts()
+                parts = await StoredObject(self._context, ref, version, {}).parts()
                 copies = {_content_of(found): found for found in parts}
                 if copies.get(_content_of(part), part).data_id != part.data_id:
                     self._copies = copies

@@ -17,7 +17,8 @@ from cluster.objects.model import PutRequest, Seal
 from cluster.objects.put import without_replaced
 from cluster.objects.sharded_put import store_shards
 from cluster.objects.source import ObjectSource
-from cluster.register.keys import owner_row
+from cluster.objects.spilled import finish_move
+from cluster.register.keys import is_spill, owner_row
 from cluster.register.mutations import MoveListedParts, MovePart
 from cluster.register.records import BodyRef, Part, Version, make_part_list
 
@@ -42,6 +43,9 @@ class Mover:
         context, ref = self._context, self._ref
         parts = await StoredObject(context, ref, version, {}).parts()
         left = [part for part in reversed(parts) if part.set_id == ref.set_id and part.size]
+        if left and is_spill(ref.row):
+            # Until the move to this register has ended, readers use the key's record, which would name the old shards.
+            await finish_move(context.table, replace(ref, row=owner_row(ref.row)))
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         while left:
             begun = context.layout()
@@ -111,7 +115,7 @@ class Mover:
 
 
 async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
-    reader = PartsReader(context, ref, _cut(context, part))
+    reader = PartsReader(context, ref, None, _cut(context, part))
     await reader.load_first()
     async with aclosing(ObjectSource(part.size, reader)) as source:
         seal = Seal(validator=part.validator, attributes=part.attributes)

@@ -11,7 +11,7 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Reading, RegisterRef, Table
 from cluster.objects.context import StoreContext
-from cluster.register.keys import spill_oldest, spill_row, spills_from
+from cluster.register.keys import owner_row, spill_ballot, spill_oldest, spill_row, spills_from
 from cluster.register.mutations import (
     AttributesAre,
     DeleteVersion,
@@ -40,19 +40,34 @@ async def find_register(
 ) -> tuple[RegisterRef, KeyState]:
     """Finds the register that has a version, and its state. `ref`, with the `state` that was read, is the key's own.
 
-    The answer is the key's own register, too, where no register has the version. Raises UnavailableError.
+    The answer is the key's own register, too, where no register has the version. Its state may be newer than `state`:
+    the version may have moved back into it. Raises UnavailableError.
     """
     for _ in range(_MAX_TRIES):
-        if version_id is None or not is_spilled(version_id, state):
+        if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
         found = await _newest_spill(table, ref, Ballot.unpack(version_id))
-        if found is not None and find_version(found[1], version_id) is not None:
+        # The move to a register that is newer than `state` may be unfinished. Until it ends, that register only holds
+        # a copy, and readers would not see a change to it.
+        if (
+            found is not None
+            and spill_ballot(found[0].row) < state.spilled.changed
+            and find_version(found[1], version_id) is not None
+        ):
             return found
         again = (await table.read(ref)).state
         if again.spilled == state.spilled:
             return ref, again  # nothing has moved meanwhile: so no register had it
         state = again
     raise UnavailableError("the versions of the key move faster than they can be found")
+
+
+async def locate_version(
+    table: Table, ref: RegisterRef, version_id: bytes | None
+) -> tuple[RegisterRef, KeyState]:
+    """Like find_register, but reads the key's record first. `ref` is any register of the key, such as a spill register."""
+    own = replace(ref, row=owner_row(ref.row))
+    return await find_register(table, own, (await table.read(own)).state, version_id)
 
 
 async def _newest_spill(
@@ -75,8 +90,8 @@ async def change_version(
 ) -> Committed:
     """Changes a version in the register that has it. `ref` is the key's own register.
 
-    `expect` is checked against the key's own register, but for attributes, which are those of the version. Raises like
-    Table.commit.
+    `expect` is checked against the key's own register, but for attributes, which are those of the version. A result
+    without a write means that the version does not exist. Raises like Table.commit.
     """
     with suppress(MovedError):
         return await table.commit(ref, mutation, expect=expect)
@@ -88,18 +103,26 @@ async def change_version(
             if check_place(mutation, state) is None:
                 return await table.commit(ref, mutation, expect=expect)
             if not is_spilled(version_id, state):
+                if isinstance(mutation, SetAttributes):  # of a null version that is gone
+                    return _no_such_version(state)
                 await _begin_return(table, ref, state)
                 continue
             refused = check_preconditions(of_key, state)
             if refused is not None:
                 raise refusal_error(refused)
-            place, _ = await find_register(table, ref, state, version_id)
-            if place == ref:  # there is no such version
-                return Committed(ballot=BALLOT_ZERO, state=state, base=state, wrote=False)
+            place, state = await find_register(table, ref, state, version_id)
+            if find_version(state, version_id) is None:
+                return _no_such_version(state)
+            if place == ref:
+                continue  # it has just moved back into the record, where all of `expect` applies
             done = await table.commit(place, mutation, expect=of_version)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
     raise UnavailableError("the versions of the key move faster than one can be changed")
+
+
+def _no_such_version(state: KeyState) -> Committed:
+    return Committed(ballot=BALLOT_ZERO, state=state, base=state, wrote=False)
 
 
 # -- moves

@@ -71,6 +71,12 @@ def spill_oldest(row: RowKey) -> Ballot:
     return Ballot.unpack(bytes(255 - byte for byte in row[33:49]))
 
 
+def spill_ballot(row: RowKey) -> Ballot:
+    """Read from a spill register's name the ballot at which the move to it began."""
+    assert row[16:17] == _SPILL
+    return Ballot.unpack(row[49:SPILL_ROW_BYTES])
+
+
 def _spill_prefix(owner: RowKey) -> bytes:
     return bucket_of(owner) + _SPILL + blake2b(object_key(owner), digest_size=16).digest()
 

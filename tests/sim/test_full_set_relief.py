@@ -6,12 +6,16 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveUsage
-from cluster.errors import NotFoundError
+from cluster.errors import NotFoundError, UnavailableError
 from cluster.healing.full_sets import is_roomy
 from cluster.healing.settings import HealingSettings
+from cluster.metadata.table import Table
 from cluster.objects import moving
 from cluster.objects.model import PartChoice, Seal, Versioning
+from cluster.register.spill import MoveVersions
+from tests.objects.local_store import read_range
 from tests.sim.content import content, part_request, put_request
+from tests.sim.mutants import replaced
 from tests.sim.spread import Plan
 from tests.sim.test_data_sets import SIZE, bucket_in_the_first_set, fill_up, run
 from tests.sim.test_puts import holders
@@ -131,16 +135,46 @@ def test_old_versions_in_spill_registers_move_too():
     run(work, PLAN)
 
 
-def test_a_download_goes_on_when_its_object_has_moved():
+def test_versions_stay_readable_where_a_move_to_a_spill_register_was_interrupted():
+    def failing(commit):
+        async def fail_last_step(table, ref, mutation, **options):
+            if isinstance(mutation, MoveVersions):
+                raise UnavailableError("the node has died")
+            return await commit(table, ref, mutation, **options)
+
+        return fail_last_step
+
+    async def work(world):
+        store, bucket, key = await bucket_in_the_first_set(world)
+        world.nursery.start_soon(upkeep, world)
+        bucket, name = await store.set_versioning(bucket, Versioning.ENABLED), key()
+        with replaced(Table, "commit", failing):
+            requests = [put_request((number, 9000), Random(1)) for number in range(17)]
+            made = [await store.put(bucket, name, request) for request in requests]
+            await trio.sleep(1)
+        fill_up(world, 0)
+        await trio.sleep(60)
+        assert holders(world, made[0].parts[0], 0) == []
+        for number, version in enumerate(made):
+            found = await store.get(bucket, name, version.version_id)
+            assert await read_range(found, 0, 9000) == content((number, 9000))
+
+    run(work, PLAN)
+
+
+@pytest.mark.parametrize("newer_versions", [0, 17])
+def test_a_download_goes_on_when_its_object_has_moved(newer_versions):
     size = 12_000_000
 
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
         world.nursery.start_soon(upkeep, world)
-        name = key()
+        bucket, name = await store.set_versioning(bucket, Versioning.ENABLED), key()
         part = (await store.put(bucket, name, put_request((1, size), Random(1)))).parts[0]
         reader = await (await store.get(bucket, name)).open(0, size)
         data = b"".join(await reader.next())
+        for _ in range(newer_versions):  # with these, the version moves to a spill register
+            await store.put(bucket, name, put_request((2, 1), Random(1)))
         fill_up(world, 0)
         await trio.sleep(30)
         assert holders(world, part, 0) == []
