@@ -7,7 +7,7 @@ from cluster.errors import PreconditionError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Versioning
 from cluster.objects.put import committed_version
-from cluster.objects.spilled import change_version, start_move
+from cluster.objects.spilled import change_version, locate_version, start_move
 from cluster.register.mutations import (
     DeleteVersion,
     Precondition,
@@ -27,15 +27,19 @@ async def delete_key(
     version_id: bytes | None,
 ) -> Version | None:
     """See Objects.delete."""
+    ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
     try:
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
             return await _insert_marker(context, bucket, key, expect)
-        ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
         write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
         done = await context.quotas.commit(bucket, mutation, write)
     except PreconditionError as error:
         if not error.absent:
             raise
+        if version_id is not None:
+            _, state = await locate_version(context.table, ref, mutation.version_id)
+            if find_version(state, mutation.version_id) is not None:
+                raise PreconditionError("the current version is a delete marker") from None
         return None
     return removed_version(done, mutation.version_id)
 

@@ -182,6 +182,22 @@ async def test_preconditions_look_at_the_current_version(opening: Opening) -> No
         assert await content(store, bucket, b"key") == b"again"
 
 
+async def test_a_conditional_deletion_by_id_is_not_acknowledged_while_the_version_stays(
+    opening: Opening,
+) -> None:
+    async with opening() as store:
+        bucket = await store.create_bucket("bucket", "me", b"", ENABLED)
+        made = [await store.put(bucket, b"key", put_request(b"x")) for _ in range(4)]
+        await store.delete(bucket, b"key")  # the current version is a marker, so no ETag matches
+        expect = (ValidatorIn(validators=(made[0].validator,)),)
+        for version in made:
+            with pytest.raises(PreconditionError) as refused:
+                await store.delete(bucket, b"key", expect, version_id=version.version_id)
+            assert not refused.value.absent
+            await store.delete(bucket, b"key", version_id=version.version_id)
+            assert await store.delete(bucket, b"key", expect, version_id=version.version_id) is None
+
+
 async def test_a_deletion_of_a_key_that_never_was_inserts_a_marker(opening: Opening) -> None:
     async with opening() as store:
         bucket = await store.create_bucket("bucket", "me", b"")

@@ -8,7 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.errors import ExistsError, NotEmptyError, NotFoundError
+from cluster.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
 from cluster.ids import BucketId, DataId, UploadId
 from cluster.metadata.commit import refusal_error
 from cluster.objects.get import choose_version
@@ -238,6 +238,8 @@ class FakeObjects:
         base, now = self._state(bucket, key), self._now(bucket)
         refused = check_preconditions(expect, base)
         if refused is not None and refused.reason == "absent":
+            if version_id is not None and find_version(base, version_id or None) is not None:
+                raise PreconditionError
             return None
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
             marker = replace(
