@@ -21,12 +21,13 @@ from cluster.objects.model import (
     AttributesAre,
     Bucket,
     HeadIs,
+    HeadIsNot,
     Objects,
-    Precondition,
     Version,
     VersionEntry,
     VersionPlace,
 )
+from cluster.supervision import run_together
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     LifecycleRule,
@@ -157,9 +158,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 is_gone = await self._remove(bucket, key, version, is_current=is_current)
                 removed += is_gone  # not in one step: others count meanwhile
 
-        async with trio.open_nursery() as nursery:
-            for _ in range(min(_AT_A_TIME, len(doomed))):
-                nursery.start_soon(work)
+        await run_together(*[work] * min(_AT_A_TIME, len(doomed)))
         return removed
 
     async def _remove(
@@ -167,16 +166,17 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     ) -> bool:
         """Remove a version as a client would, unless it has changed since it was looked at."""
         version_id: bytes | None = version.version_id or NULL_VERSION
-        expect: Precondition = AttributesAre(stamp=version.stamp, attributes=version.attributes)
-        if is_current:
-            expect = HeadIs(stamp=version.stamp)
-            if not version.delete_marker:
-                version_id = None  # where versions are kept, it stays as an old one
+        expect = (
+            AttributesAre(stamp=version.stamp, attributes=version.attributes),
+            HeadIs(stamp=version.stamp) if is_current else HeadIsNot(stamp=version.stamp),
+        )
+        if is_current and not version.delete_marker:
+            version_id = None  # where versions are kept, it stays as an old one
         lock = decode(version.attributes).lock
         if version_id is not None and not may_remove(lock, self.now(), may_bypass=False):
             return False
         try:
-            await self.objects.delete(bucket, key, (expect,), version_id=version_id)
+            await self.objects.delete(bucket, key, expect, version_id=version_id)
         except PreconditionError:
             return False
         return True

@@ -12,6 +12,7 @@ from cluster.register.mutations import (
     Absent,
     AttributesAre,
     HeadIs,
+    HeadIsNot,
     ModifiedAt,
     Precondition,
     Present,
@@ -24,7 +25,7 @@ from cluster.register.records import Part, Upload, Version, VersionOutline
 _Blob = bytes | bytearray | memoryview
 
 __all__ = [  # S3 knows the store only through this module, also the types that are defined further down
-    "NULL_VERSION", "Absent", "AttributesAre", "Bucket", "Digest", "Entry", "HeadIs", "Listing", "ModifiedAt", "Object", "Objects", "Part", "PartChoice",
+    "NULL_VERSION", "Absent", "AttributesAre", "Bucket", "Digest", "Entry", "HeadIs", "HeadIsNot", "Listing", "ModifiedAt", "Object", "Objects", "Part", "PartChoice",
     "PartInfo", "Precondition", "Present", "PutRequest", "Quota", "Reader", "Seal", "SealParts", "SizeIs", "Source", "Upload", "UploadInfo",
     "ValidatorIn", "ValidatorNotIn", "Version", "VersionEntry", "VersionListing", "VersionOutline", "VersionPlace",
     "Versioning",
@@ -305,9 +306,10 @@ class Objects(Protocol):
 
         Without an id: removes the object, or inserts a marker in a bucket with versions.
 
-        `expect` is checked against the current version; where there is none the deletion succeeds in any case, as in
-        S3. Returns the marker that was inserted, or the version that was removed; None where nothing was removed, or
-        where a repeated proposal met its own effect. Raises PreconditionError, TooManyVersionsError.
+        `expect` is checked against the current version; where there is none the deletion succeeds, as in S3, unless it
+        names a version that exists. Returns the marker that was inserted, or the version that was removed; None where
+        nothing was removed, or where a repeated proposal met its own effect. Raises PreconditionError,
+        TooManyVersionsError.
         """
         ...
 

@@ -84,6 +84,12 @@ class HeadIs(_Data, frozen=True):
     stamp: Ballot | None
 
 
+class HeadIsNot(_Data, frozen=True):
+    """The version that was introduced at this ballot is not the newest one: it is noncurrent, or gone."""
+
+    stamp: Ballot
+
+
 class UploadOpen(_Data, frozen=True):
     """The upload has been neither completed nor aborted."""
 
@@ -107,6 +113,7 @@ Precondition: TypeAlias = (
     | ModifiedAt
     | AttributesAre
     | HeadIs
+    | HeadIsNot
     | UploadOpen
     | RoomForVersion
     | RoomForUpload
@@ -257,9 +264,9 @@ def _violation(condition: Precondition, base: KeyState) -> str | None:
         case AttributesAre(stamp=stamp, attributes=attributes):
             same = any(v.stamp == stamp and v.attributes == attributes for v in base.versions)
             return None if same else "changed"
-        case HeadIs(stamp=stamp):
-            head = base.head
-            return None if (head.stamp if head is not None else None) == stamp else "changed"
+        case HeadIs(stamp=stamp) | HeadIsNot(stamp=stamp):
+            is_head = (base.head.stamp if base.head is not None else None) == stamp
+            return None if is_head == isinstance(condition, HeadIs) else "changed"
         case UploadOpen(upload_id=upload_id):
             return None if find_upload(base, upload_id) is not None else "no-upload"
         case RoomForVersion() | RoomForUpload():

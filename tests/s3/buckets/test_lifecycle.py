@@ -230,18 +230,57 @@ async def test_an_object_that_is_replaced_while_it_expires_stays(autojump_clock)
     await client("PUT", "/bkt")
     await client("PUT", "/bkt", "lifecycle", body=document(rule()))
     await client("PUT", "/bkt/k", body=b"old")
+    assert await expire_after(client, lambda: client("PUT", "/bkt/k", body=b"new")) == []
+    assert (await client("GET", "/bkt/k")).body == b"new"
 
-    class Replacing(FakeObjects):
+
+async def expire_after(client, interference):
+    """Runs a round in which `interference` happens between the listing and each deletion. Returns the events."""
+
+    class Racing(FakeObjects):
         async def delete(self, bucket, key, expect=(), *, version_id=None):
-            await client("PUT", "/bkt/k", body=b"new")
+            await interference()
             return await client.objects.delete(bucket, key, expect, version_id=version_id)
 
-    racing = Replacing()
+    racing, events = Racing(), []
     racing.buckets, racing.rows = client.objects.buckets, client.objects.rows
-    events = []
     await expirer(racing, START_MS / 1000 + 9 * DAY_SECONDS, events).run_once()
-    assert events == []
-    assert (await client("GET", "/bkt/k")).body == b"new"
+    return events
+
+
+async def test_an_old_version_that_is_restored_while_it_expires_stays(autojump_clock):
+    client = Client()
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "versioning", body=configuration("Enabled"))
+    await client("PUT", "/bkt", "lifecycle", body=document(rule(OLD.format(""))))
+    await client("PUT", "/bkt/k", body=b"old")
+    marker = (await client("DELETE", "/bkt/k")).headers["x-amz-version-id"]
+    assert (
+        await expire_after(client, lambda: client("DELETE", "/bkt/k", f"versionId={marker}")) == []
+    )
+    assert (await client("GET", "/bkt/k")).body == b"old"
+
+
+async def test_an_object_that_loses_its_tag_while_it_expires_stays(autojump_clock):
+    client = Client()
+    await client("PUT", "/bkt")
+    about = "<Filter><Tag><Key>tmp</Key><Value>yes</Value></Tag></Filter>"
+    await client("PUT", "/bkt", "lifecycle", body=document(rule(about=about)))
+    await client("PUT", "/bkt/k", body=b"kept", headers={"x-amz-tagging": "tmp=yes"})
+    assert await expire_after(client, lambda: client("DELETE", "/bkt/k", "tagging")) == []
+    assert (await client("GET", "/bkt/k")).body == b"kept"
+
+
+async def test_a_deletion_that_fails_ends_the_round_of_its_bucket_only(autojump_clock):
+    client = Client()
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "lifecycle", body=document(rule()))
+    await client("PUT", "/bkt/k")
+
+    async def fail():
+        raise UnavailableError("no quorum")
+
+    assert await expire_after(client, fail) == [ExpiryFailed(bucket="bkt", reason="no quorum")]
 
 
 async def test_a_round_has_every_bucket_counted(autojump_clock):
