@@ -53,6 +53,10 @@ class Log:
         else:
             self.line(str(event))
 
+    def configure(self, *, as_json: bool, requests: str) -> None:
+        """Changes the settings for the lines that follow."""
+        self._json, self._requests = as_json, requests
+
     def line(self, what: str, /, **facts: Any) -> None:
         """Writes one line. In text a `trace` follows on indented lines."""
         self._lines.put(self._text(what, facts))

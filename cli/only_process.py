@@ -5,13 +5,14 @@ from collections.abc import Callable, Sequence
 
 import trio
 
+from cluster.config import Config
 from cluster.core import Core
 from cluster.drives.rows.write_counts import WriteCounts
 from cluster.ids import NodeId
+from cluster.listening import open_listeners
 from cluster.node import Node
 from cluster.runtime import Runtime
 from s3.http.handover import Handover
-from s3.http.server import open_listeners
 
 FindHosts = Callable[..., frozenset[NodeId]]  # see ObjectStore.find_hosts
 
@@ -29,6 +30,10 @@ class OnlyProcess:
     def node_process(self) -> int:
         """The process that operators end to stop the node."""
         return os.getpid()
+
+    def configure(self, config: Config) -> Config:
+        """Derives the settings of this process from those of the node."""
+        return config
 
     async def listen(self, address: tuple[str, int]) -> Sequence[trio.SocketListener]:
         """Returns the listeners of the S3 port. Raises OSError."""
@@ -59,4 +64,6 @@ async def open_port(address: tuple[str, int]) -> Sequence[trio.SocketListener]:
         return await open_listeners(host, port)
     except OSError as error:
         why = error.strerror or str(error)
-        raise OSError(f"cannot listen at {host}, port {port} (node.listen): {why}") from error
+        raise OSError(
+            f"cannot listen at {host or 'all addresses'}, port {port} (node.listen): {why}"
+        ) from error

@@ -24,7 +24,8 @@ def main() -> int:
         for number in range(NODES)
     ]
     _FOLDER.mkdir(mode=0o700, exist_ok=True)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
+        signal.signal(number, signal.default_int_handler)
     try:
         print(f"starting {NODES} nodes; their logs are {_FOLDER}/node*/log", flush=True)
         start_cluster(nodes)

@@ -28,7 +28,8 @@ def main() -> int:
     if not state.exists() and usable_cores() <= _FEW_CORES:
         os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
-    signal.signal(signal.SIGTERM, lambda *_: node.terminate())
+    for number in (signal.SIGTERM, signal.SIGHUP):  # the node itself outlives its terminal
+        signal.signal(number, lambda *_: node.terminate())
     deadline = time.monotonic() + _START_SECONDS
     while not (endpoint := _find_endpoint(state, node.pid)):
         if node.poll() is not None or time.monotonic() > deadline:

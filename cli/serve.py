@@ -27,17 +27,20 @@ from cli.machine import (
     wake_threads_gently,
 )
 from cli.only_process import OnlyProcess
+from cli.reloading import LiveConfig, receiving_sighup
+from cli.systemd import ServiceManager
 from cluster.access.resolve import Holder
 from cluster.config import Config, expand_drives
 from cluster.index_renewal import IndexRenewal
 from cluster.joining.admission import StartOptions
+from cluster.listening import bound_port
 from cluster.node import Node, find_state_folder, open_node
 from cluster.state_folder import ENDPOINT_FILE, SOCKET
 from cluster.supervision import keep_all_running
 from s3.errors import S3Error
 from s3.expirer import Expirer, ExpirySettings
 from s3.gateway import Gateway, GatewaySettings
-from s3.http.server import HttpServer, ServerSettings, bound_port
+from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
 from s3.messages import Handler
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
@@ -53,24 +56,44 @@ _DRIVES_SECONDS = 20.0  # to close the drives, once the requests are through
 
 
 async def serve(
-    config: Config, options: StartOptions | None = None, process: OnlyProcess | None = None
+    settings: LiveConfig, options: StartOptions | None = None, process: OnlyProcess | None = None
 ) -> None:
-    """Runs a node until SIGINT or SIGTERM. Raises ConfigError, QuorumError, OSError (the address is taken).
+    """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
 
     `process`: this one among the workers of the node; None: it has no others.
+    Raises ConfigError, QuorumError, OSError (the address is taken).
     """
     os.umask(0o077)  # small objects lie in the index in the clear
     wake_threads_gently()
     allow_many_files()
     options = options if options is not None else StartOptions()
-    process, as_json = process or OnlyProcess(), config.log_format == "json"
+    config, process = settings.current, process or OnlyProcess()
+    as_json = config.log_format == "json"
     with open_log(as_json=as_json, requests=config.log_requests, worker=process.number) as log:
-        with trio.open_signal_receiver(*_STOP_SIGNALS) as signals, ExitStack() as stopping:
+        with (
+            trio.open_signal_receiver(*_STOP_SIGNALS) as signals,
+            receiving_sighup() as sighups,
+            ExitStack() as stopping,
+        ):
             async with trio.open_nursery() as nursery:
-                running = _Running(config, log, stopping, process)
+                running = _Running(process.configure(config), log, stopping, process)
                 nursery.start_soon(running.stop_at, signals)
+                services: dict[str, Callable[[], Awaitable[None]]] = {
+                    "reloads": functools.partial(running.reload_at, sighups, settings),
+                    "reports to systemd": running.report_to_systemd,
+                }
+                nursery.start_soon(keep_all_running, services, log)
                 await running.run(options)
                 nursery.cancel_scope.cancel()
+
+
+@attrs.frozen(kw_only=True)
+class _FrontEnd:
+    """What serves the S3 clients of an open node."""
+
+    node: Node
+    gateway: Gateway
+    server: HttpServer
 
 
 class _Running:
@@ -82,11 +105,41 @@ class _Running:
         self._state = find_state_folder(config, expand_drives(config.drives))
         self._starting, self._adding = trio.CancelScope(), trio.CancelScope()
         self._servers: list[HttpServer] = []
+        self._certificate: Certificate | None = None
+        self._front_end: _FrontEnd | None = None
+        self._most_connections = config.max_connections  # that the limit of open files allows
+        self._systemd = ServiceManager(os.environ if process.speaks else {})
+        self._stage = "starting"  # while the node accepts no clients; empty otherwise
+
+    async def report_to_systemd(self) -> None:
+        """Keeps systemd informed, until cancelled."""
+        await self._systemd.follow(self._readiness)
+
+    async def _readiness(self) -> tuple[bool, str]:
+        if self._stage or self._front_end is None:
+            return False, self._stage
+        return await self._front_end.node.ready()
+
+    async def reload_at(self, sighups: AsyncIterator[int], settings: LiveConfig) -> None:
+        """Reloads the settings and the certificate at each signal."""
+        async for _ in sighups:
+            outcome = await trio.to_thread.run_sync(settings.reload, abandon_on_cancel=True)
+            config = self._config = self._process.configure(settings.current)
+            self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+            if self._front_end is not None:
+                self._front_end.gateway.configure(_gateway_settings(config))
+                self._front_end.server.configure(self._server_settings())
+            if self._certificate is not None:
+                await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
+            if self._process.speaks:
+                self._log(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
         """Stops the node at the first signal, after it has answered the requests in flight."""
         async for number in signals:
             self._say("stopping", signal=signal.Signals(number).name)
+            self._stage = "stopping"
+            self._systemd.report_stopping()
             root = trio.lowlevel.current_root_task()
             assert root is not None
             give_up = functools.partial(_give_up, self._log, root)
@@ -102,27 +155,17 @@ class _Running:
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
         config, machine, log, process = self._config, self._machine, self._log, self._process
-        certificate = None
         if config.tls_certificate:
-            certificate = Certificate(
+            self._certificate = Certificate(
                 Path(config.tls_certificate), Path(config.tls_key), log, machine.now
             )
         options = attrs.evolve(options, lobby=self._open_lobby)
         with self._starting:
             async with open_node(config, machine, os.environ, options, process.writes) as node:
                 listeners = await process.listen(config.address)
-                settings = _settings(config, files_for_clients(len(node.drives)))
-                if settings.max_connections < config.max_connections:
-                    log.line(
-                        "few_connections", most=settings.max_connections,
-                        reason="raise the hard limit of open files (ulimit -Hn, LimitNOFILE)",
-                    )  # fmt: skip
-                gateway = _gateway(config, node, machine, log)
                 admin = self._admin_server(admin_socket.AdminHandler(node, log))
-                handover = process.open_handover(node.store.find_hosts)
-                s3_server = HttpServer(
-                    gateway, settings, emit=log, certificate=certificate, handover=handover
-                )
+                self._front_end = self._open_front_end(node)
+                s3_server = self._front_end.server
                 self._servers = [s3_server, admin]
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine, log).run,
@@ -149,11 +192,34 @@ class _Running:
         for name in (ENDPOINT_FILE, SOCKET):
             (self._state / name).unlink(missing_ok=True)
 
+    def _open_front_end(self, node: Node) -> _FrontEnd:
+        self._most_connections = files_for_clients(len(node.drives))
+        gateway = _gateway(self._config, node, self._machine, self._log)
+        server = HttpServer(
+            gateway, self._server_settings(), emit=self._log, certificate=self._certificate,
+            handover=self._process.open_handover(node.store.find_hosts),
+        )  # fmt: skip
+        return _FrontEnd(node=node, gateway=gateway, server=server)
+
+    def _server_settings(self) -> ServerSettings:
+        config, most = self._config, self._most_connections
+        if most < config.max_connections:
+            reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
+            self._log.line("few_connections", most=most, reason=reason)
+        return ServerSettings(
+            max_connections=min(config.max_connections, most),
+            max_connections_per_address=config.max_connections_per_address,
+            head_seconds=config.head_seconds,
+            idle_seconds=config.idle_seconds,
+            stop_seconds=config.stop_seconds,
+        )
+
     def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:
         """Tells operators and the node's first process that this one serves clients."""
         process = self._process
         endpoint = _write_endpoint(self._config, self._state, listeners, process.node_process)
         process.note_start()
+        self._stage = ""
         self._say(
             "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives), workers=process.workers
         )  # fmt: skip
@@ -183,7 +249,10 @@ class _Running:
         server = self._admin_server(admin_socket.LobbyHandler(desk))
         async with trio.open_nursery() as nursery:
             await nursery.start(server.serve, [await admin_socket.listen(self._state)])
+            self._stage = "waiting for the other nodes: make their token with `storectl node token`"
+            self._systemd.report_waiting(self._stage)
             yield
+            self._stage = "starting"
             nursery.cancel_scope.cancel()
 
     def _admin_server(self, handler: Handler) -> HttpServer:
@@ -236,12 +305,7 @@ def _gateway(config: Config, node: Node, machine: Machine, log: Log) -> Gateway:
             data_keys=node.core.data_keys,
             has_account=node.directory.has_account,
         ),
-        settings=GatewaySettings(
-            region=config.region,
-            signature_v2=config.signature_v2,
-            base_domains=config.domains,
-            limits=_limits(config),
-        ),
+        settings=_gateway_settings(config),
         credentials=_NodeCredentials(node),
         ready=node.ready,
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
@@ -253,11 +317,16 @@ def _scheme(config: Config) -> str:
     return "https" if config.tls_certificate else "http"
 
 
-def _limits(config: Config) -> RateLimits:
-    return RateLimits(
-        address=RateLimit(config.requests_per_address),
-        access_key=RateLimit(config.requests_per_key),
-        bucket=RateLimit(config.requests_per_bucket),
+def _gateway_settings(config: Config) -> GatewaySettings:
+    return GatewaySettings(
+        region=config.region,
+        signature_v2=config.signature_v2,
+        base_domains=config.domains,
+        limits=RateLimits(
+            address=RateLimit(config.requests_per_address),
+            access_key=RateLimit(config.requests_per_key),
+            bucket=RateLimit(config.requests_per_bucket),
+        ),
     )
 
 
@@ -275,22 +344,12 @@ def _expirer(config: Config, node: Node, machine: Machine, log: Log) -> Expirer:
     )
 
 
-def _settings(config: Config, most: int) -> ServerSettings:
-    return ServerSettings(
-        max_connections=min(config.max_connections, most),
-        max_connections_per_address=config.max_connections_per_address,
-        head_seconds=config.head_seconds,
-        idle_seconds=config.idle_seconds,
-        stop_seconds=config.stop_seconds,
-    )
-
-
 def _write_endpoint(
     config: Config, state: Path, listeners: Sequence[trio.SocketListener], process: int
 ) -> str:
     """Writes STATE/endpoint.json in one step, and returns the S3 endpoint. `process`: the one that runs the node."""
     host, _ = config.address
-    shown = "127.0.0.1" if host in {"0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
+    shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
     endpoint = (
         f"{_scheme(config)}://{f'[{shown}]' if ':' in shown else shown}:{bound_port(listeners)}"
     )

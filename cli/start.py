@@ -3,6 +3,7 @@
 import os
 import sys
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from cli.failures import exit_on_error
 from cli.log import open_log
 from cli.machine import MonotonicClock, hold_standard_streams, share_heaps
 from cli.permissions import check_user, protect_secrets
+from cli.reloading import LiveConfig, defer_sighup
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
 from cluster.errors import ConfigError
@@ -34,11 +36,13 @@ def start_node(
     token_file: Path | None,
 ) -> None:
     """Runs a node until it is stopped."""
+    defer_sighup()
     hold_standard_streams()
     share_heaps()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file)
-        config = load_config(config_file, os.environ, flags)
+        settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
+        config = settings.current
         drives = expand_drives(config.drives)
         state = find_state_folder(config, drives)
         check_user(state, drives, allow_root=config.allow_root)
@@ -49,8 +53,8 @@ def start_node(
         if workers > 1:
             from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
 
-            sys.exit(run_workers(config, options, state, workers))
-        trio.run(serve, config, options, clock=MonotonicClock())
+            sys.exit(run_workers(settings, options, state, workers))
+        trio.run(serve, settings, options, clock=MonotonicClock())
 
 
 def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:

@@ -22,7 +22,9 @@ from cli.options import CONFIG_FILE, STATE
     "--name", help="What the status, the log and commands call this node. Default: the host name."
 )
 @click.option(
-    "--listen", metavar="HOST:PORT", help="Address of the S3 listener; port 0 takes a free one."
+    "--listen",
+    metavar="HOST:PORT",
+    help="Address of the S3 listener. :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one.",
 )
 @click.option(
     "--peer-listen", metavar="HOST:PORT", help="Address for the other nodes, UDP and TCP."

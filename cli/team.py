@@ -9,15 +9,17 @@ import mmap
 import os
 import socket
 from collections.abc import Sequence
+from pathlib import Path
 
 import trio
 
 from cli.only_process import FindHosts, OnlyProcess
+from cli.reloading import LiveConfig
 from cluster.config import Config
 from cluster.core import Core
 from cluster.drives.rows.write_counts import count_writes
 from cluster.ids import NodeId
-from cluster.joining.workers import admit_workers
+from cluster.joining.workers import admit_workers, configure_worker
 from cluster.node import Node
 from cluster.runtime import Runtime
 from s3.http.handover import Handover
@@ -40,13 +42,14 @@ class Team:
 
     def __init__(
         self,
-        configs: Sequence[Config],
+        settings: LiveConfig,
+        state: Path,
         nodes: Sequence[NodeId],
         listeners: Sequence[trio.SocketListener],
     ) -> None:
         """`listeners`: of the S3 port. Any worker may accept a client."""
-        self.configs, self.nodes, self.listeners = configs, nodes, listeners
-        self.writes = count_writes(nodes, board_bytes=configs[0].row_cache_mib << 20)
+        self.settings, self.state, self.nodes, self.listeners = settings, state, nodes, listeners
+        self.writes = count_writes(nodes, board_bytes=settings.current.row_cache_mib << 20)
         # Of each worker: where it takes clients, and where the others hand them on to it.
         self.channels = [socket.socketpair(type=socket.SOCK_SEQPACKET) for _ in nodes]
         self.stops = mmap.mmap(-1, 1)  # not zero: all workers stop, not one alone
@@ -66,7 +69,8 @@ class Worker(OnlyProcess):
 
     def __init__(self, team: Team, index: int) -> None:
         super().__init__()
-        self.team, self.index, self.config = team, index, team.configs[index]
+        self.team, self.index = team, index
+        self.config = self.configure(team.settings.current)  # at its start
         self.number, self.workers, self.speaks = index, len(team.nodes), index == 0
         self.writes = team.writes.of(index)
 
@@ -74,6 +78,10 @@ class Worker(OnlyProcess):
     def node_process(self) -> int:
         """See OnlyProcess."""
         return os.getppid()
+
+    def configure(self, config: Config) -> Config:
+        """See OnlyProcess."""
+        return configure_worker(config, self.team.state, self.index, self.team.nodes)
 
     async def listen(self, address: tuple[str, int]) -> Sequence[trio.SocketListener]:
         """See OnlyProcess."""

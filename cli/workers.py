@@ -16,36 +16,39 @@ from cli.failures import exit_on_error
 from cli.log import open_log
 from cli.machine import Machine, MonotonicClock, lengthen_time_slice
 from cli.only_process import open_port
+from cli.reloading import LiveConfig, defer_sighup
 from cli.serve import serve
 from cli.team import Team, Worker, WorkerStage
-from cluster.config import Config, expand_drives
+from cluster.config import expand_drives
 from cluster.joining.admission import StartOptions
 from cluster.joining.worker_parts import with_addresses
-from cluster.joining.workers import configure_worker, is_admitted, prepare_workers
+from cluster.joining.workers import is_admitted, prepare_workers
 from cluster.state_folder import SOCKETS, StateFolder
 
-_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGCHLD})
+_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
 _PR_SET_PDEATHSIG = 1  # <linux/prctl.h>
 _FIRST_LOOK_SECONDS, _LOOK_SECONDS = 0.05, 1.0  # between two looks whether a worker may start
 _PAUSE_SECONDS = 1.0  # before the next start of a worker that died while it started
 
 
-def run_workers(config: Config, options: StartOptions, state: Path, workers: int) -> int:
+def run_workers(settings: LiveConfig, options: StartOptions, state: Path, workers: int) -> int:
     """Runs the node until it is stopped. Returns its exit status. Raises ConfigError, OSError."""
-    with_addresses(config, workers - 1)  # refuses a port that has too few above it
+    with_addresses(settings.current, workers - 1)  # refuses a port that has too few above it
     # The directory must be this user's alone. Since the last start, Kubernetes may have changed its mode or our user.
     shutil.rmtree(state / SOCKETS, ignore_errors=True)
-    team = trio.run(_open_team, config, options, state, workers)
+    team = trio.run(_open_team, settings, options, state, workers)
     return _Supervisor(team, options).run()
 
 
-async def _open_team(config: Config, options: StartOptions, state: Path, workers: int) -> Team:
+async def _open_team(
+    settings: LiveConfig, options: StartOptions, state: Path, workers: int
+) -> Team:
+    config = settings.current
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         machine, listeners = Machine(log), await open_port(config.address)
         prepare = partial(prepare_workers, config, state, workers, options, machine)
         nodes = await machine.offload_io(prepare)
-        configs = [configure_worker(config, state, worker, nodes) for worker in range(workers)]
-        return Team(configs, nodes, listeners)
+        return Team(settings, state, nodes, listeners)
 
 
 class _Supervisor:
@@ -63,8 +66,11 @@ class _Supervisor:
         for worker in range(len(self._team.nodes)):
             self._start(worker)
         while self._running:
-            if os.read(signals, 1)[0] == signal.SIGCHLD:
+            number = os.read(signals, 1)[0]
+            if number == signal.SIGCHLD:
                 self._collect()
+            elif number == signal.SIGHUP:
+                self._reload()
             else:
                 self._stop()
         return self._status
@@ -72,6 +78,11 @@ class _Supervisor:
     def _start(self, worker: int, pause: float = 0.0) -> None:
         pid = _fork(partial(_work, self._options, Worker(self._team, worker), pause))
         self._running[pid] = worker
+
+    def _reload(self) -> None:
+        self._team.settings.reload()  # for workers that start later; the first worker logs the outcome
+        for pid in self._running:
+            os.kill(pid, signal.SIGHUP)
 
     def _stop(self) -> None:
         if not self._is_stopping:
@@ -100,7 +111,7 @@ class _Supervisor:
                 self._start(worker, 0.0 if had_started else _PAUSE_SECONDS)
 
     def _tell_of_death(self, worker: int, status: int) -> None:
-        as_json = self._team.configs[0].log_format == "json"
+        as_json = self._team.settings.current.log_format == "json"
         with open_log(as_json=as_json, requests="none", worker=worker) as log:
             reason = f"signal {-status}" if status < 0 else f"exit status {status}"
             log.line("worker_replaced", reason=reason)
@@ -121,7 +132,7 @@ def _work(options: StartOptions, worker: Worker, pause: float) -> None:
         while worker.index and not is_admitted(state, drives):  # the first may wait for other nodes
             await trio.sleep(look)
             look = min(2 * look, _LOOK_SECONDS)
-        await serve(config, options, worker)
+        await serve(worker.team.settings, options, worker)
 
     with exit_on_error():
         trio.run(work, clock=MonotonicClock())
@@ -154,7 +165,8 @@ def _fork(work: Callable[[], None]) -> int:
         signal.set_wakeup_fd(-1)
         for number in _SIGNALS:
             signal.signal(number, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+        defer_sighup()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS - {signal.SIGHUP})
         if os.getppid() == parent:
             work()
             status = 0

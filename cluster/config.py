@@ -19,11 +19,17 @@ ENVIRONMENT_PREFIX = "STORECTL_"
 WORKER_PREFIX = "worker"
 BUFFERS_MIB = 64  # of a worker, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
+# The beginnings of the names of the settings that a running node takes over at SIGHUP.
+_RELOADABLE = (
+    "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
+    "s3.signature_v2", "s3.stop_seconds", "s3.tls_",
+)  # fmt: skip
 
 
 def _setting(name: str, default: Any, text: str, *, least: float = 0, most: float = 1e9) -> Any:
     """A field of Config. `least` and `most` bound a number."""
-    metadata = {"name": name, "text": text, "least": least, "most": most}
+    reloads = name.startswith(_RELOADABLE)
+    metadata = {"name": name, "text": text, "least": least, "most": most, "reloads": reloads}
     return attrs.field(default=default, metadata=metadata)
 
 
@@ -40,7 +46,9 @@ class Config:
         "what the status, the log and commands call this node; empty: the host name",
     )
     listen: str = _setting(
-        "node.listen", "127.0.0.1:9000", "address of the S3 listener; port 0 takes a free one"
+        "node.listen",
+        "127.0.0.1:9000",
+        "address of the S3 listener; :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one",
     )
     peer_listen: str = _setting(
         "node.peer_listen",
@@ -211,9 +219,8 @@ class Config:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port of `listen`. Raises ConfigError."""
-        host, port = _split_address("node.listen", self.listen)
-        return host or "0.0.0.0", port  # noqa: S104 - ":9000" asks for all addresses
+        """Host and port of `listen`; an empty host stands for all addresses. Raises ConfigError."""
+        return _split_address("node.listen", self.listen)
 
 
 def _split_address(name: str, text: str) -> tuple[str, int]:
@@ -290,7 +297,11 @@ def _from_text(name: str, kind: Any, text: str) -> Any:
 def describe_settings() -> list[tuple[str, str, str]]:
     """(name, default, description) of every setting."""
     return [
-        (field.metadata["name"], str(field.default), field.metadata["text"])
+        (
+            field.metadata["name"],
+            str(field.default),
+            field.metadata["text"] + (" (reloadable)" if field.metadata["reloads"] else ""),
+        )
         for field in attrs.fields(Config)
     ]
 

@@ -14,6 +14,7 @@
 x-node: &node
   image: storectl
   restart: unless-stopped
+  environment: {STORECTL_NODE_PEER_LISTEN: ":4000"}
   stop_grace_period: 60s
   ulimits: {nofile: 1048576}
   read_only: true

@@ -99,6 +99,10 @@ class Gateway:
         self._emit = emit
         self._operations = operations
 
+    def configure(self, settings: GatewaySettings) -> None:
+        """Replaces the settings for the requests that follow."""
+        self._settings = settings
+
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """See s3.messages.Handler."""
         began = self._context.now()

@@ -71,7 +71,8 @@ def chaos(
         fail(f"no fault {unknown[0]!r}: there are {', '.join(SCENARIOS)}", exits.USAGE)
     seed = seed if seed is not None else random.SystemRandom().randrange(1_000_000)
     root = Path(tempfile.mkdtemp(prefix="storectl-chaos-"))
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
+        signal.signal(number, signal.default_int_handler)
     print(f"seed {seed}; the store lies in {root}", file=sys.stderr)
     is_good = False
     try:

@@ -8,6 +8,7 @@ import trio
 from cluster.config import Config
 from cluster.errors import ConfigError
 from cluster.joining.messages import JoinError
+from cluster.listening import bound_port, open_listeners
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 
@@ -33,7 +34,7 @@ async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator
     """Listens at the node's address, and tells every caller the node's key. Gives the port. Raises ConfigError."""
     host, port = split_address(listen)
     try:
-        listeners = await trio.open_tcp_listeners(port, host=host or None)
+        listeners = await open_listeners(host, port)
     except OSError as error:
         raise ConfigError(
             f"cannot listen for peers at {listen} (node.peer_listen): {error}"
@@ -47,7 +48,7 @@ async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator
 
     async with trio.open_nursery() as nursery:
         await nursery.start(trio.serve_listeners, answer, listeners)
-        yield int(listeners[0].socket.getsockname()[1])
+        yield bound_port(listeners)
         nursery.cancel_scope.cancel()
 
 

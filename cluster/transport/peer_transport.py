@@ -218,9 +218,13 @@ class PeerTransport:
         services: dict[str, Callable[[], Awaitable[object]]] = {"heartbeat": self._beat}
         if network is not None:
             serve_tcp = self._alone(reception.serve_tcp)
-            self._quic = QuicListener(network.udp, self._keyring.engine, rng, reception.accept_quic)
-            services["QUIC"] = self._quic.run
-            services["TCP"] = partial(trio.serve_listeners, serve_tcp, [network.tcp])
+            self._quic = [
+                QuicListener(udp, self._keyring.engine, rng, reception.accept_quic)
+                for udp in network.udp
+            ]
+            for udp, listener in zip(network.udp, self._quic, strict=True):
+                services[f"QUIC at {join_address(*udp.address)}"] = listener.run
+            services["TCP"] = partial(trio.serve_listeners, serve_tcp, network.tcp)
         if sockets.unix is not None:
             serve_unix = self._alone(reception.serve_unix)
             services["unix sockets"] = partial(trio.serve_listeners, serve_unix, [sockets.unix])
@@ -269,7 +273,7 @@ async def open_peer_transport(
                 keyring, nursery, runtime.emit, address_of=address_of, is_member=is_member, settings=settings,
             )  # fmt: skip
             if sockets.network is not None:
-                transport.address = join_address(*sockets.network.udp.address)
+                transport.address = join_address(*sockets.network.udp[0].address)
             nursery.start_soon(transport.run, sockets, runtime.rng)
             try:
                 yield transport

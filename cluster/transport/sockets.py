@@ -1,7 +1,6 @@
 """Opens the sockets where a node listens for its peers: UDP and TCP with one port, a unix socket, or both."""
 
 import errno
-import socket
 from pathlib import Path
 from typing import Self
 
@@ -9,6 +8,7 @@ import msgspec
 import trio
 
 from cluster.errors import ConfigError
+from cluster.listening import open_listeners
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName
@@ -19,15 +19,17 @@ _PORT_TRIES = 20  # for a port that is free for both
 
 
 class NetworkSockets(msgspec.Struct, frozen=True):
-    """The sockets for UDP and TCP, which have one port."""
+    """The sockets for UDP and TCP: one of each for every local address. All have the same port."""
 
-    udp: UdpSocket
-    tcp: trio.SocketListener
+    udp: list[UdpSocket]
+    tcp: list[trio.SocketListener]
 
     def close(self) -> None:
-        """Closes both."""
-        self.udp.close()
-        self.tcp.socket.close()
+        """Closes all of them."""
+        for udp in self.udp:
+            udp.close()
+        for listener in self.tcp:
+            listener.socket.close()
 
 
 class Sockets(msgspec.Struct, frozen=True):
@@ -70,16 +72,14 @@ async def _bind(address: str) -> NetworkSockets:
     try:
         host, port = split_address(address)
         for _ in range(_PORT_TRIES):
-            found = await trio.socket.getaddrinfo(
-                host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-            )
-            family, *_, place = found[0]
-            (tcp,) = await trio.open_tcp_listeners(port, host=str(place[0]))
-            free = tcp.socket.getsockname()[1]
+            network = NetworkSockets([], await open_listeners(host, port))
             try:
-                return NetworkSockets(UdpSocket(family, bind=(str(place[0]), free)), tcp)
+                for listener in network.tcp:
+                    place = listener.socket.getsockname()
+                    network.udp.append(UdpSocket(listener.socket.family, bind=place[:2]))
+                return network
             except OSError as error:
-                await tcp.aclose()
+                network.close()
                 if port or error.errno != errno.EADDRINUSE:
                     raise
     except (OSError, PeerDownError) as error:

@@ -99,6 +99,10 @@ class HttpServer:
                 )
             nursery.cancel_scope.cancel()
 
+    def configure(self, settings: ServerSettings) -> None:
+        """Replaces the limits. Connections beyond a lowered limit of their number stay open."""
+        self._settings = settings
+
     def stop(self) -> None:
         """Accepts no more connections, closes idle ones, and lets requests in flight finish."""
         self._accepting.cancel()
@@ -234,12 +238,11 @@ class HttpServer:
         sock.close()
 
     async def _sweep(self) -> None:
-        settings = self._settings
         while True:
             if not self._connections:
                 await self._no_clients.park()
-            await trio.sleep(settings.sweep_seconds)
-            now = trio.current_time()
+            await trio.sleep(self._settings.sweep_seconds)
+            settings, now = self._settings, trio.current_time()
             if self._refused:
                 self._emit(ConnectionsRefused(self._refused, open=len(self._connections)))
                 self._refused = 0
@@ -262,13 +265,3 @@ def _peer(sock: trio.socket.SocketType) -> str:
         return str(sock.getpeername()[0])
     except OSError:
         return "gone"
-
-
-async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio.SocketListener]:
-    """Opens TCP listeners. Port 0 takes a free port. Raises OSError."""
-    return await trio.open_tcp_listeners(port, host=host, backlog=backlog)
-
-
-def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
-    """Returns the port of the first listener."""
-    return int(listeners[0].socket.getsockname()[1])

@@ -67,7 +67,8 @@ class Certificate:
         """`now`: seconds since 1970. Raises ConfigError for files that cannot be used."""
         self._certificate, self._key = certificate, key
         self._emit, self._now = emit, now
-        self._seen = self._stamp()
+        self._reading = trio.Lock()
+        self._seen: tuple[tuple[int, int, int], ...] | None = self._stamp()
         self._loaded = self._load()
 
     @property
@@ -85,6 +86,13 @@ class Certificate:
                 warned = today.date()
                 self._emit(CertificateExpires(str(self._certificate), left))
             await trio.sleep(_LOOK_SECONDS)
+            async with self._reading:
+                await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
+
+    async def reload(self, certificate: Path, key: Path) -> None:
+        """Reads these files now, and watches them from now on. If they cannot be used, the former certificate stays."""
+        async with self._reading:
+            self._certificate, self._key, self._seen = certificate, key, None
             await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
 
     def _refresh(self) -> None:

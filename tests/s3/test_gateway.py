@@ -17,8 +17,9 @@ from cluster.errors import (
     StorageFullError,
     SupersededError,
 )
+from cluster.listening import bound_port, open_listeners
 from s3.gateway import Answered, Failure, Gateway, GatewaySettings
-from s3.http.server import HttpServer, bound_port, open_listeners
+from s3.http.server import HttpServer
 from s3.messages import Headers, RequestHead, Response
 from s3.ops import HANDLERS
 from s3.policies.language import EVERYTHING, Grants, grants_of

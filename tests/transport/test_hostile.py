@@ -118,7 +118,7 @@ async def test_datagrams_of_strangers_do_no_harm(engine):
                     if number % 50 == 0:
                         await trio.lowlevel.checkpoint()
             assert await ask(one, TWO, Traffic.SHARDS) == b"hello"
-            listener = two._quic
+            (listener,) = two._quic
             assert len(listener._links) <= MAX_UNPROVEN + 2
             await wait_until(lambda: len(listener._links) <= 1)
             assert len(listener._by_id) < 20

@@ -10,6 +10,7 @@ import trio
 from hypothesis import given, strategies as st
 
 from cluster.errors import UnavailableError
+from cluster.listening import bound_port, open_listeners
 from cluster.supervision import TaskFailed
 from s3.http.connection import ResponseBroken, parse_head
 from s3.http.guard import HeadError, check_head
@@ -18,8 +19,6 @@ from s3.http.server import (
     ConnectionsRefused,
     HttpServer,
     ServerSettings,
-    bound_port,
-    open_listeners,
 )
 from s3.messages import Response
 from tests.waiting import until

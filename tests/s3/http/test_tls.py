@@ -14,8 +14,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from cluster.errors import ConfigError
+from cluster.listening import bound_port, open_listeners
 from cluster.supervision import TaskFailed
-from s3.http.server import HttpServer, ServerSettings, bound_port, open_listeners
+from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate, CertificateExpires, CertificateRead, CertificateRefused
 from s3.messages import Response
 

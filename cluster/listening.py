@@ -1,0 +1,73 @@
+"""Opens TCP listeners for a HOST:PORT setting, over IPv4 and IPv6 at once."""
+
+import errno
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+import trio
+
+_PORT_TRIES = 20  # to find a port that is free at every address
+_NO_SUCH_FAMILY = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
+
+
+async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio.SocketListener]:
+    """Opens one listener for each address of `host`, all with the same port.
+
+    Each family has a socket of its own, so that IPv4 clients never appear under IPv4-mapped addresses (RFC 4291,
+    2.5.5.2), which the address conditions of policies would not match.
+
+    Args:
+        host: A name or an address. "" and "::" stand for all addresses of both families, "0.0.0.0" for those of IPv4.
+            An address that this machine lacks, for example because IPv6 is turned off, is left out.
+        port: 0 takes a free port.
+        backlog: How many connections may wait to be accepted.
+
+    Raises:
+        OSError: The port is in use, or none of the addresses can be used.
+    """
+    found = await trio.socket.getaddrinfo(
+        None if host in {"", "::"} else host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+    )
+    addresses = list(dict.fromkeys(_numeric_host(place) for *_, place in found))
+    for _ in range(0 if port else _PORT_TRIES):
+        try:
+            return await _open_each(addresses, port, backlog)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    return await _open_each(addresses, port, backlog)
+
+
+def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
+    """Returns the port that the listeners share."""
+    return int(listeners[0].socket.getsockname()[1])
+
+
+def _numeric_host(place: tuple[str | int | bytes, ...]) -> str:
+    """Returns the address of a getaddrinfo result. A link-local IPv6 address keeps its zone (RFC 4007, 11)."""
+    zone = place[3] if len(place) == 4 else 0
+    return f"{place[0]!s}%{zone!s}" if zone else str(place[0])
+
+
+async def _open_each(
+    addresses: Sequence[str], port: int, backlog: int
+) -> list[trio.SocketListener]:
+    listeners: list[trio.SocketListener] = []
+    lacking: list[OSError] = []
+    with ExitStack() as on_error:
+        for address in addresses:
+            try:
+                (listener,) = await trio.open_tcp_listeners(port, host=address, backlog=backlog)
+            except OSError as error:
+                if error.errno not in _NO_SUCH_FAMILY:
+                    raise
+                lacking.append(error)
+            else:
+                on_error.callback(listener.socket.close)
+                listeners.append(listener)
+                port = bound_port(listeners)
+        if not listeners:
+            raise lacking[0]
+        on_error.pop_all()
+    return listeners
