@@ -5,6 +5,7 @@ import sys
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -33,15 +34,29 @@ def cluster_group() -> None:
 @STATE
 @JSON
 def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
-    """Show nodes, drives and sets, how many losses they tolerate, heal debt and warnings."""
-    show(ask(state, "/cluster/status"), render.show_cluster_status, as_json=as_json)
+    """Show nodes, drives and sets, how many losses they tolerate, the repair queue and warnings.
+
+    The exit status is 6 if a quorum is lost, and 1 if the node is not ready for another reason or objects are
+    unreadable.
+    """
+    status = ask(state, "/cluster/status")
+    show(status, render.show_cluster_status, as_json=as_json)
+    if not watch:
+        sys.exit(_judge(status))
     with suppress(KeyboardInterrupt):
-        while watch:
+        while True:
             sys.stdout.flush()  # whoever reads a pipe sees each as it comes
             time.sleep(_WATCH_SECONDS)  # noqa: TID251 - no event loop runs in this command
             status = ask(state, "/cluster/status")
             click.clear()  # does nothing where the output is no terminal
             show(status, render.show_cluster_status, as_json=as_json)
+
+
+def _judge(status: dict[str, Any]) -> int:
+    """The exit status of `cluster status`."""
+    if not status["has_quorum"]:
+        return exits.UNAVAILABLE
+    return exits.OK if status["ready"] and not status["unreadable"]["objects"] else exits.FAILED
 
 
 for _command in (

@@ -20,7 +20,7 @@ _COLOURS = {
     "wrong": "red",
     "disabled": "red",
     "NO": "red",
-    "FULL": "red",
+    "OUT OF SPACE": "red",
 }
 
 _LARGEST_PUT = 5 << 30  # S3's limit: a set with this much room takes every PUT
@@ -49,35 +49,52 @@ def _reads(counts: dict[str, int | None]) -> str:
     return "NO" if counts["read_drives"] == -1 else "yes"
 
 
-def _writes(one_set: dict[str, Any], room: int) -> str:
-    """Tells whether a set takes writes.
-
-    `room` is that of the set with the most, which gets the bodies that do not fit here.
-    """
+def _writes(one_set: dict[str, Any]) -> str:
     if one_set["can_write"]:
-        return "yes" if room >= _LARGEST_PUT else f"up to {_bytes(room)}"
-    return "FULL" if one_set["is_full"] else "NO"
+        return "yes"
+    return "OUT OF SPACE" if one_set["is_full"] else "NO"
 
 
-def _after_losses(drives: int | None, nodes: int | None, *, certain: bool) -> str:
-    """Tells what may still be lost. Not `certain`: shards may be missing that no drive knows to be missing."""
-    if drives is None or nodes is None:
-        return "; after another loss: unknown, because shards may be missing"
+def _describe_reads(status: dict[str, Any]) -> str:
+    counts, unreadable = status["tolerates"], status["unreadable"]
+    if unreadable["objects"]:
+        least = "at least " if unreadable["may_be_more"] else ""
+        return (
+            f"NOT ALL; too few shards can be reached for {least}{_plural(unreadable['objects'], 'object')} "
+            "(`storectl heal status` lists them)"
+        )
+    if counts["read_drives"] is None:
+        answer = "not known for all objects" if unreadable["may_be_more"] else "yes"
+        return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
+    return _reads(counts) + _tolerance(counts["read_drives"], counts["read_nodes"])
+
+
+def _describe_writes(status: dict[str, Any]) -> str:
+    # An object that does not fit into its own set goes to the one with the most free space.
+    counts, largest = status["tolerates"], max(row["room_for_bytes"] for row in status["sets"])
+    answer = min(map(_writes, status["sets"]))  # capitals sort before "yes"
+    if answer == "yes" and largest < _LARGEST_PUT:
+        answer = f"limited by free space, the largest object that fits is {_bytes(largest)}"
+    return answer + _tolerance(counts["write_drives"], counts["write_nodes"])
+
+
+def _tolerance(drives: int, nodes: int | None) -> str:
     if drives < 0:
         return ""
     if drives == 0:
-        return ", but maybe not after another loss"
+        return "; may fail after the loss of one more drive"
     or_nodes = f" or {_plural(nodes, 'node')}" if nodes else ""
-    known = ", also" if certain else "; as far as known, also"
-    return f"{known} after the loss of {_plural(drives, 'more drive')}{or_nodes}"
+    return f"; can tolerate the loss of {_plural(drives, 'more drive')}{or_nodes}"
+
+
+def _describe_repairs(shards: int | None) -> str:
+    if shards is None:
+        return "unknown until all drives answer and have caught up"
+    return f"{_plural(shards, 'shard')} to rebuild" if shards else "empty"
 
 
 def _plural(count: int, what: str) -> str:
     return f"{count} {what}" + ("" if count == 1 else "s")
-
-
-def _known_to_be_bad(shards: int) -> str:
-    return f"{_plural(shards, 'shard')} {'is' if shards == 1 else 'are'} known to be missing or damaged"
 
 
 def _count(count: int | None) -> str:
@@ -90,26 +107,20 @@ def show_cluster_status(status: dict[str, Any]) -> None:
         f"cluster {status['cluster']}   layout epoch {status['epoch']}   code {status['code']}"
     )
     paragraph("ready" if status["ready"] else f"NOT READY: {status['reason']}")
-    counts, room = status["tolerates"], max(row["room_for_bytes"] for row in status["sets"])
-    writes = min(
-        _writes(row, room) for row in status["sets"]
-    )  # "FULL" and "NO" sort before the others
-    after = _after_losses(counts["read_drives"], counts["read_nodes"], certain=False)
-    paragraph(f"reads: {_reads(counts)}{after}")
-    after = _after_losses(counts["write_drives"], counts["write_nodes"], certain=True)
-    paragraph(f"writes: {writes}{after}")
+    paragraph(f"reads: {_describe_reads(status)}")
+    paragraph(f"writes: {_describe_writes(status)}")
     print()
     sets = [
         (
             row["set"],
             f"{row['voting']} of {row['drives']}",
             _reads(row["tolerates"]),
-            _writes(row, room),
+            _writes(row),
             "-" if row["tolerates"]["drives"] == -1 else _count(row["tolerates"]["drives"]),
         )
         for row in status["sets"]
     ]
-    names = ("set", "drives up", "reads", "writes", "as far as known, may still lose")
+    names = ("set", "drives up", "reads", "writes", "drive losses tolerated")
     table(names, sets, colours=_COLOURS)
     print()
     # Nodes without an address are the workers of one node: operators see one, and a line for each disk.
@@ -129,14 +140,13 @@ def show_cluster_status(status: dict[str, Any]) -> None:
         for row in (status["drives"] if has_nodes else _by_disk(status["drives"]))
     ]
     node, used = (["node"], []) if has_nodes else ([], ["used"])  # both do not fit 80 columns
-    columns = ("drive", *node, "set", "pos", "state", *used, "free", "heal debt", "path")
+    columns = ("drive", *node, "set", "pos", "state", *used, "free", "to repair", "path")
     table(columns, drives, colours=_COLOURS)
     print()
     if has_nodes:
         render_topology.nodes(status["nodes"])
         print()
-    debt = status["heal_debt"]
-    paragraph(f"heal debt: {'unknown' if debt is None else _known_to_be_bad(debt)}")
+    paragraph(f"repair queue: {_describe_repairs(status['heal_debt'])}")
     paragraph(render_upkeep.oldest_check(status["scrub"]))
     for warning in status["warnings"]:
         paragraph(warning, mark="warning: ", colour="yellow")

@@ -36,7 +36,7 @@ def heal_table(content: dict[str, Any]) -> None:
         for row in content["drives"]
         if row["heal_debt"] != 0
     ]
-    table(("drive", "node", "heal debt", "path"), cells, colours=_COLOURS)
+    table(("drive", "node", "to repair", "path"), cells, colours=_COLOURS)
     if content["lost"]:
         print()
         paragraph(

@@ -31,6 +31,7 @@ from cli.reloading import LiveConfig, receiving_sighup
 from cli.systemd import ServiceManager
 from cluster.access.resolve import Holder
 from cluster.config import Config, expand_drives
+from cluster.health import NodeHealth
 from cluster.index_renewal import IndexRenewal
 from cluster.joining.admission import StartOptions
 from cluster.listening import bound_port
@@ -273,7 +274,8 @@ class _NodeCredentials:
     async def find(self, access_key: str) -> Credential | None:
         """See Credentials."""
         if self._node.waits is not None:
-            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),))
+            reason = f"the node waits for {self._node.waits.what}: {self._node.waits.reason}"
+            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),), reason=reason)
         holder = await self._node.credentials.find(access_key)
         return None if holder is None else _credential(access_key, holder)
 
@@ -307,7 +309,7 @@ def _gateway(config: Config, node: Node, machine: Machine, log: Log) -> Gateway:
         ),
         settings=_gateway_settings(config),
         credentials=_NodeCredentials(node),
-        ready=node.ready,
+        health=NodeHealth(node),
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
         emit=log,
     )

@@ -5,23 +5,18 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import msgspec
-import trio
 from msgspec.structs import replace
 
 from cli.access_calls import AdminCall, Arguments
 from cluster.admin import describe_scrub
 from cluster.drives.drive import DriveStatus
 from cluster.drives.upkeep_switch import UpkeepOrders
-from cluster.errors import ClusterError, ConfigError
-from cluster.healing.copying import Copier
-from cluster.healing.lost_data import LostData, find_lost_data
-from cluster.healing.settings import HealingSettings
+from cluster.errors import ConfigError
 from cluster.layout.names import name_of
 from cluster.node import Node
-from cluster.register.keys import BUCKET_ID_BYTES, bucket_of
+from cluster.unreadable import find_unreadable
 
 _MOST_SPEED = 1e6  # MiB/s
-_LOST_SHOWN = 100
 _SEARCH_SECONDS = 10.0
 
 
@@ -38,12 +33,14 @@ def _describe(orders: UpkeepOrders | None) -> dict[str, Any]:
 async def _heal(node: Node, _: Arguments) -> Any:
     drives = await _placed_drives(node)
     debts = [drive.heal_debt for drive in drives]
-    lost, is_complete = await _find_lost(node) if any(debts) else ([], True)
+    lost, is_complete = (
+        await find_unreadable(node.core, _SEARCH_SECONDS) if any(debts) else ([], True)
+    )
     return _describe(node.core.upkeep.switch.orders) | {
         "heal_debt": None if None in debts else sum(debt or 0 for debt in debts),
         "drives": [_name(node, drive) | {"heal_debt": drive.heal_debt} for drive in drives],
-        "lost": lost,
-        "are_all_lost_shown": is_complete and len(lost) < _LOST_SHOWN,
+        "lost": msgspec.to_builtins(lost),
+        "are_all_lost_shown": is_complete,
     }
 
 
@@ -60,34 +57,6 @@ def _name(node: Node, status: DriveStatus) -> dict[str, Any]:
         "node_name": name_of(node.layout, at[status.drive]),
         "path": status.path,
     }
-
-
-async def _find_lost(node: Node) -> tuple[list[dict[str, Any]], bool]:
-    """The keys whose data has too few shards now, and whether everything was searched."""
-    lost: list[LostData] = []
-    names: dict[bytes, str] = {}
-    is_complete = False
-    with trio.move_on_after(_SEARCH_SECONDS):
-        try:
-            for erasure_set in node.layout.sets:
-                copier = Copier(node.table, erasure_set.set_id, HealingSettings())
-                drives = node.core.layout_drives.drives_of(erasure_set.set_id)
-                await find_lost_data(copier, drives, node.layout.k, _LOST_SHOWN, lost)
-            if lost:
-                names = {b.bucket_id: b.name for b in await node.store.list_buckets()}
-            is_complete = True
-        except ClusterError:
-            pass  # no quorum: what was found is shown
-    found = [
-        {
-            "bucket": names.get(bucket_of(body.owner), bucket_of(body.owner).hex()),
-            "key": body.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
-            "shards": body.shards,
-            "needed": body.needed,
-        }
-        for body in lost
-    ]
-    return found, is_complete
 
 
 def _change(change: Callable[[UpkeepOrders, Arguments], UpkeepOrders]) -> AdminCall:

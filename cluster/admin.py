@@ -7,7 +7,6 @@ import msgspec
 from msgspec.structs import astuple
 
 from cluster.drives.drive import (
-    ANSWERING,
     STAGING,
     VOTING,
     Drive,
@@ -24,15 +23,19 @@ from cluster.layout.placement import home_set
 from cluster.layout.quorum import adaptive_data_shards, durable_shards
 from cluster.metadata.table import RegisterRef
 from cluster.node import Node
+from cluster.outage_warnings import list_outage_warnings
 from cluster.register.keys import object_row
 from cluster.register.records import Part, Version, decode_parts
 from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
 from cluster.transport.base import Traffic
 from cluster.transport.links import LinkStatus
+from cluster.unreadable import find_unreadable
+
+_SEARCH_SECONDS = 3.0  # for unreadable objects; `heal status` searches longer
 
 
 async def describe_cluster(node: Node) -> dict[str, Any]:
-    """The state of drives and sets, the losses that the cluster still tolerates as far as known, heal debt, warnings.
+    """The state of drives and sets, the losses that the cluster still tolerates as far as known, and warnings.
 
     None: unknown.
     """
@@ -42,6 +45,9 @@ async def describe_cluster(node: Node) -> dict[str, Any]:
     at = {ref.drive: ref.node for ref in layout.all_drives()}
     debts = [None if drive.holds_hints else drive.heal_debt for drive in drives]
     sets = [_describe_set(node, erasure_set, drives) for erasure_set in layout.sets]
+    remaining = remaining_tolerance(
+        layout, drives, can_read=node.waits is None, can_write=all(one["can_write"] for one in sets)
+    )
     return {
         "cluster": layout.cluster.hex(),
         "epoch": layout.epoch,
@@ -49,14 +55,9 @@ async def describe_cluster(node: Node) -> dict[str, Any]:
         "codec": layout.codec,
         "ready": is_ready,
         "reason": why,
-        "tolerates": _describe_remaining(
-            remaining_tolerance(
-                layout,
-                drives,
-                can_read=node.waits is None,
-                can_write=all(one["can_write"] for one in sets),
-            )
-        ),
+        "has_quorum": not node.core.describe_lost_quorum(),
+        "tolerates": _describe_remaining(remaining),
+        "unreadable": await _describe_unreadable(node, remaining),
         "nodes": describe_nodes(node),
         "sets": sets,
         "drives": [_describe_drive(node, drive, at.get(drive.drive)) for drive in drives],
@@ -64,6 +65,14 @@ async def describe_cluster(node: Node) -> dict[str, Any]:
         "scrub": describe_scrub(node, drives),
         "warnings": _list_warnings(node, drives, sets),
     }
+
+
+async def _describe_unreadable(node: Node, remaining: RemainingTolerance) -> dict[str, Any]:
+    """How many objects are known to have too few shards now, and whether there may be more."""
+    if remaining.read_drives is not None:  # enough drives lack nothing, or too few answer at all
+        return {"objects": 0, "may_be_more": remaining.read_drives < 0}
+    found, is_complete = await find_unreadable(node.core, _SEARCH_SECONDS)
+    return {"objects": len(found), "may_be_more": not is_complete}
 
 
 def describe_scrub(node: Node, drives: Sequence[DriveStatus]) -> dict[str, Any]:
@@ -190,29 +199,15 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
 def _list_warnings(
     node: Node, drives: Sequence[DriveStatus], sets: Sequence[dict[str, Any]]
 ) -> list[str]:
-    placed = {ref.drive for ref in node.layout.all_drives()}
-    warnings = [
-        drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
-        for drive in drives
-        if drive.reason and (drive.drive in placed or drive.state is not DriveState.REBUILDING)
-    ]
-    if any(drive.drive in placed and drive.state not in ANSWERING for drive in drives):
-        warnings.append(
-            "for a drive that is gone for good, put in an empty one: `storectl drive replace` lets it take over"
-        )
+    warnings = list_outage_warnings(node.core, drives)
     warnings += [
-        f"set {one['set']} is full, a PUT gets 507: {one['refusal']}"
+        f"set {one['set']} is out of space, so a PUT gets 507: {one['refusal']}"
         for one in sets
         if one["is_full"]
     ]
-    if any(drive.heal_debt != 0 for drive in drives):
-        warnings.append(
-            "shards are missing, or may be: they are made anew where their drives answer"
-        )
-    if node.core.repair.count.lost:
-        warnings.append(
-            f"{len(node.core.repair.count.lost)} bodies have too few shards that can be read now: put drives back"
-        )
+    orders = node.core.upkeep.switch.orders
+    if orders is not None and orders.is_paused:
+        warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     if node.waits is not None:
         warnings.append(node.waits.reason)
@@ -220,7 +215,7 @@ def _list_warnings(
         warnings.append("this layout has no parity: a lost drive is lost data")
     elif len({node.layout.machines[entry.node] for entry in node.layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down while this machine is")
-    return list(dict.fromkeys(warnings))  # drives of a node that is away say the same
+    return list(dict.fromkeys(warnings))
 
 
 async def inspect_object(node: Node, bucket_name: str, key: str) -> dict[str, Any]:

@@ -196,6 +196,10 @@ class Core:
                 nursery.start_soon(ask, *place)
         return [found[drive.drive_id] for _, _, drive in places]
 
+    def is_up(self, node: NodeId) -> bool:
+        """Whether a node is this one, or has answered its last ping."""
+        return node == self.me or self.peers.node(node).is_up
+
     def describe_lost_quorum(self, *set_ids: int) -> str:
         """Describe the first of these sets, or of all, that has lost a quorum; empty: all can be read and written."""
         for set_id in set_ids or (*(one.set_id for one in self.layout.sets), SYSTEM):

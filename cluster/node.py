@@ -38,6 +38,7 @@ from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
 from cluster.layout.document import Layout, NodeEntry as LayoutNode
+from cluster.layout.names import name_of
 from cluster.node_drives import NodeDrives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.preparation import open_state_folder, prepare_drives, write_node_record
@@ -121,12 +122,7 @@ class Node:
 
     def looks_after(self, number: int) -> bool:
         """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""
-        peers = self.core.peers
-        up = sorted(
-            entry.node
-            for entry in self.layout.nodes
-            if entry.node == self.core.me or peers.node(entry.node).is_up
-        )
+        up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
         return bool(up) and up[number % len(up)] == self.core.me
 
     async def replace_sealing_key(self) -> KeyPair | None:
@@ -152,13 +148,17 @@ class Node:
             self.waits = waits
             self._emit(waits)
 
+    def describe_absence(self) -> str:
+        """One public line about why this node serves nothing, whatever its peers do; empty: it does serve."""
+        if self.waits is not None:
+            return f"waiting for {self.waits.what}"
+        if all(entry.node != self.plan.node for entry in self.layout.nodes):
+            return "this node was removed from the cluster"
+        return ""
+
     async def ready(self) -> tuple[bool, str]:
         """Whether every set has its write quorum, and one line about what is missing. The line is public."""
-        if self.waits is not None:
-            return False, f"waiting for {self.waits.what}"
-        if all(entry.node != self.plan.node for entry in self.layout.nodes):
-            return False, "this node was removed from the cluster"
-        lost = self.core.describe_lost_quorum()
+        lost = self.describe_absence() or self.core.describe_lost_quorum()
         if self.in_maintenance and not lost:
             return (
                 False,
@@ -391,7 +391,10 @@ async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
                 "these drives were in use, and have no layout: were they rolled back? Restore them."
             )
         if not is_first:
-            raise UnavailableError("the first node of the layout has not written it yet")
+            first = name_of(core.layout, core.layout.nodes[0].node)
+            raise UnavailableError(
+                f"the cluster is still being formed: node {first} has to finish its first start"
+            )
         await table.write_document(
             agreement.LAYOUT_DOCUMENT, core.agreement.encoded, expect=(HeadIs(stamp=None),)
         )

@@ -88,7 +88,10 @@ CODES: Mapping[str, tuple[int, str]] = {
 
 
 class S3Error(Exception):
-    """An S3 error response. `fields` become members of the error body; `headers` go onto the response."""
+    """An S3 error response. `fields` become members of the error body; `headers` go onto the response.
+
+    `reason` is for the log alone, and may name nodes and paths. Every 503 and 507 has one.
+    """
 
     def __init__(
         self,
@@ -96,6 +99,7 @@ class S3Error(Exception):
         message: str | None = None,
         *,
         headers: tuple[tuple[bytes, bytes], ...] = (),
+        reason: str = "",
         **fields: object,
     ) -> None:
         self.code = code
@@ -103,4 +107,5 @@ class S3Error(Exception):
         self.message = message if message is not None else default
         self.headers = headers
         self.fields = fields
+        self.reason = reason
         super().__init__(f"{code}: {self.message}")

@@ -3,7 +3,7 @@
 Only a request with a verified signature reaches an operation, and only an operation that the table has.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from random import Random
 
 import attrs
@@ -15,6 +15,7 @@ from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
 from s3.errors import S3Error
+from s3.health import HEALTH_PREFIX, Health, answer_health
 from s3.messages import BodyError, Headers, RequestBody, RequestHead, Response, http_date
 from s3.ops import HANDLERS, OperationHandler
 from s3.ops.authorizing import authorize, refuse_denied
@@ -38,7 +39,6 @@ from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 from s3.translate import subject_of, translate
 from s3.xml import DECLARATION, XML_TYPE, element
 
-HEALTH_PREFIX = b"/-/"
 _SECONDS_FOR_CORS = 5
 _NOT_IN_VERSION_2 = SUBRESOURCES - sigv2.SIGNED_PARAMETERS
 
@@ -56,6 +56,7 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True):
     status: int
     code: str | None
     seconds: float
+    reason: str | None = None  # of every status from 500 on
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -84,7 +85,7 @@ class Gateway:
         *,
         settings: GatewaySettings,
         credentials: Credentials,
-        ready: Callable[[], Awaitable[tuple[bool, str]]],
+        health: Health,
         rng: Random,
         emit: Callable[[object], None],
         operations: Mapping[str, OperationHandler] = HANDLERS,
@@ -94,7 +95,7 @@ class Gateway:
         self._browsers = Browsers(self._bucket_lookup)
         self._settings = settings
         self._credentials = credentials
-        self._ready = ready
+        self._health = health
         self._rng = rng
         self._emit = emit
         self._operations = operations
@@ -112,10 +113,11 @@ class Gateway:
         try:
             response = await self._answer(head, body, request_id, trail)
         except S3Error as error:
-            shown = _hide_keys(error, trail)
+            shown, trail.reason = _hide_keys(error, trail), error.reason or error.message
             code, response = shown.code, _error_response(head, shown, request_id)
         except ClusterError as error:
             shown = _hide_keys(translate(error, subject_of(trail.route, trail.headers)), trail)
+            trail.reason = shown.reason
             code, response = shown.code, _error_response(head, shown, request_id)
         except BodyError:
             # The connection cannot be used again. The client may still read the answer.
@@ -124,6 +126,7 @@ class Gateway:
             response.close = True
         except Exception as error:  # noqa: BLE001 - a bug in one request must not end the connection's task
             self._emit(Failure(request_id=request_id, error=error))
+            trail.reason = "a bug: its traceback is logged with this request id"
             code, response = (
                 "InternalError",
                 _error_response(head, S3Error("InternalError"), request_id),
@@ -143,9 +146,8 @@ class Gateway:
         response = Response(
             status=status, headers=[XML_TYPE], body=_error_body(code, message, "", request_id)
         )
-        return self._finish(
-            response, request_id, began, _Trail(Headers(())), code, remote=remote, method="-"
-        )
+        trail = _Trail(Headers(()), reason=message)
+        return self._finish(response, request_id, began, trail, code, remote=remote, method="-")
 
     def _new_id(self) -> str:
         return f"{self._rng.getrandbits(64):016X}"
@@ -173,9 +175,15 @@ class Gateway:
                 status=response.status,
                 code=code,
                 seconds=self._context.now() - began,
+                reason=self._explain(code, trail) if response.status >= 500 else None,
             )
         )
         return response
+
+    def _explain(self, code: str | None, trail: "_Trail") -> str:
+        """Says why a request has failed. An error such as a lost quorum does not know why drives are out."""
+        faults = self._health.describe_faults() if code == "ServiceUnavailable" else ""
+        return f"{trail.reason} ({faults})" if faults else trail.reason
 
     async def _answer(
         self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
@@ -183,7 +191,10 @@ class Gateway:
         domains = self._settings.base_domains
         if head.path.startswith(HEALTH_PREFIX) and host_bucket(head, domains) is None:
             trail.route = HEALTH
-            return await self._health(head)
+            response = await answer_health(self._health, head)
+            assert isinstance(response.body, bytes)
+            trail.reason = response.body.decode().strip()
+            return response
         self._settings.limits.address.check(head.remote, trio.current_time())
         sent, head = head, with_headers_of_query(head)
         trail.headers = head.headers
@@ -262,19 +273,6 @@ class Gateway:
         assert known is not None  # verify has refused an unknown key
         return verified, known.identity
 
-    async def _health(self, head: RequestHead) -> Response:
-        if head.method not in {"GET", "HEAD"}:
-            raise S3Error("MethodNotAllowed", headers=((b"Allow", b"GET, HEAD"),))
-        if head.path == b"/-/live":
-            return Response(status=200, body=b"live\n")
-        if head.path == b"/-/ready":
-            is_ready, why = await self._ready()
-            headers = [] if is_ready else [(b"Retry-After", b"5")]
-            return Response(
-                status=200 if is_ready else 503, headers=headers, body=f"{why}\n".encode()
-            )
-        return Response(status=404, body=b"not found\n")
-
 
 def _require_version_4(head: RequestHead, found: Route) -> None:
     """Refuses a change whose sub-resource Version 2 does not sign: whoever holds a URL could add it. Raises S3Error."""
@@ -290,6 +288,7 @@ class _Trail:
     headers: Headers  # including those in its URL
     route: Route = NOWHERE
     identity: Identity | None = None
+    reason: str = ""  # why the request has failed
 
 
 def _hide_keys(error: S3Error, trail: _Trail) -> S3Error:

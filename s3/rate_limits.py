@@ -31,7 +31,8 @@ class RateLimit:
         if wait > 1e-9:
             self._busy_until[caller] = busy
             seconds = b"%d" % max(1, round(wait + 0.5))
-            raise S3Error("SlowDown", headers=((b"Retry-After", seconds),))
+            reason = f"{caller} has exceeded its limit of {1 / self._step:g} requests a second"
+            raise S3Error("SlowDown", headers=((b"Retry-After", seconds),), reason=reason)
         self._busy_until[caller] = busy + self._step
         if len(self._busy_until) > _CALLERS:
             self._busy_until.popitem(last=False)

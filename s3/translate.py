@@ -51,7 +51,13 @@ def subject_of(found: Route, headers: Headers) -> Subject:
 
 
 def translate(error: ClusterError, about: Subject) -> S3Error:
-    """Translates an error of the object store."""
+    """Translates an error of the object store. Its text becomes the reason in the log."""
+    translated = _translate(error, about)
+    translated.reason = str(error) or type(error).__name__
+    return translated
+
+
+def _translate(error: ClusterError, about: Subject) -> S3Error:
     match error:
         case DeleteMarkerError():
             return _marked(error, about)

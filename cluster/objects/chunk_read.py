@@ -102,6 +102,7 @@ class ChunkRead:
         self._open_digests: set[int] = set()
         self._digests: bytes | None = None
         self._missing: list[int] = []
+        self._failures: dict[int, str] = {}  # why a position could not be read
         self._changed = trio.Event()
         self._scopes: list[trio.CancelScope] = []
 
@@ -200,7 +201,15 @@ class ChunkRead:
             self._open.clear()
             self._open_digests.clear()
         if len(self._got) < needed or self._lacks_digests:
-            raise UnavailableError(f"{len(self._got)} of {needed} needed shards can be read")
+            raise UnavailableError(self._describe_failure(needed))
+
+    def _describe_failure(self, needed: int) -> str:
+        causes = "; ".join(f"position {p}: {why}" for p, why in sorted(self._failures.items()))
+        what = f"{len(self._got)} of {needed} needed shards"
+        if len(self._got) >= needed:
+            what = "no copy of its checksums"
+        where = f"in set {self._piece.part.set_id} [{causes or 'the drives are too slow'}]"
+        return f"the object is unreadable: {what} can be read {where}"
 
     @property
     def _lacks_digests(self) -> bool:
@@ -273,8 +282,9 @@ class ChunkRead:
             raise
         except ShardMissingError:
             self._missing.append(position)
-        except DriveError:
-            pass  # the drive itself has recorded the damage
+            self._failures[position] = "the shard is missing"
+        except DriveError as error:  # the drive itself has recorded the damage
+            self._failures[position] = str(error)
         self._open.discard(position)
         self._changed.set()
 
@@ -282,8 +292,8 @@ class ChunkRead:
         header, part = self._headers[position], self._piece.part
         try:
             found = await self._drives[position].read_digests(header, self._piece.shape.stripes)
-        except DriveError:
-            found = None
+        except DriveError as error:
+            found, self._failures[position] = None, str(error)
         if found is not None and digest_root(found) == part.digest_root:
             self._digests = found
         elif found is not None:

@@ -166,7 +166,7 @@ def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:
         if seen is None
         else (seen.bucket_id, seen.attributes) != (bucket.bucket_id, bucket.attributes)
     ):
-        raise S3Error("ServiceUnavailable", headers=RETRY_AFTER)
+        raise _changed("the bucket")
     if not bucket.attributes:
         return
     if not (denying := _denying(bucket.name, bucket.attributes)):
@@ -175,7 +175,7 @@ def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:
     if not any(denying.about(need.action) for need in needs):
         return
     if identity.grants.tags is None and denying.ask_tags:  # since the request was let in
-        raise S3Error("ServiceUnavailable", headers=RETRY_AFTER)
+        raise _changed("the bucket policy")
     own = identity.grants
     facts = own.facts  # most often they have been gathered for the caller's own policies
     if not isinstance(facts, RequestFacts) or facts.resource_owner != bucket.owner:
@@ -232,3 +232,8 @@ def _of_acl(acl: Acl, route: Route, identity: Identity) -> Sequence[Statement]:
         for permission, actions, resource in table
         if allows(acl, permission, identity.owner)
     ]
+
+
+def _changed(what: str) -> S3Error:
+    reason = f"{what} was changed after the request was authorized"
+    return S3Error("ServiceUnavailable", headers=RETRY_AFTER, reason=reason)

@@ -31,4 +31,5 @@ def require_same_tags(request: S3Request, bucket: Bucket, key: bytes, version: V
     if seen is None:
         return
     if seen.get(object_arn(bucket.name, key), {}) != decode(version.attributes).tags:
-        raise S3Error("ServiceUnavailable", headers=RETRY_AFTER)
+        reason = "the object's tags were changed after the request was authorized"
+        raise S3Error("ServiceUnavailable", headers=RETRY_AFTER, reason=reason)

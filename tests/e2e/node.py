@@ -12,7 +12,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import attrs
 
@@ -101,12 +101,16 @@ class NodeProcess:
             assert time.monotonic() < deadline, f"{text!r} is missing:\n{self.log.read_text()}"
             time.sleep(0.02)
 
+    def status(self) -> Any:
+        """What `cluster status` says, whatever its exit status."""
+        return json.loads(self.storectl("cluster", "status", "--json").stdout)
+
     def wait_for_shards(self, path: str) -> None:
         """Until /BUCKET/KEY has all its shards, and none is owed: a PUT does not wait for a late drive."""
         deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
         while (
             '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout
-            or json.loads(self.storectl("cluster", "status", "--json").stdout)["heal_debt"] != 0
+            or self.status()["heal_debt"] != 0
         ):
             assert time.monotonic() < deadline
             time.sleep(0.1)

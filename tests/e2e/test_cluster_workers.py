@@ -53,7 +53,7 @@ def test_nodes_of_two_workers_form_a_cluster_and_survive_the_loss_of_one(tmp_pat
         until(lambda: victim not in workers_of(first) and is_whole(first, "some"))
 
         # Until the second node has its shards of what it missed, the third must not go.
-        wait_for(lambda: said(first, "cluster", "status")["heal_debt"] == 0)
+        wait_for(lambda: first.status()["heal_debt"] == 0)
         dead = str(id_of(third))  # its machine has the same name
         assert third.stop() == 0
         fourth = cluster.join(tmp_path / "fourth", 2, cluster.token())

@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.cluster import running_cluster
 from tests.e2e.lan import NoNamespacesError, Wire, open_lan
 from tests.e2e.recorded_load import RecordedLoad
-from tests.e2e.test_growing import said, wait_for
+from tests.e2e.test_growing import wait_for
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 REFUSED_SECONDS = 25.0  # two seconds until the others are missed, on a busy machine
@@ -48,7 +48,7 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             load.go_on(20)
             assert not load.errors
             # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
-            wait_for(lambda: said(cluster.nodes[0], "cluster", "status")["heal_debt"] == 0)
+            wait_for(lambda: cluster.nodes[0].status()["heal_debt"] == 0)
 
             lan.cut_off(2)
             for method in ("PUT", "GET", "PUT"):

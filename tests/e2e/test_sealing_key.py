@@ -83,7 +83,8 @@ def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
     forget_key(node)
     node.start()
     assert ask(node, old_root, "GET", "/kept/key")[0] == 503
-    status = json.loads(done(node, "cluster", "status", "--json"))
+    assert node.storectl("cluster", "status").returncode == exits.FAILED
+    status = node.status()
     assert status["reason"] == "waiting for the sealing key"
     for remedy in ("restore-key", "replace-key"):
         assert any(remedy in warning for warning in status["warnings"])

@@ -4,8 +4,9 @@ import json
 
 import pytest
 
+from cli import exits
 from tests.e2e.client import Client
-from tests.e2e.node import running_node
+from tests.e2e.node import lose_folder, running_node
 
 pytestmark = pytest.mark.e2e
 
@@ -21,12 +22,32 @@ def test_damage_that_no_read_has_met_is_not_promised_away(tmp_path):
                 if shard.is_file():
                     shard.unlink()
         told = node.storectl("cluster", "status").stdout
-        assert "reads: yes; as far as known, also after the loss of 2 more drives\n" in told
-        assert "writes: yes, also after the loss of 2 more drives\n" in told
-        assert "heal debt: 0 shards are known to be missing or damaged\n" in told
+        assert "reads: yes; can tolerate the loss of 2 more drives\n" in told
+        assert "writes: yes; can tolerate the loss of 2 more drives\n" in told
+        assert "repair queue: empty\n" in told
         assert client.ask("GET", "/bucket/key")[0] != 200
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)
         assert status["tolerates"]["read_drives"] is None
-        told = node.storectl("cluster", "status").stdout
-        assert "reads: yes; after another loss: unknown" in told
+        told = node.storectl("cluster", "status")
+        assert "reads: NOT ALL; too few shards can be reached for 1 object " in told.stdout
+        assert told.returncode == exits.FAILED
+        node.wait_logged('reason="the object is unreadable: 3 of 4 needed shards can be read')
+        client.close()
+
+
+def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_status_6(tmp_path):
+    with running_node(tmp_path, drives=6) as node:
+        client = Client(node.endpoint, node.access_key, node.secret_key)
+        assert client.ask("PUT", "/bucket")[0] == 200
+        assert node.storectl("cluster", "status").returncode == exits.OK
+        for number in (3, 5, 6):
+            lose_folder(node.drive(number))
+        told = node.storectl("cluster", "status", "--json")
+        status = json.loads(told.stdout)
+        assert told.returncode == exits.UNAVAILABLE
+        out = [row["position"] for row in status["drives"] if row["state"] != "active"]
+        assert out == [2, 4, 5]
+        assert any("storectl drive replace" in warning for warning in status["warnings"])
+        assert client.ask("PUT", "/bucket/key", b"data")[0] == 503
+        node.wait_logged(f"(drive {status['drives'][2]['drive'][:8]} is missing; ")
         client.close()

@@ -98,7 +98,7 @@ def test_the_story_of_one_node_is_true(clone):
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
     with started(start, clone, environment):
         told = shell("\n".join(others), clone, environment)
-        assert "writes: yes, also after the loss of 2 more drives" in told
+        assert "writes: yes; can tolerate the loss of 2 more drives" in told
 
 
 def test_the_story_of_a_cluster_is_true(clone):

@@ -4,6 +4,7 @@ import hashlib
 import json
 import random
 import urllib.parse
+from functools import partial
 
 import pytest
 import trio
@@ -65,16 +66,28 @@ class OneKey:
         return self.credential if access_key == ACCESS else None
 
 
-def gateway(objects, events, operations=HANDLERS, grants=EVERYTHING, **settings):
-    async def ready():
-        return True, "ready"
+class FixedHealth:
+    """Implements Health: the named checks fail."""
 
+    def __init__(self, *failing, faults=""):
+        self._failing, self._faults = failing, faults
+        for check in ("ready", "can_write", "can_read", "can_stop"):
+            setattr(self, check, partial(self._check, check))
+
+    async def _check(self, name):
+        return name not in self._failing, f"the line of {name}"
+
+    def describe_faults(self):
+        return self._faults
+
+
+def gateway(objects, events, operations=HANDLERS, grants=EVERYTHING, health=None, **settings):
     identity = Identity(access_key=ACCESS, owner="root", grants=grants)
     return Gateway(
         Context(objects=objects, region="us-east-1", now=lambda: NOW, offload=trio.to_thread.run_sync),
         settings=GatewaySettings(base_domains=("s3.test",), **settings),
         credentials=OneKey(Credential(identity=identity, secret=SECRET)),
-        ready=ready, rng=random.Random(1), emit=events.append, operations=operations,
+        health=health or FixedHealth(), rng=random.Random(1), emit=events.append, operations=operations,
     )  # fmt: skip
 
 

@@ -1,0 +1,53 @@
+"""Answers the health endpoints below /-/, which no bucket name can begin with.
+
+They need no signature. So each answer is cheap or cached, and names no node, path or object.
+"""
+
+from typing import Protocol
+
+from s3.errors import S3Error
+from s3.messages import RequestHead, Response
+
+HEALTH_PREFIX = b"/-/"
+
+
+class Health(Protocol):
+    """The condition of the node. Each check returns whether it has passed, and one public line that says why."""
+
+    async def ready(self) -> tuple[bool, str]:
+        """Whether load balancers should send requests of any kind to this node."""
+        ...
+
+    async def can_write(self) -> tuple[bool, str]:
+        """Whether every erasure set has its write quorum, as this node sees it."""
+        ...
+
+    async def can_read(self) -> tuple[bool, str]:
+        """Whether every erasure set has enough drives for reads, as this node sees it."""
+        ...
+
+    def describe_faults(self) -> str:
+        """Why nodes and drives are out of service now; empty: none is. For the log, not for clients."""
+        ...
+
+
+async def answer_health(health: Health, head: RequestHead) -> Response:
+    """Answers with 200, or with 503 if the check fails. Raises S3Error MethodNotAllowed."""
+    if head.method not in {"GET", "HEAD"}:
+        raise S3Error("MethodNotAllowed", headers=((b"Allow", b"GET, HEAD"),))
+    if head.path == b"/-/live":
+        return _answer(200, "live")
+    checks = {
+        b"/-/ready": health.ready,
+        b"/-/cluster": health.can_write,
+        b"/-/cluster/read": health.can_read,
+    }
+    if head.path not in checks:
+        return _answer(404, "not found")
+    has_passed, why = await checks[head.path]()
+    return _answer(200 if has_passed else 503, why)
+
+
+def _answer(status: int, line: str) -> Response:
+    headers = [(b"Retry-After", b"5")] if status == 503 else []
+    return Response(status=status, headers=headers, body=f"{line}\n".encode())
