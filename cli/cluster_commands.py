@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from cli import (
+    backup_commands,
     exits,
     render,
     sealing_key_commands,
@@ -26,7 +27,7 @@ _WATCH_SECONDS = 2.0
 
 @click.group("cluster")
 def cluster_group() -> None:
-    """Show the state of the cluster, and back up its sealing key."""
+    """Show the state of the cluster, back it up, and restore it."""
 
 
 @cluster_group.command("status")
@@ -60,8 +61,7 @@ def _judge(status: dict[str, Any]) -> int:
 
 
 for _command in (
-    sealing_key_commands.backup_key,
-    sealing_key_commands.restore_key,
+    *backup_commands.COMMANDS,
     sealing_key_commands.replace_key,
 ):
     cluster_group.add_command(_command)

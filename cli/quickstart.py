@@ -82,7 +82,7 @@ Things to try, in another terminal:
 
   .venv/bin/storectl cluster status --state {shown}
 
-Back up the sealing key, without which no access key works: .venv/bin/storectl cluster backup-key FILE --state {shown}
+Back up the secrets, without which no access key works: .venv/bin/storectl cluster backup FILE --state {shown}
 Ctrl-C stops it; `make start` takes the data up again.
 """,
         flush=True,

@@ -275,7 +275,7 @@ def replaced_keys(done: dict[str, Any]) -> None:
         print("The sealing key opens all secrets: nothing was replaced.")
         return
     if done["root"] is not None:
-        print("There is a new sealing key: back it up (storectl cluster backup-key FILE).")
+        print("There is a new sealing key: back it up (storectl cluster backup FILE).")
         print("The root key pair is in root-credentials.json in the state folder.")
     for row in done["keys"]:
         print(f"user {row['user']}  access key {row['access_key']}  secret key {row['secret_key']}")

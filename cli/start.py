@@ -7,12 +7,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import attrs
 import trio
 
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
 from cli.log import open_log
-from cli.machine import MonotonicClock, hold_standard_streams, share_heaps
+from cli.machine import Machine, MonotonicClock, hold_standard_streams, share_heaps
 from cli.permissions import check_user, protect_secrets
 from cli.reloading import LiveConfig, defer_sighup
 from cli.serve import serve
@@ -23,6 +24,7 @@ from cluster.joining.worker_folders import count_workers, is_new_store, undo_fai
 from cluster.node import find_state_folder
 from cluster.preparation import open_state_folder
 from cluster.secrets import root_key_files
+from cluster.state_folder import StateFolder
 
 _WORKER_BYTES = 256 << 20  # of memory, under load
 
@@ -49,6 +51,8 @@ def start_node(
         open_state_folder(state).lock()
         _warn_of_exposed_secrets(config, state, token_file)
         undo_failed_first_start(config, state)
+        if options.invitation is not None:
+            config = _rejoin_if_wanted(config, state, options.invitation)
         workers = _choose_workers(config, options, state)
         if workers > 1:
             from cli.workers import run_workers  # noqa: PLC0415 - see cluster.joining.optional
@@ -62,6 +66,19 @@ def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | Non
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         for event in protect_secrets(state, [*given, *root_key_files(os.environ)]):
             log(event)
+
+
+def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> Config:
+    """Lets a member with new disks start as a new node, with as many workers as it had. Raises ConfigError."""
+    from cluster.joining.rejoining import prepare_rejoin  # noqa: PLC0415 - see cluster.joining.optional
+
+    now_ms = int(Machine.now() * 1000)
+    rejoins = prepare_rejoin(config, StateFolder(state), invitation.token, now_ms)
+    if rejoins is None:
+        return config
+    with open_log(as_json=config.log_format == "json", requests="none") as log:
+        log(rejoins)
+    return attrs.evolve(config, workers=config.workers or rejoins.workers)
 
 
 def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:

@@ -59,7 +59,7 @@ from cli.options import CONFIG_FILE, STATE
     "seeds",
     multiple=True,
     metavar="HOST:PORT",
-    help="Join the cluster of this node: its --peer-listen. May be repeated.",
+    help="The --peer-listen of another node: to join its cluster, or to find peers that have moved. May be repeated.",
 )
 @click.option(
     "--token-file",

@@ -230,7 +230,7 @@ async def open_node(
             state.members_secret,
         )  # fmt: skip
         member = await stack.enter_async_context(
-            open_member_if_reachable(config, state, core, runtime)
+            open_member_if_reachable(config, options, state, core, runtime)
         )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)

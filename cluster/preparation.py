@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from cluster.config import WORKER_PREFIX, Config
+from cluster.config import WORKER_PREFIX, Config, expand_drives
 from cluster.drives.drive import DriveState
 from cluster.drives.local.drive_list import store_list
 from cluster.drives.local.file_ops import FileOps, make_private
@@ -50,17 +50,17 @@ def open_state_folder(path: Path) -> StateFolder:
     return StateFolder(path)
 
 
-def find_clusters(
-    paths: Sequence[Path], state: StateFolder, bootstrap: int
-) -> frozenset[ClusterId]:
+def find_clusters(config: Config, state: StateFolder, bootstrap: int) -> frozenset[ClusterId]:
     """The clusters that the drives belong to: more than one if some drive is in a wrong place. Blocking.
 
     Empty: all drives are new, and a cluster may be formed on them. Raises ConfigError if it may not.
     """
-    founds = inspect_folders(paths)
+    record = state.read_record()
+    added = record.added if record is not None else ()
+    founds = inspect_folders([*expand_drives(config.drives), *added])
     clusters = frozenset(found.format.cluster for found in founds if found.format is not None)
     if not clusters:
-        _check_may_form(founds, state, state.read_record(), bootstrap)
+        _check_may_form(config, founds, state, bootstrap)
         refuse_used_folders(founds)
     return clusters
 
@@ -83,7 +83,7 @@ def prepare_drives(
     added = record.added if record is not None else ()
     founds = inspect_folders(list(dict.fromkeys((*paths, *added))))
     if not any(found.format for found in founds):
-        _check_may_form(founds, state, record, bootstrap)
+        _check_may_form(config, founds, state, bootstrap)
     plan = plan_drives(
         founds,
         code=config.erasure or None,
@@ -138,23 +138,35 @@ def write_node_record(
 
 
 def _check_may_form(
-    founds: Sequence[FoundFolder], state: StateFolder, record: NodeRecord | None, bootstrap: int
+    config: Config, founds: Sequence[FoundFolder], state: StateFolder, bootstrap: int
 ) -> None:
-    """Raise ConfigError if the drives of the state folder's store are missing, and no new store is wanted."""
+    """Raise ConfigError if the drives of the state folder's store are missing, and no new store is wanted.
+
+    A node that listens for peers may be a member of a cluster that is still running. An empty store at its address would
+    tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
+    """
+    record = state.read_record()
     if record is None and (state.is_joining or not state.has_key):
         return
-    if bootstrap and not (record is not None and record.bootstrapped):
+    if bootstrap and not config.peer_listen and not (record is not None and record.bootstrapped):
         return
     store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
     missing = ", ".join(_describe(found) for found in founds)
     before = {str(path) for path in record.drives.values()} if record is not None else set()
     elsewhere = sorted(before - {str(found.path) for found in founds})
     were = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
-    remedy = (
-        "To form a new store on these folders on purpose: storectl node start --bootstrap 1"
-        if not bootstrap
-        else "--bootstrap has formed that store and does not replace it: for a new one name a new state folder by --state"
-    )
+    if config.peer_listen:
+        remedy = (
+            "If all disks of this node were replaced, let it rejoin: run `storectl node token` on another node, and "
+            "start this one with that new token (--token-file) and the other node's address (--seed), without "
+            "--bootstrap"
+        )
+    elif bootstrap:
+        remedy = "--bootstrap has formed that store and does not replace it: for a new one name a new state folder by --state"
+    else:
+        remedy = (
+            "To form a new store on these folders on purpose: storectl node start --bootstrap 1"
+        )
     raise ConfigError(
         f"no drive is there: {missing}. The state folder {state.path} belongs to {store}{were}: mount the drives. "
         f"{remedy}"

@@ -7,17 +7,14 @@ import re
 import stat
 from collections.abc import Mapping
 from pathlib import Path
-from random import Random, SystemRandom
+from random import Random
 
 import attrs
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.errors import ConfigError, SealedError
 
-MIN_PASSPHRASE = 12
-_BACKUP = b"storectl sealing key, version 1"
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
 
@@ -142,39 +139,6 @@ def unseal(document: bytes, key: bytes) -> KeyPair:
             "the sealing key is not the one that this secret was sealed with"
         ) from None
     return KeyPair(access_key=access, secret_key=secret.decode())
-
-
-def seal_backup(key: bytes, cluster: bytes, passphrase: str) -> bytes:
-    """Make the backup file of the sealing key (docs/formats/key-backup.md). Takes half a second on purpose."""
-    if len(passphrase) < MIN_PASSPHRASE:
-        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
-    salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
-    sealed = AESGCM(_stretch(passphrase, salt)).encrypt(nonce, key, _BACKUP + cluster)
-    fields = {"cluster": cluster, "salt": salt, "nonce": nonce, "sealed": sealed}
-    shown = {name: value.hex() for name, value in fields.items()}
-    return json.dumps({"what": _BACKUP.decode(), **shown}, indent=2).encode() + b"\n"
-
-
-def open_backup(data: bytes, passphrase: str) -> tuple[bytes, bytes]:
-    """Read the sealing key from a backup, and the id of its cluster (empty: unknown). Raises ConfigError."""
-    try:
-        fields = json.loads(data)
-        if fields["what"] != _BACKUP.decode():
-            raise ConfigError(f"this program does not know backups of the kind {fields['what']!r}")
-        cluster, salt, nonce, sealed = (
-            bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
-        )
-        key = AESGCM(_stretch(passphrase, salt)).decrypt(nonce, sealed, _BACKUP + cluster)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ConfigError(f"the file is no backup of a sealing key: {error}") from error
-    except InvalidTag:
-        raise ConfigError("the passphrase is wrong, or the backup is damaged") from None
-    return key, cluster
-
-
-def _stretch(passphrase: str, salt: bytes) -> bytes:
-    # OWASP, "Password Storage Cheat Sheet": N = 2^17, r = 8, p = 1, which takes 128 MiB.
-    return Scrypt(salt=salt, length=32, n=1 << 17, r=8, p=1).derive(passphrase.encode())
 
 
 class Vault:

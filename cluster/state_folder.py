@@ -32,6 +32,7 @@ AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with it
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
+LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
 FORMING_FILE = "forming"  # the first start of workers without peers is not finished
 SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05

@@ -40,7 +40,9 @@ class SealingKeyRecovered(msgspec.Struct, frozen=True):
 
 def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
     """The event, with advice for the operator."""
-    advice = "back this up: storectl cluster backup-key FILE. Without it all access keys lose their secrets"
+    advice = (
+        "back this up: storectl cluster backup FILE. Without it all access keys lose their secrets"
+    )
     return SealingKeyMade(path=str(folder.key_path), advice=advice)
 
 
@@ -152,7 +154,7 @@ class ClusterKeys:
                 ) from error
             raise SealedError(
                 f"{error}. Without the key that was made at the first start no access key can be checked. Is there "
-                "another state folder? Name it by --state. Is there a backup? storectl cluster restore-key FILE "
+                "another state folder? Name it by --state. Is there a backup? storectl cluster restore FILE "
                 f"--state {state}. "
                 f"Otherwise: storectl cluster replace-key --state {state}"
             ) from error

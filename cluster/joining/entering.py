@@ -59,15 +59,16 @@ async def enter_cluster(
     runtime: Runtime,
 ) -> Admission | None:
     """Forms or joins a cluster. None: the drives are not fresh, so this is a restart. Raises ConfigError."""
-    clusters = await runtime.offload(partial(find_clusters, paths, state, options.bootstrap))
+    clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.invitation is not None:
             _refuse_members_of_others(options.invitation, clusters)
         return None  # a restart
     if not options.wants_peers:
+        alone = "" if config.peer_listen else ". For a store of its own: --bootstrap 1"
         raise ConfigError(
             f"this node was on its way into a cluster, and is no member yet ({state.path}): start it as before, "
-            "with --seed or --bootstrap NODES. For a store of its own: --bootstrap 1"
+            f"with --seed or --bootstrap NODES{alone}"
         )
     if not config.peer_listen:
         raise ConfigError(

@@ -16,41 +16,20 @@ from cluster.joining.desk import Applicant, ClusterSecrets, JoinDesk
 from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.peer_identity import (
     PeerIdentity,
-    make_identity,
-    read_authority,
     read_identity,
+    recover_identity,
     sign_for_itself,
 )
 from cluster.joining.uses import use_token
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Layout
 from cluster.runtime import Runtime
 from cluster.state_folder import StateFolder
-from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
 
 RENEW_SECONDS = 3600.0  # between two looks at the certificate's age
-
-
-class AddressBook:
-    """Finds the addresses of peers in the layout in force."""
-
-    def __init__(self, agreement: LayoutAgreement) -> None:
-        self._agreement = agreement
-
-    def address_of(self, node: NodeId) -> str | None:
-        """Returns the address of a peer. Empty: over a unix socket alone; None: the peer is no member."""
-        entry = self._find(node)
-        return entry.address if entry is not None else None
-
-    def is_member(self, node: NodeId) -> bool:
-        """Whether the layout names the node."""
-        return self._find(node) is not None
-
-    def _find(self, node: NodeId) -> NodeEntry | None:
-        return next((n for n in self._agreement.current.nodes if n.node == node), None)
 
 
 class ClusterMember:
@@ -96,9 +75,7 @@ class ClusterMember:
     async def keep_entry(self) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
-        address = self.transport.address
-        if address:
-            address = peer_address(self._config, split_address(address)[1])
+        address = self._core.membership.addresses.own
         fingerprint = key_fingerprint(self._identity.credentials.certificate)
         facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
         await keep_own_entry(self._core, name=self._config.node_name, **facts)
@@ -125,15 +102,17 @@ async def open_member(
     if config.peer_listen:
         peer_address(config)  # refuses an address that the layout could not name to other nodes
     identity = await runtime.offload(partial(_find_identity, state, layout, core.me, runtime))
-    book = AddressBook(core.agreement)
+    book = core.membership.addresses
     async with open_peer_transport(
         identity.credentials, runtime, _listen_address(config, book.address_of(core.me)),
-        address_of=book.address_of, is_member=book.is_member,
+        address_of=book.address_of, is_member=book.is_member, search=book,
         settings=TransportSettings(
             prefer=config.transport,  # type: ignore[arg-type]
             sockets=Path(config.peer_sockets) if config.peer_sockets else None,
         ),
     ) as transport:  # fmt: skip
+        if transport.address:
+            book.own = peer_address(config, split_address(transport.address)[1])
         yield ClusterMember(transport, identity, config, state, core, runtime)
 
 
@@ -143,16 +122,8 @@ def _find_identity(
     """Reads or makes the node's identity. Blocks. Raises ConfigError."""
     identity = read_identity(state.path)
     if identity is None:
-        authority = read_authority(state.path)
-        if authority is not None:  # the operator has copied it: a state folder was lost
-            name = PeerName(layout.cluster, me)
-            return sign_for_itself(state.path, authority, name, runtime.wall_ms())
-        if len(layout.nodes) == 1:
-            return make_identity(state.path, layout.cluster, me, runtime.wall_ms())
-        raise ConfigError(
-            f"{state.path} has no certificate for this node: name the node's own state folder by --state. If that is lost, "
-            "copy authority.pem and cluster.key into this one from the state folder of another node"
-        )
+        name, has_peers = PeerName(layout.cluster, me), len(layout.nodes) > 1
+        return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
     if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
         raise ConfigError(
             f"the certificate in {state.path} is that of another node: name the state folder of these drives by --state"

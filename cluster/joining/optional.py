@@ -38,12 +38,14 @@ async def enter_if_wanted(
 
 
 def open_member_if_reachable(
-    config: Config, state: StateFolder, core: Core, runtime: Runtime
+    config: Config, options: StartOptions, state: StateFolder, core: Core, runtime: Runtime
 ) -> AbstractAsyncContextManager["ClusterMember | None"]:
     """See open_member. None: the node is alone. Raises ConfigError."""
     if config.peer_listen or config.peer_sockets:
         from cluster.joining.member import open_member  # noqa: PLC0415
 
+        if options.invitation is not None:
+            core.membership.addresses.seeds = options.invitation.seeds
         return open_member(config, state, core, runtime)
     if len(core.layout.nodes) > 1:
         raise ConfigError(

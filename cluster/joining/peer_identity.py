@@ -46,7 +46,7 @@ def read_identity(state: Path) -> PeerIdentity | None:
         return None
     authority = read_authority(state)
     if authority is None:
-        raise ConfigError(f"{state / AUTHORITY_FILE} is missing: copy it from another node")
+        raise ConfigError(f"{state / AUTHORITY_FILE} is missing. {_restore_advice(state)}")
     try:
         credentials = PeerCredentials(
             read_private(state / CERTIFICATE_FILE),
@@ -77,6 +77,39 @@ def write_identity(state: Path, authority: Authority, certificate: bytes) -> Pee
 def make_identity(state: Path, cluster: ClusterId, node: NodeId, now_ms: int) -> PeerIdentity:
     """Makes the authority of a new cluster, and a certificate for its first node."""
     return sign_for_itself(state, make_authority(cluster, now_ms), PeerName(cluster, node), now_ms)
+
+
+def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: bool) -> PeerIdentity:
+    """Makes a certificate for a member that has none: its state directory is restored, or it has never had peers.
+
+    `has_peers`: the cluster has nodes with other state directories, which would not accept a new authority.
+    Raises ConfigError if the authority is missing then, or if it belongs to another cluster.
+    """
+    authority = read_authority(state)
+    if authority is None:
+        if has_peers:
+            raise ConfigError(
+                f"{state} has no certificate for this node: name the node's own state directory by --state. "
+                f"If that is lost, restore it. {_restore_advice(state)}"
+            )
+        return make_identity(state, name.cluster, name.node, now_ms)
+    try:
+        problem = "" if authority.is_of(name.cluster) else "belongs to another cluster"
+    except IdentityError:
+        problem = "is damaged"
+    if problem:
+        raise ConfigError(
+            f"{state / AUTHORITY_FILE} {problem}, and these drives belong to cluster {name.cluster.hex()[:8]}. Move "
+            f"{state} away. {_restore_advice(state)}"
+        )
+    return sign_for_itself(state, authority, name, now_ms)
+
+
+def _restore_advice(state: Path) -> str:
+    return (
+        f"Run `storectl cluster restore FILE --state {state}`, where FILE is a backup that `storectl cluster backup` "
+        "has made, earlier or now, on any node of the cluster"
+    )
 
 
 def sign_for_itself(state: Path, authority: Authority, name: PeerName, now_ms: int) -> PeerIdentity:

@@ -1,6 +1,7 @@
 """Names the folders of a node's workers, and tells by them whether there is a store, and of how many workers."""
 
 import shutil
+from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
 
@@ -43,7 +44,7 @@ def is_new_store(config: Config, state: Path, *, bootstrap: bool) -> bool:
     """
     folder = StateFolder(state)
     has_store = not bootstrap and (folder.has_key or folder.read_record() is not None)
-    return not (has_store or folder.is_joining) and _are_drives_unused(config)
+    return not (has_store or folder.is_joining) and are_drives_unused(expand_drives(config.drives))
 
 
 def undo_failed_first_start(config: Config, state: Path) -> None:
@@ -52,18 +53,23 @@ def undo_failed_first_start(config: Config, state: Path) -> None:
     So the next one may have other drives, another code or another number of workers.
     """
     marker = state / FORMING_FILE
-    if marker.exists() and not (state / NODE_FILE).exists() and _are_drives_unused(config):
+    if (
+        marker.exists()
+        and not (state / NODE_FILE).exists()
+        and are_drives_unused(expand_drives(config.drives))
+    ):
         # Only the last one is kept: a service manager may try again every second.
         shutil.rmtree(state / _FAILED_START, ignore_errors=True)
         StateFolder(state).archive_former_store(_FAILED_START)
         marker.unlink()
 
 
-def _are_drives_unused(config: Config) -> bool:
+def are_drives_unused(paths: Sequence[Path]) -> bool:
+    """Whether all these directories are empty or absent, and no worker has a part of one. Blocking."""
+
     def has_parts(drive: Path) -> bool:
         return any(drive.glob(f"{WORKER_PREFIX}*"))
 
-    paths = expand_drives(config.drives)
     contents = {found.content for found in inspect_folders(paths)}
     is_empty = contents <= {FolderContent.EMPTY, FolderContent.ABSENT}
     return is_empty and not any(call_for_folders(has_parts, paths).values())

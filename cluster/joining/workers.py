@@ -15,7 +15,7 @@ import trio
 
 from cluster.config import MIN_BUFFERS_MIB, Config, expand_drives
 from cluster.core import Core
-from cluster.drives.local.start_plan import inspect_folders
+from cluster.drives.local.start_plan import find_owner, inspect_folders
 from cluster.erasure.profile import Profile, parse_profile
 from cluster.errors import ClusterError, ConfigError
 from cluster.ids import DriveId, NodeId
@@ -31,14 +31,15 @@ from cluster.joining.entering import found_identity
 from cluster.joining.gathering import first_layout
 from cluster.joining.peer_identity import (
     PeerIdentity,
-    make_identity,
     read_identity,
     read_key,
+    recover_identity,
     sign_for_itself,
 )
 from cluster.joining.worker_folders import worker_folder
 from cluster.joining.worker_parts import drive_ids, with_addresses
 from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.offline.drives import open_offline_drives
 from cluster.preparation import find_clusters, open_state_folder
 from cluster.runtime import Runtime
 from cluster.secrets import write_private
@@ -90,7 +91,7 @@ def prepare_workers(
     sees to that, and lets the others in.
     """
     first, paths = open_state_folder(state), expand_drives(config.drives)
-    is_new = read_admission(first) is None and not find_clusters(paths, first, options.bootstrap)
+    is_new = read_admission(first) is None and not find_clusters(config, first, options.bootstrap)
     code = ""
     if is_new and (
         options.wants_peers or (not options.bootstrap and _is_on_its_way(state, workers))
@@ -174,7 +175,8 @@ def _identify(
         name = _find_name(folders[0], paths)
         if name is None:
             raise ConfigError("none of these drives can be read, and they alone know their node")
-        first = make_identity(folders[0].path, name.cluster, name.node, now_ms)
+        has_peers = _has_other_machines(name, paths)
+        first = recover_identity(folders[0].path, name, now_ms, has_peers=has_peers)
     identities = [first]
     for worker, folder in enumerate(folders[1:], 1):
         identity = read_identity(folder.path)
@@ -189,13 +191,22 @@ def _identify(
     return identities
 
 
+def _has_other_machines(name: PeerName, paths: Sequence[Path]) -> bool:
+    """Whether the layout on the drives has members beside the workers of this node. Raises ConfigError."""
+    founds = inspect_folders(paths)
+    own = [found.path for found in founds if found.format and found.format.cluster == name.cluster]
+    with open_offline_drives(own) as drives:
+        layout = drives.find_layout()
+    return layout is not None and sum(entry.worker == 0 for entry in layout.nodes) > 1
+
+
 def _find_name(folder: StateFolder, drives: Sequence[Path]) -> PeerName | None:
     """Finds the node of a state folder, or else of its drives; None: it is new."""
     record = folder.read_record()
     if record is not None:
         return PeerName(record.cluster, record.node)
-    formats = [found.format for found in inspect_folders(drives) if found.format is not None]
-    return PeerName(formats[0].cluster, formats[0].node) if formats else None
+    founds = inspect_folders(drives)
+    return PeerName(*find_owner(founds, None)) if any(found.format for found in founds) else None
 
 
 def _form_store(

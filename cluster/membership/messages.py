@@ -1,5 +1,7 @@
 """The heartbeat: the message that nodes exchange every few seconds, as a ping and as its answer. Pure."""
 
+from typing import Annotated
+
 import msgspec
 
 from cluster.errors import ClusterError
@@ -10,7 +12,7 @@ _VERSION = b"\x01"
 MAX_INCARNATION = (
     1 << 48
 ) - 1  # it begins as the clock in ms, and rises by 1 with every refutation
-MAX_HEARTBEAT_BYTES = MAX_LAYOUT_BYTES + (64 << 10)
+MAX_HEARTBEAT_BYTES = MAX_LAYOUT_BYTES + (512 << 10)  # an opinion and an address for each node
 
 
 class HeartbeatError(ClusterError):
@@ -26,6 +28,13 @@ class Opinion(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     accused: bool  # the sender or one of its peers does: the node refutes it when it learns of it
 
 
+class NodeAddress(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """Where a node listens for peers, as far as the sender knows."""
+
+    node: NodeId
+    address: Annotated[str, msgspec.Meta(max_length=255)]
+
+
 class Heartbeat(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A ping or its answer. `layout` is set when the receiver seems to have an older one."""
 
@@ -34,6 +43,7 @@ class Heartbeat(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fie
     epoch: int
     opinions: tuple[Opinion, ...] = ()
     layout: bytes = b""
+    addresses: tuple[NodeAddress, ...] = ()  # see cluster.membership.addresses
 
 
 def encode_heartbeat(heartbeat: Heartbeat) -> bytes:
@@ -59,4 +69,6 @@ def decode_heartbeat(data: bytes) -> Heartbeat:
         raise HeartbeatError(f"epoch {heartbeat.epoch} is out of range")
     if len(heartbeat.opinions) > MAX_NODES:
         raise HeartbeatError(f"opinions of {len(heartbeat.opinions)} nodes")
+    if len(heartbeat.addresses) > MAX_NODES:
+        raise HeartbeatError(f"addresses of {len(heartbeat.addresses)} nodes")
     return heartbeat

@@ -11,6 +11,7 @@ from cluster.errors import ClusterError
 from cluster.ids import NodeId
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
+from cluster.membership.addresses import AddressBook
 from cluster.membership.detector import Detector, DetectorSettings, PeerStateChanged
 from cluster.membership.messages import (
     Heartbeat,
@@ -84,6 +85,7 @@ class Membership:
         self.detector = Detector(
             me, incarnation=runtime.wall_ms(), now=trio.current_time(), settings=settings
         )
+        self.addresses = AddressBook(me, lambda: layouts.current)
         self._caller, self._layouts, self._runtime = caller, layouts, runtime
         self._epoch = 0  # of the layout that the detector knows
         self._woken = trio.Event()
@@ -117,6 +119,7 @@ class Membership:
         if ping.node != sender:
             raise HeartbeatError(f"node {sender} pings as node {ping.node}")
         await self._adopt_layout(sender, ping)
+        self._hear_addresses(ping)
         self._publish(self.detector.on_ping(trio.current_time(), ping))
         return encode_heartbeat(self._heartbeat(ping.epoch))
 
@@ -147,8 +150,15 @@ class Membership:
             return
         self._publish(self.detector.on_answer(trio.current_time(), sent_at, heard))
         await self._adopt_layout(node, heard)
+        self._hear_addresses(heard)
         if heard.epoch < self._layouts.current.epoch and not ping.layout:
             self.detector.ping_soon(trio.current_time(), [node])
+            self.wake()
+
+    def _hear_addresses(self, heartbeat: Heartbeat) -> None:
+        """Notes the addresses of a heartbeat. If its sender has moved, all peers are told at once."""
+        if self.addresses.hear(heartbeat.node, heartbeat.addresses):
+            self.detector.ping_soon(trio.current_time(), list(self.detector.peers))
             self.wake()
 
     async def _adopt_layout(self, peer: NodeId, heartbeat: Heartbeat) -> None:
@@ -181,4 +191,5 @@ class Membership:
     def _heartbeat(self, their_epoch: float) -> Heartbeat:
         mine = self._layouts.current.epoch
         layout = self._layouts.encoded if their_epoch < mine else b""
-        return self.detector.heartbeat(trio.current_time(), mine, layout)
+        heartbeat = self.detector.heartbeat(trio.current_time(), mine, layout)
+        return replace(heartbeat, addresses=self.addresses.to_tell())

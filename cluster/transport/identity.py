@@ -54,6 +54,10 @@ class Authority:
     certificate: bytes
     key: bytes = attrs.field(repr=False)
 
+    def is_of(self, cluster: ClusterId) -> bool:
+        """Whether the authority was made for this cluster. Raises IdentityError for a malformed certificate."""
+        return cluster.hex() in _load_certificate(self.certificate).subject.rfc4514_string()
+
 
 @attrs.frozen
 class PeerCredentials:

@@ -1,10 +1,11 @@
 """Implements the transport of a real node: streams to and from its peers over QUIC, TCP or unix sockets."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Protocol
 
 import attrs
 import trio
@@ -27,6 +28,18 @@ from cluster.transport.sockets import Sockets, open_sockets
 from cluster.transport.stream import PeerStream
 
 _Serve = Callable[[trio.SocketStream], Awaitable[None]]
+
+
+class AddressSearch(Protocol):
+    """Suggests where a peer may have moved; cluster.membership.addresses implements it."""
+
+    def alternatives(self, node: NodeId) -> Sequence[str]:
+        """Returns the addresses to try for a peer that does not answer at its usual one."""
+        ...
+
+    def confirm(self, node: NodeId, address: str) -> object:
+        """Notes that the peer has proved its identity at this address."""
+        ...
 
 
 @attrs.frozen(kw_only=True)
@@ -70,11 +83,13 @@ class PeerTransport:
         address_of: Callable[[NodeId], str | None],
         is_member: Callable[[NodeId], bool],
         settings: TransportSettings,
+        search: AddressSearch | None = None,
     ) -> None:
         self._keyring, self._emit = keyring, emit
         self._background = Background(nursery, emit)
         self._address_of, self._is_member = address_of, is_member
         self._links = Links(keyring.name.node, is_member)
+        self._search, self._searching = search, set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
         self._dialler = Dialler(
@@ -150,19 +165,35 @@ class PeerTransport:
     async def _carry_out(self, key: Key, dial: _Dial) -> None:
         entry = None
         try:
-            entry = await self._reach(*key)
+            entry = await self._reach(*key, self._address_of(key[0]))
             dial.finish(entry.link)
         except PeerDownError as error:
             dial.finish(error)
+            if self._search is not None and key[0] not in self._searching:
+                self._searching.add(key[0])
+                self._background.start_soon(self._look_elsewhere, key[0], self._search)
         finally:
             del self._dials[key]
             dial.done.set()
         if entry is not None:
             await self._keep(entry)
 
-    async def _reach(self, peer: NodeId, traffic: Traffic) -> LinkEntry:
-        """Dials the peer's address. Raises PeerDownError."""
-        address = self._address_of(peer)
+    async def _look_elsewhere(self, peer: NodeId, search: AddressSearch) -> None:
+        """Tries the other addresses that a peer may have. No call waits for this: most such peers are just down."""
+        entry = None
+        try:
+            for address in search.alternatives(peer):
+                with suppress(PeerDownError):
+                    entry = await self._reach(peer, Traffic.CALLS, address)
+                    search.confirm(peer, address)
+                    break
+        finally:
+            self._searching.remove(peer)
+        if entry is not None:
+            await self._keep(entry)
+
+    async def _reach(self, peer: NodeId, traffic: Traffic, address: str | None) -> LinkEntry:
+        """Dials the peer at an address. Raises PeerDownError."""
         if address is None or not self._is_member(peer):
             raise PeerDownError(f"node {peer} is not in the layout")
         if self._is_cut_off:
@@ -256,11 +287,13 @@ async def open_peer_transport(
     address_of: Callable[[NodeId], str | None],
     is_member: Callable[[NodeId], bool],
     settings: TransportSettings | None = None,
+    search: AddressSearch | None = None,
 ) -> AsyncIterator[PeerTransport]:
     """Opens a node's transport at `listen` (host:port, for UDP and TCP; port 0: any). Raises ConfigError.
 
     `address_of` gives "" for a member that is reached over a unix socket alone, as this node is without `listen`. It
     and `is_member` are called again and again: addresses change, and a removed node is refused within a second.
+    `search` names further addresses for peers that do not answer; None: no others are tried.
     """
     settings = settings if settings is not None else TransportSettings()
     keyring = Keyring(credentials, runtime.wall_ms, settings.engine)
@@ -271,6 +304,7 @@ async def open_peer_transport(
         async with trio.open_nursery() as nursery:
             transport = PeerTransport(
                 keyring, nursery, runtime.emit, address_of=address_of, is_member=is_member, settings=settings,
+                search=search,
             )  # fmt: skip
             if sockets.network is not None:
                 transport.address = join_address(*sockets.network.udp[0].address)

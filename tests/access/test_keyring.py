@@ -62,7 +62,7 @@ async def test_the_first_start_makes_a_key_and_a_pair_and_the_next_finds_them(wo
 async def test_without_the_key_a_node_waits_and_says_what_to_do(world, keyring):
     await keyring("a").open()
     other = keyring("b")
-    with pytest.raises(SealedError, match="restore-key"):
+    with pytest.raises(SealedError, match="cluster restore"):
         await other.open()
     other.folder.write_key(b"w" * 32)
     with pytest.raises(SealedError, match="replace-key"):

@@ -210,28 +210,6 @@ def test_the_sealing_key_is_kept_private_and_never_overwritten(tmp_path):
             state.read_key()
 
 
-def test_a_backup_of_the_sealing_key_opens_with_its_passphrase_alone():
-    backup = secrets.seal_backup(b"k" * 32, b"c" * 16, "correct horse battery")
-    assert secrets.open_backup(backup, "correct horse battery") == (b"k" * 32, b"c" * 16)
-    assert (b"k" * 32).hex().encode() not in backup
-    other = backup.replace((b"c" * 16).hex().encode(), (b"d" * 16).hex().encode())
-    for data, passphrase in [(backup, "correct horse batterz"), (other, "correct horse battery")]:
-        with pytest.raises(ConfigError, match="wrong"):
-            secrets.open_backup(data, passphrase)
-    for nonsense in (
-        b"",
-        b"[]",
-        b"{}",
-        b"\xff",
-        backup[:-20],
-        backup.replace(b"version 1", b"version 2"),
-    ):
-        with pytest.raises(ConfigError):
-            secrets.open_backup(nonsense, "correct horse battery")
-    with pytest.raises(ConfigError, match="12 characters"):
-        secrets.seal_backup(b"k" * 32, b"", "short")
-
-
 def test_given_keys_come_from_environment_or_files(tmp_path):
     path = tmp_path / "secret"
     path.write_text("a-long-secret\n")

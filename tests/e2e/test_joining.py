@@ -230,9 +230,13 @@ def test_a_lost_state_folder_is_made_anew_from_that_of_another_node(tmp_path):
         shutil.rmtree(second.state)
         status, log = refused(second)
         assert status == exits.CONFIG
-        assert "copy authority.pem and cluster.key" in log
-        for name in ("authority.pem", "cluster.key"):
-            shutil.copy(first.state / name, second.state / name)
+        assert f"storectl cluster restore FILE --state {second.state}" in log
+        passphrase = tmp_path / "passphrase"
+        passphrase.write_text("correct horse battery")
+        passphrase.chmod(0o600)
+        given = (str(tmp_path / "backup"), f"--passphrase-file={passphrase}")
+        assert first.storectl("cluster", "backup", *given).returncode == 0
+        assert second.storectl("cluster", "restore", *given).returncode == 0
         second.start(wait=False)
         cluster.wait_ready(1)
         with contextlib.closing(cluster.client(1)) as client:

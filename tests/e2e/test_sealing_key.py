@@ -86,7 +86,7 @@ def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
     assert node.storectl("cluster", "status").returncode == exits.FAILED
     status = node.status()
     assert status["reason"] == "waiting for the sealing key"
-    for remedy in ("restore-key", "replace-key"):
+    for remedy in ("cluster restore", "replace-key"):
         assert any(remedy in warning for warning in status["warnings"])
         node.wait_logged(remedy)
     replaced = json.loads(done(node, "cluster", "replace-key", "--yes", "--json"))
@@ -109,10 +109,10 @@ def test_a_backup_of_the_sealing_key_brings_everything_back(node, tmp_path):
     passphrase.write_text("correct horse battery\n")
     passphrase.chmod(0o600)
     given = ("--passphrase-file", str(passphrase))
-    done(node, "cluster", "backup-key", str(backup), *given)
+    done(node, "cluster", "backup", str(backup), *given)
     assert backup.stat().st_mode & 0o077 == 0
     assert (node.state / "cluster.key").read_text().strip() not in backup.read_text()
-    assert "exists" in done(node, "cluster", "backup-key", str(backup), *given, status=exits.FAILED)
+    assert "exists" in done(node, "cluster", "backup", str(backup), *given, status=exits.FAILED)
     keys = root(node)
     node.stop()
     node.state.rename(tmp_path / "lost")
@@ -121,14 +121,12 @@ def test_a_backup_of_the_sealing_key_brings_everything_back(node, tmp_path):
     node.start()
     assert ask(node, keys, "GET", "/kept/key")[0] == 503
     passphrase.write_text("correct horse batterz\n")
-    assert "wrong" in done(node, "cluster", "restore-key", str(backup), *given, status=exits.CONFIG)
+    assert "wrong" in done(node, "cluster", "restore", str(backup), *given, status=exits.CONFIG)
     passphrase.write_text("correct horse battery\n")
-    done(node, "cluster", "restore-key", str(backup), *given)
+    done(node, "cluster", "restore", str(backup), *given)
     until_it_serves(node, keys)
     assert root(node) == keys
-    assert "exists" in done(
-        node, "cluster", "restore-key", str(backup), *given, status=exits.FAILED
-    )
+    assert "nothing was changed" in done(node, "cluster", "restore", str(backup), *given)
 
 
 def test_the_root_key_pair_is_rotated(node):

@@ -9,6 +9,7 @@ from cluster.membership.messages import (
     MAX_HEARTBEAT_BYTES,
     Heartbeat,
     HeartbeatError,
+    NodeAddress,
     Opinion,
     decode_heartbeat,
     encode_heartbeat,
@@ -205,11 +206,18 @@ def test_a_pair_that_is_not_in_the_table_is_a_bug():
 
 
 def test_heartbeats_come_back_as_they_were():
-    sent = Heartbeat(A, 7, 3, (Opinion(B, 1, True, True), Opinion(C, 2, False, True)), b"layout")
+    sent = Heartbeat(
+        A,
+        7,
+        3,
+        (Opinion(B, 1, True, True), Opinion(C, 2, False, True)),
+        b"layout",
+        (NodeAddress(A, "a:1"),),
+    )
     assert decode_heartbeat(encode_heartbeat(sent)) == sent
     assert (
         encode_heartbeat(sent)
-        == b"\x01\x95\x01\x07\x03\x92\x94\x02\x01\xc3\xc3\x94\x03\x02\xc2\xc3\xc4\x06layout"
+        == b"\x01\x96\x01\x07\x03\x92\x94\x02\x01\xc3\xc3\x94\x03\x02\xc2\xc3\xc4\x06layout\x91\x92\x01\xa3a:1"
     )
 
 

@@ -22,6 +22,11 @@ def restore_log(index: Path) -> None:
         os.link(kept, log)
 
 
+def find_log(index: Path) -> Path | None:
+    """Returns the file that holds the log, under either name, without changing anything; None: there is none."""
+    return next((path for path in _names(index) if path.exists() and path.stat().st_size), None)
+
+
 def keep_log(index: Path) -> None:
     """Gives the log of an open index its second name."""
     log, kept = _names(index)

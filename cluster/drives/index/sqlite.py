@@ -78,7 +78,7 @@ class Index:
     """A connection to a drive's index. One writes; the others read."""
 
     def __init__(self, root: Path, *, vfs: str = CHECKSUM_VFS, writable: bool = False) -> None:
-        _load_checksums()
+        load_checksums()
         self.path = root / INDEX_FILE
         if writable:
             restore_log(self.path)
@@ -428,7 +428,7 @@ _loading = threading.Lock()  # drives are opened in several threads
 _loaded = False
 
 
-def _load_checksums() -> None:
+def load_checksums() -> None:
     """Register the checksum VFS once per process, without making it the default."""
     global _loaded  # noqa: PLW0603 - SQLite's VFS list is a global of the process, too
     with _loading:

@@ -10,12 +10,14 @@ from cluster.drives.os_errors import is_shortage
 from cluster.errors import ConfigError
 from cluster.ids import DriveId
 
+LOCK_FILE = "lock"
+
 
 class DriveLock:
     """A lock that keeps other processes of this machine from opening the drive."""
 
     def __init__(self, root: Path) -> None:
-        self._fd = os.open(root / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        self._fd = os.open(root / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:

@@ -115,7 +115,7 @@ def plan_drives(
             return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
         code, arranged = arrange(len(founds))
         return _plan_first_start(founds, _draw_names(code, len(founds), new_id), arranged)
-    owner = _find_owner(founds, owner)
+    owner = find_owner(founds, owner)
     founds = [_reject_foreign_drive(found, owner) for found in founds]
     formats = [found.format for found in founds if found.format is not None]
     # A format that is no longer forming is newer than others. Each fault may be stored on another drive.
@@ -158,7 +158,7 @@ def _draw_names(code: str, drives: int, new_id: Callable[[], bytes]) -> Assigned
     )  # fmt: skip
 
 
-def _find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
+def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
     """Find the node that the drives belong to: `owner` if it has any of them, else the node with most.
 
     Raises ConfigError.
@@ -169,6 +169,8 @@ def _find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
     (first, most), *others = counts.most_common()
     if owner is None and all(count < most for _, count in others):
         return first
+    if {cluster for cluster, _ in counts} == {(owner or first)[0]}:
+        raise ConfigError(_explain_other_nodes(founds, owner))
     listed = ", ".join(f"{f.path} ({f.format.cluster.hex()[:8]})" for f in founds if f.format)
     if owner is None:
         raise ConfigError(
@@ -177,6 +179,25 @@ def _find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
     raise ConfigError(
         f"the state folder belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
         "Mount that cluster's drives, or name the state folder of these by --state."
+    )
+
+
+def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> str:
+    """Says what to do with drives of the right cluster that belong to several nodes, or to another than `owner`."""
+    paths: dict[NodeId, list[str]] = {}
+    for found in founds:
+        if found.format is not None:
+            paths.setdefault(found.format.node, []).append(str(found.path))
+    listed = "; ".join(f"node {node} has {', '.join(own)}" for node, own in paths.items())
+    problem = (
+        "these drives belong to several nodes of one cluster"
+        if owner is None
+        else f"the state directory belongs to node {owner[1]}, and these drives do not"
+    )
+    return (
+        f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
+        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed tells "
+        "a node the new address of another. To copy the objects out instead, use `storectl salvage`."
     )
 
 

@@ -110,6 +110,16 @@ def test_folders_of_another_cluster_or_node_are_left_out(formed, ids, tmp_path):
     assert "another node" in plan.slots[5].reason
 
 
+def test_drives_of_several_nodes_of_one_cluster_are_called_that(formed, ids):
+    own = inspect_folder(formed[0]).format
+    for path in formed[3:]:
+        write_format(path, replace(inspect_folder(path).format, node=own.node ^ 1), FILES)
+    with pytest.raises(ConfigError, match=r"several nodes of one cluster.*its own drives"):
+        plan_for(formed, ids)
+    with pytest.raises(ConfigError, match=f"belongs to node {own.node}, and these drives do not"):
+        plan_for(formed[3:], ids, owner=(own.cluster, own.node))
+
+
 def test_which_cluster_is_the_nodes_own_is_a_matter_of_numbers_or_of_memory(formed, ids, tmp_path):
     others = [tmp_path / f"other{n}" for n in range(3)]
     plan = form(others, ids)

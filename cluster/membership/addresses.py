@@ -1,0 +1,71 @@
+"""Knows where the peers can be reached, also while the layout has outdated addresses. Pure.
+
+A node stores its address in the layout, but that takes a quorum, and after a move to another network no quorum can be
+reached at the old addresses. So heartbeats carry addresses, too, and the operator's seeds are tried. No address has to
+be trusted: the peer proves who it is by its certificate.
+"""
+
+from collections.abc import Callable, Sequence
+
+from cluster.ids import NodeId
+from cluster.layout.document import Layout
+from cluster.membership.messages import NodeAddress
+
+
+class AddressBook:
+    """The addresses of all members, from the layout in force, from heartbeats, and from seeds."""
+
+    def __init__(self, me: NodeId, layout: Callable[[], Layout]) -> None:
+        self._me, self._layout = me, layout
+        self.own = ""  # where peers reach this node; empty: not over the network
+        self.seeds: Sequence[str] = ()  # addresses of members, without a word on which ones
+        # What each peer has said itself, or where it has answered; and the address in the layout at that time.
+        self._confirmed: dict[NodeId, tuple[str, str]] = {}
+        self._reported: dict[NodeId, dict[NodeId, str]] = {}  # by each peer, about the others
+
+    def is_member(self, node: NodeId) -> bool:
+        """Whether the layout names the node."""
+        return self._in_layout(node) is not None
+
+    def address_of(self, node: NodeId) -> str | None:
+        """Returns the address to dial first. Empty: over a unix socket alone; None: the node is not a member."""
+        stored = self._in_layout(node)
+        confirmed, stored_then = self._confirmed.get(node, ("", None))
+        return confirmed if confirmed and stored_then == stored else stored
+
+    def alternatives(self, node: NodeId) -> list[str]:
+        """Returns the addresses to try when a peer does not answer at `address_of`, the most likely first."""
+        reported = [told[node] for told in self._reported.values() if node in told]
+        taken = {"", self.own, self.address_of(node), *map(self.address_of, self._confirmed)}
+        seeds = [seed for seed in self.seeds if seed not in taken]
+        found = dict.fromkeys((*reported, self._in_layout(node) or "", *seeds))
+        return [address for address in found if address not in {"", self.address_of(node)}]
+
+    def confirm(self, node: NodeId, address: str) -> bool:
+        """Notes that a member is at this address. Returns whether it was believed to be elsewhere."""
+        before, stored = self.address_of(node), self._in_layout(node)
+        if stored is None:
+            return False
+        self._confirmed[node] = address, stored
+        return address != before
+
+    def to_tell(self) -> tuple[NodeAddress, ...]:
+        """Returns the addresses for a heartbeat: this node's own, and the confirmed ones that the layout lacks."""
+        known = [NodeAddress(self._me, self.own)] if self.own else []
+        for entry in self._layout().nodes:
+            confirmed, stored_then = self._confirmed.get(entry.node, ("", None))
+            if stored_then == entry.address != confirmed:
+                known.append(NodeAddress(entry.node, confirmed))
+        return tuple(known)
+
+    def hear(self, sender: NodeId, addresses: Sequence[NodeAddress]) -> bool:
+        """Takes the addresses of a peer's heartbeat. Returns whether the peer has moved."""
+        if not self.is_member(sender):
+            return False
+        told = {one.node: one.address for one in addresses if one.address}
+        own = told.pop(sender, None)
+        self._reported[sender] = told
+        return own is not None and self.confirm(sender, own)
+
+    def _in_layout(self, node: NodeId) -> str | None:
+        return next((entry.address for entry in self._layout().nodes if entry.node == node), None)

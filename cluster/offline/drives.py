@@ -1,0 +1,98 @@
+"""Finds and opens the drives in the directories that an operator names, of any nodes and workers. Blocking."""
+
+import fcntl
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+import attrs
+
+from cluster.config import WORKER_PREFIX
+from cluster.drives.local.folder_guard import LOCK_FILE
+from cluster.drives.local.format import FolderContent
+from cluster.drives.local.start_plan import inspect_folders
+from cluster.errors import ConfigError
+from cluster.ids import ClusterId, DriveId
+from cluster.layout.document import Layout
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.topology.agreement import read_copy
+
+
+@attrs.frozen(kw_only=True, eq=False)
+class OfflineDrive:
+    """A drive that no node has open. A mark as faulty does not matter here, because every read is verified."""
+
+    path: Path
+    drive: DriveId | None  # None: format.json is unreadable, and only the shard files are used
+    index: ReadOnlyIndex | None  # None: it is unreadable
+
+
+@attrs.frozen(kw_only=True)
+class OfflineDrives:
+    """The drives of one cluster that were found."""
+
+    cluster: ClusterId
+    drives: Sequence[OfflineDrive]
+    problems: Sequence[str]  # a sentence for each directory that cannot be used in full
+
+    def find_layout(self) -> Layout | None:
+        """Returns the newest layout of which a drive has a readable copy; None: there is none."""
+        indexes = [drive.index for drive in self.drives if drive.index is not None]
+        copies = [copy for index in indexes if (copy := read_copy(index.value("layout") or b""))]
+        return max(copies, key=lambda layout: layout.epoch, default=None)
+
+
+@contextmanager
+def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
+    """Opens the drives in these directories, and those of further workers below them, without writing to any.
+
+    No node can open them while the block runs. Raises ConfigError if there is no drive, if a node has one open, or if
+    they belong to several clusters.
+    """
+    founds = inspect_folders(list(dict.fromkeys(part for path in paths for part in _parts(path))))
+    clusters = {found.format.cluster: found.path for found in founds if found.format is not None}
+    problems = [
+        f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
+        for found in founds
+        if found.format is None
+    ]
+    if not clusters:
+        raise ConfigError(f"no drive was found. {'; '.join(problems)}")
+    if len(clusters) > 1:
+        listed = ", ".join(f"{path} ({cluster.hex()[:8]})" for cluster, path in clusters.items())
+        raise ConfigError(f"these drives belong to different clusters: {listed}. Name those of one")
+    with ExitStack() as stack:
+        drives = []
+        for found in founds:
+            if found.format is None and found.content is not FolderContent.DAMAGED:
+                continue
+            _lock(found.path, stack)
+            index = None
+            try:
+                index = ReadOnlyIndex(found.path)
+                stack.callback(index.close)
+            except UnreadableIndexError as error:
+                problems.append(f"the index of {found.path} cannot be read: {error}")
+            drive = found.format.drive if found.format is not None else None
+            drives.append(OfflineDrive(path=found.path, drive=drive, index=index))
+        yield OfflineDrives(cluster=next(iter(clusters)), drives=drives, problems=problems)
+
+
+def _parts(path: Path) -> list[Path]:
+    """Returns the directory, and those of further workers in it."""
+    with suppress(OSError):  # the inspection of the directory reports it
+        return [path, *sorted(path.glob(f"{WORKER_PREFIX}[0-9]*"))]
+    return [path]
+
+
+def _lock(root: Path, stack: ExitStack) -> None:
+    """Takes a shared lock on the drive, which needs no write access. Raises ConfigError if a node has it."""
+    try:
+        fd = os.open(root / LOCK_FILE, os.O_RDONLY | os.O_CLOEXEC)
+        stack.callback(os.close, fd)
+        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        raise ConfigError(f"{root} is in use by a running node: stop the node first") from None
+    except OSError:
+        return  # a drive whose lock file is missing or unreadable has no node either

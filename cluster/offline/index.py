@@ -1,0 +1,190 @@
+"""Reads a drive's index without writing anything, and goes on behind damaged pages. Blocking.
+
+SQLite normally writes even for a reader: it creates a shared-memory file, and may move the write-ahead log into the
+database. Here both files are opened read-only, and the index of the log is kept in memory, which SQLite does in
+exclusive locking mode (https://sqlite.org/wal.html#noshm). So commits that are only in the log are seen, also on a
+read-only mount.
+
+Page checksums only tell that the index is damaged. From then on they are ignored, because the other rows of a damaged
+page may be intact, and every row has a checksum of its own.
+"""
+
+import functools
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import apsw
+
+from cluster.clock import BALLOT_BYTES, Ballot
+from cluster.drives.index.kept_log import find_log
+from cluster.drives.index.rows import HeadRow, body_crc
+from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, load_checksums
+from cluster.ids import DataId, RowKey
+from cluster.register.keys import AFTER_SYSTEM
+
+_VFS = "storectl-read-only"
+_CACHE_KIB = 512  # for each drive
+_WRITING = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
+# Damage may also turn a value into text that is not UTF-8.
+_DAMAGE = (apsw.Error, UnicodeDecodeError)
+
+
+class UnreadableIndexError(Exception):
+    """Nothing of the index can be read."""
+
+
+class ReadOnlyIndex:
+    """The index of a drive that no node has open. No method but the constructor raises an error for damage."""
+
+    def __init__(self, root: Path) -> None:
+        """Opens the index in the drive's directory. Raises UnreadableIndexError."""
+        self.is_damaged = False  # some rows may have been missed
+        _register_vfs()
+        try:
+            self._db = apsw.Connection(
+                str(root / INDEX_FILE), flags=apsw.SQLITE_OPEN_READONLY, vfs=_VFS
+            )
+        except apsw.Error as error:
+            raise UnreadableIndexError(str(error)) from error
+        self._db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+        self._one("PRAGMA locking_mode=EXCLUSIVE")
+        for setting in ("cell_size_check=ON", "trusted_schema=OFF", f"cache_size=-{_CACHE_KIB}"):
+            self._one(f"PRAGMA {setting}")
+        version = self._one("PRAGMA user_version")
+        if version != (SCHEMA_VERSION,):
+            self.close()
+            raise UnreadableIndexError(
+                f"it has the unknown version {version[0]}" if version else "its header is damaged"
+            )
+
+    def close(self) -> None:
+        """Closes the files."""
+        self._db.close(force=True)
+
+    def value(self, name: str) -> bytes | None:
+        """Returns a control value (docs/formats/index.md); None: it is absent or unreadable."""
+        found = self._one("SELECT value FROM ctl WHERE name=?", (name,))
+        return found[0] if found is not None and isinstance(found[0], bytes) else None
+
+    def is_deleted(self, bucket: bytes) -> bool:
+        """Whether the drive was told that the bucket with this id is deleted."""
+        return self._one("SELECT 1 FROM fence WHERE bucket=? AND dead=1", (bucket,)) is not None
+
+    def body(self, rowid: int) -> bytes | None:
+        """Returns a body row; None: it is absent or damaged."""
+        data, crc = self._one("SELECT data, crc FROM body WHERE id=?", (rowid,)) or (None, None)
+        return data if isinstance(data, bytes) and body_crc(rowid, data) == crc else None
+
+    def small_shard(self, data_id: DataId, position: int) -> bytes | None:
+        """Returns a shard that is stored in the index; None: it is a file, absent or damaged."""
+        sql = "SELECT body FROM shard WHERE data_id=? AND position=?"
+        (rowid,) = self._one(sql, (data_id, position)) or (None,)
+        return self.body(rowid) if isinstance(rowid, int) and rowid >= 0 else None
+
+    def heads(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
+        """Yields the intact registers with start <= row < stop, in strictly rising order."""
+        sql = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row >= ? ORDER BY row"
+        cursor: bytes | None = start
+        while cursor is not None and (stop is None or cursor < stop):
+            try:
+                for columns in self._db.execute(sql, (cursor,)):
+                    head = _check_head(columns)
+                    if head is None or head.row < cursor:
+                        self.is_damaged = True
+                    elif stop is not None and head.row >= stop:
+                        return
+                    else:
+                        cursor = head.row + b"\0"
+                        yield head
+            except _DAMAGE:
+                if not self._ignore_page_checksums():
+                    cursor = self._skip_damage(cursor)
+            else:
+                return
+
+    def _skip_damage(self, cursor: bytes) -> bytes | None:
+        """Finds the first row behind a page that SQLite cannot parse; None: there is none.
+
+        A search by key descends from the root of the B-tree, and so avoids a damaged page that does not hold the key.
+        Ever larger keys are tried until one can be searched for. From there a scan backwards ends at the damage.
+        """
+        padded = cursor.ljust(len(AFTER_SYSTEM), b"\0")
+        for length in reversed(range(len(padded))):
+            for byte in range(padded[length] + 1, 256):
+                probe = padded[:length] + bytes([byte])
+                with suppress(*_DAMAGE):
+                    self._db.execute(
+                        "SELECT row FROM head WHERE row >= ? LIMIT 1", (probe,)
+                    ).fetchall()
+                    return self._scan_back(probe, cursor)
+        return None
+
+    def _scan_back(self, probe: bytes, cursor: bytes) -> bytes:
+        first, sql = probe, "SELECT row FROM head WHERE row < ? AND row > ? ORDER BY row DESC"
+        with suppress(*_DAMAGE):
+            for (row,) in self._db.execute(sql, (probe, cursor)):
+                if isinstance(row, bytes) and cursor < row < first:
+                    first = row
+        return first
+
+    def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
+        """Returns the first row of a query; None: there is none, or it cannot be read."""
+        while True:
+            try:
+                return next(iter(self._db.execute(sql, arguments).fetchall()), None)
+            except _DAMAGE:
+                if not self._ignore_page_checksums():
+                    return None
+
+    def _ignore_page_checksums(self) -> bool:
+        """Notes damage. Returns whether page checksums were verified until now, so that a retry may succeed."""
+        self.is_damaged = True
+        with suppress(*_DAMAGE):
+            if self._db.execute("PRAGMA checksum_verification").fetchall() == [("1",)]:
+                self._db.execute("PRAGMA checksum_verification=OFF").fetchall()
+                return True
+        return False
+
+
+def _check_head(columns: Sequence[Any]) -> HeadRow | None:
+    """Makes a row of its columns; None: it fails its checksum."""
+    row, ballot, flags, state, bodies, crc = columns
+    are_blobs = all(isinstance(column, bytes) for column in (row, ballot, state, bodies))
+    if not are_blobs or len(ballot) != BALLOT_BYTES:
+        return None
+    head = HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
+    return head if head.crc == crc else None
+
+
+class _UnlockedFile(apsw.VFSFile):
+    """A file without SQLite's locks, which need write access. The lock of the drive keeps writers out."""
+
+    def xLock(self, level: int) -> None:  # noqa: N802 - SQLite's name
+        pass
+
+    def xUnlock(self, level: int) -> None:  # noqa: N802 - SQLite's name
+        pass
+
+
+class _ReadOnlyVfs(apsw.VFS):
+    """Opens every file read-only, removes none, and finds a log that has lost its first name."""
+
+    def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> apsw.VFSFile:  # noqa: N802
+        assert name is not None  # no query here needs a temporary file
+        flags[0] = flags[0] & ~_WRITING | apsw.SQLITE_OPEN_READONLY
+        if not flags[0] & apsw.SQLITE_OPEN_WAL:
+            return _UnlockedFile(CHECKSUM_VFS, name, flags)
+        path = name if isinstance(name, str) else name.filename()
+        log = find_log(Path(path.removesuffix("-wal")))
+        return _UnlockedFile("unix", str(log or "/dev/null"), flags)
+
+    def xDelete(self, filename: str, syncdir: bool) -> None:  # noqa: N802 - SQLite's signature
+        pass
+
+
+@functools.cache  # SQLite keeps no reference to it
+def _register_vfs() -> apsw.VFS:
+    load_checksums()
+    return _ReadOnlyVfs(_VFS, base=CHECKSUM_VFS)

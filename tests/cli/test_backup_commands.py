@@ -1,0 +1,97 @@
+"""`storectl cluster backup` and `restore`, which need no running node."""
+
+import os
+
+import pytest
+from click.testing import CliRunner
+
+from cli import exits
+from cli.main import main
+from cluster.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
+from cluster.errors import ConfigError
+from cluster.joining.peer_identity import recover_identity
+from cluster.state_folder import KEY_BYTES, NodeRecord, StateFolder
+from cluster.transport.identity import PeerName
+
+CLUSTER, NOW_MS, PASSPHRASE = b"c" * 16, 1_800_000_000_000, "correct horse battery"
+
+
+def make_state(path, cluster=CLUSTER, key=b"k" * KEY_BYTES):
+    path.mkdir()
+    state = StateFolder(path)
+    state.write_key(key)
+    state.write_record(NodeRecord(cluster=cluster, node=1, drives={}, bootstrapped=False))
+    return state
+
+
+@pytest.fixture
+def state(tmp_path):
+    return make_state(tmp_path / "state")
+
+
+def test_without_a_terminal_the_other_ways_to_give_a_passphrase_are_named(
+    state, tmp_path, monkeypatch
+):
+    monkeypatch.delenv("STORECTL_PASSPHRASE", raising=False)
+    backup = tmp_path / "backup"
+    command = ["cluster", "backup", str(backup), "--state", str(state.path)]
+    asked = CliRunner().invoke(main, command, catch_exceptions=False)
+    assert asked.exit_code == exits.CONFIG
+    assert "--passphrase-file" in asked.stderr
+    assert not backup.exists()
+
+
+@pytest.mark.parametrize("name", ["backup", "restore"])
+def test_the_former_names_work_and_are_not_listed(name):
+    assert CliRunner().invoke(main, ["cluster", f"{name}-key", "--help"]).exit_code == 0
+    assert f"{name}-key" not in CliRunner().invoke(main, ["cluster", "--help"]).stdout
+
+
+def test_a_backup_opens_with_its_passphrase_alone(state):
+    backup = collect_backup(state, NOW_MS)
+    data = encrypt_backup(backup, PASSPHRASE)
+    assert decrypt_backup(data, PASSPHRASE) == backup
+    assert backup.master_key.hex().encode() not in data
+    other = data.replace(CLUSTER.hex().encode(), (b"d" * 16).hex().encode())
+    for wrong, passphrase in [(data, "correct horse batterz"), (other, PASSPHRASE)]:
+        with pytest.raises(ConfigError, match="wrong"):
+            decrypt_backup(wrong, passphrase)
+    for nonsense in (b"", b"[]", b"{}", b"\xff", data[:-20], data.replace(b"on 1", b"on 2")):
+        with pytest.raises(ConfigError):
+            decrypt_backup(nonsense, PASSPHRASE)
+    with pytest.raises(ConfigError, match="12 characters"):
+        encrypt_backup(backup, "short")
+
+
+def test_the_backup_of_a_single_node_serves_the_nodes_that_join_it_later(state, tmp_path):
+    backup = collect_backup(state, NOW_MS)
+    first = recover_identity(state.path, PeerName(CLUSTER, 1), NOW_MS, has_peers=False)
+    restore_backup(backup, StateFolder(tmp_path / "new"))
+    second = recover_identity(tmp_path / "new", PeerName(CLUSTER, 2), NOW_MS, has_peers=True)
+    assert second.authority == first.authority
+
+
+def test_a_restore_replaces_nothing(state, tmp_path):
+    backup = collect_backup(state, NOW_MS)
+    assert restore_backup(backup, state) == []
+    with pytest.raises(ConfigError, match="belongs to cluster 6464"):
+        restore_backup(backup, make_state(tmp_path / "foreign", cluster=b"d" * 16))
+    rekeyed = make_state(tmp_path / "rekeyed", key=bytes(KEY_BYTES))
+    with pytest.raises(ConfigError, match="another master key"):
+        restore_backup(backup, rekeyed)
+    assert rekeyed.read_key() == bytes(KEY_BYTES)
+
+
+def test_the_backup_of_another_cluster_makes_no_certificate(state, tmp_path):
+    restore_backup(collect_backup(state, NOW_MS), StateFolder(tmp_path / "new"))
+    with pytest.raises(ConfigError, match="belongs to another cluster"):
+        recover_identity(tmp_path / "new", PeerName(b"d" * 16, 1), NOW_MS, has_peers=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_what_root_restores_belongs_to_the_user_of_the_node(state, tmp_path):
+    new = tmp_path / "new"
+    new.mkdir()
+    os.chown(new, 1234, 1234)
+    written = restore_backup(collect_backup(state, NOW_MS), StateFolder(new))
+    assert [path.stat().st_uid for path in written] == [1234, 1234]
