@@ -4,8 +4,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from cli.access_calls import AdminCall, Arguments
 from cluster.drives.drive import DriveState
+from cluster.drives.local.readmission import readmit_running
 from cluster.errors import ConfigError
 from cluster.known_drives import KnownDrive, known_drives
 from cluster.layout.document import Position
@@ -96,6 +99,12 @@ async def _replace(node: Node, arguments: Arguments) -> Any:
     }
 
 
+async def _readmit(node: Node, arguments: Arguments) -> Any:
+    named = arguments.get("drives", "").split(",")
+    drives = [drive for drive in node.slots.by_id if drive.hex() in named]
+    return msgspec.to_builtins(await readmit_running(node.slots, drives))
+
+
 async def _check_folder(node: Node, arguments: Arguments) -> Any:
     folder = _folder(arguments)
     await node.node_drives.check_folder(folder)
@@ -157,6 +166,7 @@ DRIVE_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
     ("GET", b"/drives"): _list,
     ("GET", b"/drive/replace"): _plan_replacement,
     ("POST", b"/drive/replace"): _replace,
+    ("POST", b"/drive/readmit"): _readmit,
     ("GET", b"/drive/add"): _check_folder,
     ("POST", b"/drive/add"): _add,
     ("GET", b"/drive/retire"): _plan_retirement,

@@ -10,6 +10,7 @@ from cli.disks import name_disk, workers_of
 from cli.drive_progress import follow_filling
 from cli.exits import fail
 from cli.options import JSON, STATE
+from cli.readmit_command import drive_readmit
 
 YES = click.option("--yes", is_flag=True, help="Do not ask.")
 NO_WAIT = click.option(
@@ -22,6 +23,9 @@ NO_WAIT = click.option(
 @click.group()
 def drive() -> None:
     """See the drives, replace a dead one, add new ones, and empty one that shall go."""
+
+
+drive.add_command(drive_readmit)
 
 
 @drive.command("list")
@@ -64,7 +68,7 @@ def drive_replace(
 
     OLD is an id or a path, as `drive list` shows them; without it, all dead drives are replaced for which there are
     empty ones. NEW is an empty folder of this node, or a free drive; without it, it is the empty disk that lies in
-    OLD's place, or else a free drive.
+    OLD's place, or else a free drive. A faulty drive can be rebuilt in its own directory, and then keeps its shards.
     """
     options = {"force": "yes"} if force else {}
     options |= {"accept_data_loss": "yes"} if accept_data_loss else {}

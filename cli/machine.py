@@ -23,6 +23,7 @@ from cluster.threads import run_in_thread
 
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for work that needs the processor: drives have their own threads
+_MOST_IO_THREADS = 64  # with those that were abandoned on disks that hang
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
@@ -177,7 +178,8 @@ class Machine:
         self.rng: random.Random = BufferedRandom()
         self._listener = listener
         self._threads = trio.CapacityLimiter(_THREADS)
-        self._io_threads = trio.CapacityLimiter(_THREADS)
+        self._io_callers = trio.CapacityLimiter(_THREADS)
+        self._io_threads = trio.CapacityLimiter(_MOST_IO_THREADS)
 
     def wall_ms(self) -> int:
         """See Runtime."""
@@ -189,7 +191,15 @@ class Machine:
 
     async def offload_io(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
-        return await _run(work, self._io_threads, abandon_on_cancel=True)
+        # Only callers that still wait count against the pool: threads that hang must not delay reads of other disks.
+        try:
+            self._io_callers.acquire_nowait()
+        except trio.WouldBlock:
+            await self._io_callers.acquire()
+        try:
+            return await _run(work, self._io_threads, abandon_on_cancel=True)
+        finally:
+            self._io_callers.release()
 
     def emit(self, event: object) -> None:
         """See Runtime."""

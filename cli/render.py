@@ -15,6 +15,7 @@ _COLOURS = {
     "readonly": "yellow",
     "crowded": "yellow",
     "rebuilding": "yellow",
+    "hung": "red",
     "faulty": "red",
     "missing": "red",
     "wrong": "red",

@@ -7,7 +7,7 @@ from cli.table import paragraph, short_id, table
 
 COLOURS = {
     "active": "green", "slow": "yellow", "readonly": "yellow", "crowded": "yellow", "rebuilding": "yellow",
-    "coming": "yellow", "leaving": "yellow", "faulty": "red", "missing": "red", "wrong": "red",
+    "coming": "yellow", "leaving": "yellow", "hung": "red", "faulty": "red", "missing": "red", "wrong": "red",
 }  # fmt: skip
 
 
@@ -68,7 +68,7 @@ def replacements(
         paragraph(row["reason"], mark="not possible: ", colour="yellow")
     for one in planned:
         _replacement(one)
-    if any(one["old"]["state"] == "missing" for one in planned):
+    if any(one["old"]["state"] in {"missing", "hung"} for one in planned):
         paragraph(
             "If an old disk is only not mounted or not plugged in, put it back instead: it is taken in again within "
             "seconds. After this command it is not."

@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -18,10 +18,11 @@ from cli.permissions import check_user, protect_secrets
 from cli.reloading import LiveConfig, defer_sighup
 from cli.serve import serve
 from cluster.config import Config, expand_drives, load_config
+from cluster.drives.local.start_plan import NO_ANSWER, inspect_folders
 from cluster.errors import ConfigError
 from cluster.joining.admission import Invitation, StartOptions
 from cluster.joining.worker_folders import count_workers, is_new_store, undo_failed_first_start
-from cluster.node import find_state_folder
+from cluster.node import NodeWaits, find_state_folder
 from cluster.preparation import open_state_folder
 from cluster.secrets import root_key_files
 from cluster.state_folder import StateFolder
@@ -47,6 +48,7 @@ def start_node(
         config = settings.current
         drives = expand_drives(config.drives)
         state = find_state_folder(config, drives)
+        _wait_for_disks(config, drives)
         check_user(state, drives, allow_root=config.allow_root)
         open_state_folder(state).lock()
         _warn_of_exposed_secrets(config, state, token_file)
@@ -79,6 +81,20 @@ def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> Co
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         log(rejoins)
     return attrs.evolve(config, workers=config.workers or rejoins.workers)
+
+
+def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
+    """Waits while disks hang and no other holds a drive: until one answers, nothing is known about the store."""
+    is_reported = False
+    while True:
+        founds = inspect_folders(paths)  # takes some seconds if a disk hangs
+        hung = [str(found.path) for found in founds if found.detail == NO_ANSWER]
+        if not hung or any(found.format for found in founds):
+            return
+        if not is_reported:
+            is_reported = True
+            with open_log(as_json=config.log_format == "json", requests="none") as log:
+                log(NodeWaits("its drives", f"the disks of {', '.join(hung)} do not answer"))
 
 
 def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:

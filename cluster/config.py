@@ -165,6 +165,12 @@ class Config:
         "nor one with less than this part of it free; of the two, what is more, up to a tenth",
         most=1,
     )
+    drive_timeout_seconds: float = _setting(
+        "drive.timeout_seconds",
+        30.0,
+        "a drive is out of service while one of its calls has taken longer than that",
+        least=0.5,
+    )
     auto_replace: bool = _setting(
         "healing.auto_replace",
         False,

@@ -1,8 +1,8 @@
-"""Gives drives whose indexes are damaged new ones, which are filled again from the other drives.
+"""Gives drives whose indexes are damaged or rolled back new ones, which are filled again from the other drives.
 
-A drive goes out at the first damaged page of its index: the page may have held promises, which nobody else knows. So
-its folder becomes another drive, which has promised nothing yet and takes over the place, as `storectl drive replace`
-has it. The shards in the folder stay. The new drive checks them, and takes in those that are whole.
+A damaged page or a lost commit may have held promises, which nobody else knows. So the drive's folder becomes another
+drive, which has promised nothing yet and takes over the place, as `storectl drive replace` has it. The shards in the
+folder stay. The new drive checks them, and takes in those that are whole.
 """
 
 import math
@@ -42,6 +42,8 @@ class IndexRenewal:
             await sleep_at_most(_CHECK_SECONDS)
             await self._node.core.upkeep.switch.wait_running()
             for drive in self._node.slots.find_damaged():
+                if drive not in self._node.slots.by_id:
+                    continue  # an operator has replaced it meanwhile
                 path = str(self._node.slots.by_id[drive].root)
                 if trio.current_time() > self._renewed.get(path, -math.inf) + _AGAIN_SECONDS:
                     with suppress(
@@ -51,6 +53,8 @@ class IndexRenewal:
 
     async def _renew(self, drive: DriveId, path: str) -> None:
         planned = await plan_replacement(self._node, drive.hex(), path)
+        if not planned.renews_index:
+            return  # another disk is mounted there: the operator decides what becomes of it
         new = await replace(self._node, planned)
         self._renewed[path] = trio.current_time()
         self._emit(IndexRenewed(path, new.drive))

@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-import attrs
 import msgspec
 import trio
 
@@ -19,6 +18,7 @@ from cluster.access.keyring import ClusterKeys
 from cluster.access.leases import LeaseSettings
 from cluster.config import BUFFERS_MIB, Config, expand_drives
 from cluster.core import Core, CoreSettings
+from cluster.drive_return import is_needed, wait_for_open_drive
 from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
 from cluster.drives.local.file_ops import FileOps
@@ -94,6 +94,7 @@ class Node:
         self.waits: NodeWaits | None = None
         self.in_maintenance = False  # it serves, and asks load balancers to go elsewhere
         self._emit = emit
+        slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
 
     @property
     def plan(self) -> Plan:
@@ -206,11 +207,11 @@ async def open_node(
     codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
         upkeep, counted = UpkeepSwitch(), writes or count_writes([plan.node])
-        settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep))
-        settings = attrs.evolve(settings, on_write=counted.add, on_change=counted.add_change)
+        settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep, counted))
         slots = await stack.enter_async_context(
-            open_slots(plan, runtime, settings=settings, files=files)
+            open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
+        await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
         layout = _find_layout(plan, slots, admission, config.node_name)
         transport = LateTransport()
         nursery = await stack.enter_async_context(trio.open_nursery())
@@ -311,7 +312,9 @@ class _Start(msgspec.Struct, frozen=True):
                 self.node.set_waiting(error)
 
 
-def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSettings:
+def _drive_settings(
+    config: Config, plan: Plan, upkeep: UpkeepSwitch, writes: WriteCounts
+) -> DriveSettings:
     """The settings of all drives. Blocking: reads the state of the file systems."""
     workers = max(1, config.workers)  # each has its share of the keys, and an index on each disk
     return DriveSettings(
@@ -321,8 +324,11 @@ def _drive_settings(config: Config, plan: Plan, upkeep: UpkeepSwitch) -> DriveSe
         min_free_bytes=config.min_free_mib << 20,
         min_free_ratio=config.min_free_ratio,
         ballast_bytes=ballast_bytes(slot.path for slot in plan.slots),
+        hung_seconds=config.drive_timeout_seconds,
         scrub_seconds=config.scrub_days * 86400,
         upkeep=upkeep,
+        on_write=writes.add,
+        on_change=writes.add_change,
     )
 
 
@@ -359,7 +365,8 @@ def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, nam
         % parse_profile(plan.code).n
     ):
         raise ConfigError(
-            "none of this node's drives can be opened, and they alone know the cluster's layout"
+            "cannot start, because none of the drives that are open holds the cluster's layout: mount the other drives "
+            "of this node, or run `storectl drive readmit --all` to see why they are out"
         )
     return _first_layout(plan, name)
 

@@ -28,12 +28,17 @@ class NodeDrives:
         self._agreement, self._runtime = agreement, runtime
         self._placed = placed_drives(agreement.current)
 
-    async def check_folder(self, path: Path) -> None:
-        """Raises ConfigError unless the folder can become a drive of this node."""
+    async def check_folder(self, path: Path, replacing: DriveId | None = None) -> bool:
+        """Raises ConfigError unless the folder can become a drive of this node.
+
+        Returns whether it holds the faulty drive `replacing`; otherwise it is empty.
+        """
         if path == self._state.path or path in self._state.path.parents:
             raise ConfigError(f"{path} holds the state folder of this node: name another folder")
-        damaged = self._slots.find_damaged()
-        await self._runtime.offload(partial(check_new_folder, self._slots.plan, path, damaged))
+        check = partial(
+            check_new_folder, self._slots.plan, path, self._slots.find_reusable(replacing)
+        )
+        return await self._runtime.offload(check) is not None
 
     async def check_mount(self, path: Path) -> None:
         """Raises ConfigError where the folder is no mount point, unlike all other drives: its disk may be missing."""
@@ -58,13 +63,13 @@ class NodeDrives:
 
         return await self._runtime.offload(measure)
 
-    async def add(self, path: Path) -> DriveId:
+    async def add(self, path: Path, replacing: DriveId | None = None) -> DriveId:
         """Format a folder as a drive without a place, and open it. Raises ConfigError."""
-        await self.check_folder(path)
+        is_reused = await self.check_folder(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         record = partial(write_node_record, self._slots.plan, self._state, adding=path)
         await self._runtime.offload(record)
-        await self._slots.add(path, drive_id)
+        await self._slots.add(path, drive_id, replacing if is_reused else None)
         await self._record()
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):

@@ -7,6 +7,7 @@ it forms only one store for each state folder, and never replaces that store.
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -107,7 +108,8 @@ def prepare_drives(
             f"formatting failed: {error}. Correct that and start again: the start continues where it stopped."
         ) from error
     healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
-    call_for_folders(partial(heal_copies, files=files), healthy)
+    with suppress(OSError):  # opening the drive will report the error
+        call_for_folders(partial(heal_copies, files=files), healthy)
     store_list(plan, healthy, files)  # some may have been away when drives came or went
     return plan
 

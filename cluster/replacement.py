@@ -12,7 +12,6 @@ from pathlib import Path
 import msgspec
 
 from cluster.drives.drive import ANSWERING
-from cluster.drives.os_errors import INDEX_DAMAGED
 from cluster.errors import ConfigError, UnavailableError
 from cluster.ids import DriveId
 from cluster.known_drives import KnownDrive, find_known_drive, known_drives, most_used, roomy_spares
@@ -35,12 +34,7 @@ class Replacement(msgspec.Struct, frozen=True, kw_only=True):
     change: Callable[[Layout, DriveRef], Layout]
     tolerates: int  # drives that the set may still lose until the new one is filled; -1: it takes no writes
     tolerates_then: int
-
-    @property
-    def renews_index(self) -> bool:
-        """Whether the drive's own folder becomes the new drive, and keeps its shards: its index alone is damaged."""
-        old = self.old.status
-        return str(self.folder) == old.path and old.reason.startswith(INDEX_DAMAGED)
+    renews_index: bool  # the faulty drive's own folder becomes the new drive, and keeps its shards
 
 
 async def plan_replacement(
@@ -56,7 +50,8 @@ async def plan_replacement(
     lost = node.core.describe_lost_quorum(SYSTEM)
     if lost:
         raise UnavailableError(
-            f"{lost}. No place can be given to another drive until one of them is back"
+            f"{lost}. No place can be given to another drive until one of them is back: `storectl drive readmit "
+            "--all` takes in drives whose disks work again, and `storectl cluster recover` is for those that are lost"
         )
     if dead.place is None:
         raise ConfigError(f"{dead.name} has no place in a set: there is nothing to replace")
@@ -80,14 +75,23 @@ async def plan_replacement(
     )
     ref = spare.ref if spare is not None else DriveRef(_ANY_DRIVE, node.core.me)
     changed = change(node.layout, ref)
+    renews_index = False
     if folder is not None:
+        renews_index = await node.node_drives.check_folder(folder, dead.ref.drive)
         await _refuse_small_folder(node, folder, drives, dead.place.set_id)
-        if not force:
+        if not force and not renews_index:
             await node.node_drives.check_mount(folder)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
+    tolerates = set_tolerates(changed, dead.place.set_id, down | {ref.drive}).drives
+    if renews_index and tolerates < 0 and not accept_data_loss:
+        raise ConfigError(
+            f"the index of {dead.name} would be removed, and too few drives of set {dead.place.set_id} are in service to "
+            "rebuild it. Bring others back first (`storectl drive readmit --all`); if they are lost for good, run "
+            "`storectl cluster recover`"
+        )
     return Replacement(
         old=dead, place=dead.place, folder=folder, spare=spare, change=change,
-        tolerates=set_tolerates(changed, dead.place.set_id, down | {ref.drive}).drives,
+        renews_index=renews_index, tolerates=tolerates,
         tolerates_then=set_tolerates(node.layout, dead.place.set_id, down - {dead.ref.drive}).drives,
     )  # fmt: skip
 
@@ -135,7 +139,7 @@ async def _choose_new(
                 await _refuse_used_drive(node, one)
                 return None, one
         try:
-            await node.node_drives.check_folder(folder)
+            await node.node_drives.check_folder(folder, dead.ref.drive)
             return folder, None
         except ConfigError as error:
             if new:
@@ -184,7 +188,8 @@ async def replace(node: Node, planned: Replacement) -> DriveRef:
         new = planned.spare.ref
     else:
         assert planned.folder is not None
-        new = DriveRef(await node.node_drives.add(planned.folder), node.core.me)
+        added = await node.node_drives.add(planned.folder, planned.old.ref.drive)
+        new = DriveRef(added, node.core.me)
     await node.core.agreement.propose(node.table, lambda now: planned.change(now, new))
     if planned.old.status.state not in ANSWERING:
         with suppress(ConfigError):  # then it is let go when the new drive has everything

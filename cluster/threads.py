@@ -15,6 +15,7 @@ import outcome
 import trio
 
 _T = TypeVar("_T")
+_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
 
 
 class LoopCalls:
@@ -100,3 +101,15 @@ async def run_in_thread(
         raise
     result: Any = await trio.lowlevel.wait_task_rescheduled(abort)
     return result  # type: ignore[no-any-return]
+
+
+async def start_thread(
+    work: Callable[[], _T], deliver: Callable[[outcome.Outcome[_T]], None]
+) -> None:
+    """Starts `work` in a thread, which then calls `deliver`. Waits while the process can start no thread."""
+    while True:
+        try:
+            trio.lowlevel.start_thread_soon(work, deliver)
+            return
+        except (RuntimeError, MemoryError):
+            await trio.sleep(_SHORTAGE_SECONDS)

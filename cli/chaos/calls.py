@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.access_calls import AdminCall, Arguments
-from cluster.drives.local.drive import LocalDrive, PretendedFault
+from cluster.drives.local.pretended_faults import PretendedFault
 from cluster.errors import ConfigError, NotFoundError
 from cluster.node import Node
 
@@ -14,14 +14,12 @@ async def _pretend(node: Node, arguments: Arguments) -> Any:
     try:
         fault = PretendedFault(arguments.get("fault"))
     except ValueError:
-        raise ConfigError("a fault is hang, slow, full or none") from None
+        raise ConfigError("a fault is hang, slow, full, errors or none") from None
     for drive in node.drives:
-        if drive.drive_id.hex() == name and isinstance(drive, LocalDrive):
-            drive.pretend(fault)
+        if drive.drive_id.hex() == name:
+            node.slots.pretend(drive.drive_id, fault)
             return {"drive": name, "fault": fault.value}
-    raise NotFoundError(
-        "drive", f"{name} in service on this node: name the state folder of its node"
-    )
+    raise NotFoundError("drive", f"{name} on this node: name the state folder of its node")
 
 
 async def _cut_off(node: Node, arguments: Arguments) -> Any:

@@ -20,6 +20,7 @@ NODES = 3
 _WHOLE_SECONDS = 180.0  # until a store that is not whole again counts as broken
 _SETTINGS = {
     "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
+    "STORECTL_DRIVE_TIMEOUT_SECONDS": "12",
 }  # fmt: skip
 
 
@@ -55,13 +56,18 @@ class ChaosCluster:
         pair = json.loads((self.nodes[0].state / CREDENTIALS_FILE).read_text())
         return KeyPair(access_key=pair["access_key"], secret_key=pair["secret_key"])
 
+    def drives(self) -> list[ChaosDrive]:
+        """The drives that belong to an erasure set, in the order of their paths."""
+        rows = [row for row in self.status()["drives"] if row["set"] is not None]
+        nodes = {node.folder: node for node in self.nodes}
+        return [
+            ChaosDrive(row["drive"], nodes[Path(row["path"]).parent], Path(row["path"]))
+            for row in sorted(rows, key=lambda one: one["path"])
+        ]
+
     def choose_drive(self) -> ChaosDrive:
         """Choose one of the drives that belong to an erasure set."""
-        rows = [row for row in self.status()["drives"] if row["set"] is not None]
-        row = self.rng.choice(sorted(rows, key=lambda one: one["path"]))
-        folder = Path(row["path"])
-        node = next(node for node in self.nodes if node.folder == folder.parent)
-        return ChaosDrive(row["drive"], node, folder)
+        return self.rng.choice(self.drives())
 
     def start_scrub(self, node: LocalNode) -> None:
         """Start a scrub of all drives. The store does not count as whole until it has ended."""

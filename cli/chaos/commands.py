@@ -176,10 +176,11 @@ for _name, _help, _work in (
     ("return", "Put a killed drive's folder back.", _on_folder(faults.return_drive)),
     ("wipe", "Put an empty folder in the drive's place.", _on_folder(faults.wipe_drive)),
     ("corrupt", "Write over some bytes of every shard file.", _corrupt),
-    ("hang", "Let no call to the disk return, until `heal`. After 30 seconds the drive is out for good.", _pretend("hang")),
+    ("hang", "Let no call to the disk return, until `heal`.", _pretend("hang")),
+    ("errors", "Let every commit to the disk fail with an I/O error, until `heal`.", _pretend("errors")),
     ("slow", "Delay each call to the disk by 0.2 seconds, until `heal`.", _pretend("slow")),
     ("fill", "Let the disk look full, until `heal`.", _pretend("full")),
-    ("heal", "End `hang`, `slow` and `fill`.", _pretend("none")),
+    ("heal", "End `hang`, `errors`, `slow` and `fill`.", _pretend("none")),
 ):  # fmt: skip
     _drive_command(_name, _help, _work)
 

@@ -54,5 +54,8 @@ def cut_off(state: Path, *, is_cut_off: bool) -> None:
 
 
 def pretend(state: Path, drive: str, fault: str) -> None:
-    """Have a running node treat a drive's disk as hanging ("hang"), "slow" or "full"; "none" ends that."""
+    """Have a running node treat a drive's disk as hanging ("hang"), "slow", "full" or failing ("errors").
+
+    "none" ends that.
+    """
     change_at_node(state, "/chaos/drive", drive=drive, fault=fault)

@@ -3,11 +3,13 @@
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
+from cli.admin_client import change_at_node, read_from_node
 from cli.chaos import faults
-from cli.chaos.cluster import ChaosCluster, ChaosDrive
+from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
+from cli.local_cluster import DRIVES
 
 Inject = Callable[[ChaosCluster, ChaosDrive], None]
 
@@ -71,6 +73,26 @@ def _pretended(kind: str, seconds: float) -> Inject:
     return inject
 
 
+def _on_many_drives(kind: str, state: str, counts: Sequence[int]) -> Inject:
+    """Pretend a fault on one of `counts` drives at once, until one of them is in `state`."""
+
+    def inject(cluster: ChaosCluster, _: ChaosDrive) -> None:
+        drives = cluster.rng.sample(cluster.drives(), cluster.rng.choice(counts))
+        for drive in drives:
+            faults.pretend(drive.node.state, drive.name, kind)
+        cluster.wait(lambda status: any(_state_of(status, one) == state for one in drives))
+        time.sleep(5)
+        for drive in drives:
+            faults.pretend(drive.node.state, drive.name, "none")
+        cluster.wait(lambda status: status["ready"])
+        for drive in drives:  # a long run makes the drives flap: do not wait out their penalties
+            rows = read_from_node(drive.node.state, "/drives")
+            if any(row["drive"] == drive.name and "held out" in row["reason"] for row in rows):
+                change_at_node(drive.node.state, "/drive/readmit", drives=drive.name)
+
+    return inject
+
+
 def _state_of(status: Any, drive: ChaosDrive) -> str:
     return next((str(row["state"]) for row in status["drives"] if row["drive"] == drive.name), "")
 
@@ -82,6 +104,10 @@ SCENARIOS: Mapping[str, Scenario] = {
     "fill drive": Scenario("drive", _pretended("full", 10)),
     "hang drive": Scenario("drive", _pretended("hang", 10)),
     "slow drive": Scenario("drive", _pretended("slow", 15)),
+    "all drives stall": Scenario("cluster", _on_many_drives("hang", "hung", [NODES * DRIVES])),
+    "I/O errors that pass": Scenario(
+        "cluster", _on_many_drives("errors", "faulty", [3, NODES * DRIVES])
+    ),
     "kill node": Scenario("node", _kill_node),
     "cut off node": Scenario("node", _cut_off_node),
 }

@@ -27,7 +27,8 @@ class DriveState(enum.Enum):
     READONLY = "readonly"  # full: votes, reads and deletes, but takes no shards
     CROWDED = "crowded"  # hardly space for records: takes nothing new, so that deletes still work
     REBUILDING = "rebuilding"  # takes records and shards, does not vote
-    FAULTY = "faulty"  # a write or fsync failed, or hung: out of service until replaced or rebuilt
+    HUNG = "hung"  # a call has timed out: out of service until its calls succeed again
+    FAULTY = "faulty"  # an I/O error, corruption or a rollback: out until verified or replaced
     MISSING = "missing"  # the folder is gone, empty or unmounted
     WRONG = "wrong"  # the folder holds something else, for example another drive
 

@@ -3,8 +3,10 @@
 Threads record the beginning and the end of a call, without a time. The task that watches them has the clock.
 """
 
+import errno
 import itertools
 import math
+import os
 import threading
 
 # Counts for the time between two looks, which are about 10 seconds apart. After a longer time the whole process had
@@ -13,13 +15,14 @@ _LONGEST_STEP = 15.0
 
 
 class Brake:
-    """Delays the calls of a drive, when operators try out how the store bears a slow or hanging disk."""
+    """Delays or fails the calls of a drive, when operators try out how the store bears a bad disk."""
 
     def __init__(self) -> None:
         self._order = (
             0.0,
             threading.Event(),
         )  # the delay, and what ends it early: threads read both at once
+        self.fails_writes = False
 
     def set(self, seconds: float) -> None:
         """Delay each later call by so long; inf: until the next `set`, which also ends the present delays."""
@@ -33,12 +36,17 @@ class Brake:
         if seconds:
             released.wait(None if math.isinf(seconds) else seconds)
 
+    def check_write(self) -> None:
+        """Raise OSError (EIO) in a thread that is about to write, if writes are to fail."""
+        if self.fails_writes:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
 
 class RunningCalls:
     """`begin` and `end` are for threads, `oldest` is for the one task that watches them."""
 
-    def __init__(self) -> None:
-        self.brake = Brake()
+    def __init__(self, brake: Brake | None = None) -> None:
+        self.brake = brake or Brake()
         self._numbers = itertools.count()
         self._calls: dict[int, str] = {}  # changed by threads: copy it before iterating
         self._ages: dict[int, float] = {}  # seconds since `oldest` first found each call

@@ -3,9 +3,10 @@
 The first reachable node does this. Another one may do the same at the same time: each change is a compare-and-set on
 the layout's register.
 
-A drive is gone when its node has called it faulty for a minute: it stays out of service until it is replaced. A drive
-that is away, or whose node is, may come back; after an hour a free drive takes its place nevertheless. That is safe: if
-the old drive comes back, the new one reads from it what it still lacks.
+A drive is gone when its node has called it faulty for a minute. A drive that hangs or is away, or whose node is, is
+likely to come back; after an hour a free drive takes its place nevertheless. That is safe: if the old drive comes back,
+the new one reads from it what it still lacks. Time in which the drive's set has no quorum does not count: drives that
+fail together have a common cause, and after it has passed, the first to return must not give up the others.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -22,6 +23,7 @@ from cluster.healing.growth_driver import GrowthDriver
 from cluster.healing.settings import HealingSettings
 from cluster.ids import DriveId
 from cluster.layout.document import DriveRef, Layout, Position
+from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
@@ -52,6 +54,18 @@ class Absences:
         out = {(d, s is DriveState.FAULTY) for d, s in states.items() if s not in ANSWERING}
         self._since = {key: self._since.get(key, now) for key in out}
         return {key: now - since for key, since in self._since.items()}
+
+
+def without_outages(
+    layout: Layout, states: Mapping[DriveId, DriveState], down: Collection[DriveId]
+) -> dict[DriveId, DriveState]:
+    """The states of the drives whose sets have a write quorum without the drives that are `down`. Pure."""
+    counted = dict(states)
+    for erasure_set in layout.sets:
+        drives = [position.drive for position in erasure_set.positions]
+        if sum(drive not in down for drive in drives) < Quorum(layout.n).accept:
+            counted = {drive: state for drive, state in counted.items() if drive not in drives}
+    return counted
 
 
 def find_gone(
@@ -105,7 +119,8 @@ class SparesDriver:
                 continue
             positions = [p for one in layout.sets for p in one.positions if p.learner is None]
             states = {p.drive: self._layout_drives.drive(p.ref).state for p in positions}
-            absences = self._absences.update(states, trio.current_time())
+            counted = without_outages(layout, states, self._layout_drives.find_down())
+            absences = self._absences.update(counted, trio.current_time())
             if self._growth.is_first():
                 gone = find_gone(layout, absences, self._settings)
                 moving = [

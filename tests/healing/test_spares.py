@@ -4,7 +4,7 @@ import trio
 
 from cluster.drives.drive import DriveState
 from cluster.healing.settings import HealingSettings
-from cluster.healing.spares_driver import Absences, SparesDriver, find_gone
+from cluster.healing.spares_driver import Absences, SparesDriver, find_gone, without_outages
 from cluster.ids import NodeId
 from cluster.topology.members import set_node_state
 from tests.healing.test_growth import add_drives, growing
@@ -43,3 +43,20 @@ async def test_a_spare_takes_the_place_of_a_drive_that_is_gone(autojump_clock):
         assert world.layout is layout
         await trio.sleep(20)
         assert world.layout.sets[0].positions[3].ref in {drive_ref(1, 9), drive_ref(1, 10)}
+
+
+def test_time_without_a_quorum_does_not_count_against_a_drive():
+    layout = make_layout(6, 1, 4, 2)
+    drives = [p.drive for p in layout.sets[0].positions]
+    absences = Absences()
+
+    def gone(out, state, now):
+        states = dict.fromkeys(drives, DriveState.ACTIVE) | dict.fromkeys(out, state)
+        return find_gone(layout, absences.update(without_outages(layout, states, out), now), AUTO)
+
+    for state, limit in ((DriveState.HUNG, 3600), (DriveState.FAULTY, 60)):
+        assert not gone(drives, state, 0)
+        assert not gone(drives[:3], state, 9000)
+        assert not gone(drives[:2], state, 9002)
+        assert not gone(drives[:1], state, 9001 + limit)
+        assert gone(drives[:1], state, 9002 + limit) == {drives[0]}

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
+import apsw
 import attrs
 import msgspec
 
@@ -30,6 +31,12 @@ class CheckedHeads:
 
 class IndexCheck(Index):
     """Another connection to the index: long reads hold up no client. For worker threads."""
+
+    def check_pages(self) -> None:
+        """Read every page that is in use, and check its checksum and structure. Raises apsw.Error."""
+        finding = self._one("PRAGMA quick_check(1)")[0]
+        if finding != "ok":
+            raise apsw.CorruptError(finding.splitlines()[-1])
 
     def check_heads(self, start: RowKey, limit: int, set_id: int, old_ms: int) -> CheckedHeads:
         """Check a page of registers with their bodies, and whether this drive of a set has the shards that they name.

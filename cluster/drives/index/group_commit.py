@@ -40,6 +40,16 @@ def call_all(calls: Iterable[tuple[Callable[..., None], tuple[object, ...]]]) ->
         raise first
 
 
+def describe_rollback(*, acknowledged: int, found: int) -> str:
+    """Say how many acknowledged commits an index has lost, given the two commit numbers; empty: none."""
+    if found >= acknowledged:
+        return ""
+    return (
+        f"{acknowledged - found} commits were forgotten that had been called durable: "
+        "the disk does not keep what it has synced, or an old copy was put back"
+    )
+
+
 class GroupCommit:
     """Collects changes in `batch`, whose number is `seq`. `durable` is the number of the last committed batch.
 
@@ -78,12 +88,9 @@ class GroupCommit:
 
     def find_rollback(self, watermark: CommitWatermark) -> str:
         """Say how many commits of an earlier incarnation were lost; empty: none that the watermark shows."""
-        if watermark.incarnation == self._incarnation or watermark.durable <= self._opened_at:
+        if watermark.incarnation == self._incarnation:
             return ""
-        return (
-            f"{watermark.durable - self._opened_at} commits were forgotten that had been called durable: "
-            "the disk does not keep what it has synced, or an old copy was put back"
-        )
+        return describe_rollback(acknowledged=watermark.durable, found=self._opened_at)
 
     @property
     def is_full(self) -> bool:

@@ -84,6 +84,13 @@ class Index:
             restore_log(self.path)
         flags = apsw.SQLITE_OPEN_READWRITE | (apsw.SQLITE_OPEN_CREATE if writable else 0)
         self._db = apsw.Connection(str(self.path), flags=flags, vfs=vfs)
+        try:
+            self._configure(writable=writable)
+        except BaseException:
+            self.close(checkpoint=False)  # an open file would keep the disk from being unmounted
+            raise
+
+    def _configure(self, *, writable: bool) -> None:
         run = partial(self._db.execute, can_cache=False)  # no memory for statements that run once
         if writable:
             self._db.reserve_bytes("main", _RESERVED_BYTES)
@@ -132,7 +139,6 @@ class Index:
             with transaction(self._db):
                 self._db.execute(f"{_SCHEMA} PRAGMA user_version={SCHEMA_VERSION}", can_cache=False)
         elif version != SCHEMA_VERSION:
-            self.close()
             raise IndexVersionError(
                 f"its index has version {version}, and this program knows version {SCHEMA_VERSION} only: "
                 "start the storectl that wrote it"
@@ -144,8 +150,10 @@ class Index:
         """Free the pages that this connection has cached."""
         self._db.release_memory()
 
-    def close(self) -> None:
-        """Close the connection."""
+    def close(self, *, checkpoint: bool = True) -> None:
+        """Close the connection. The last one moves the log into the database file, unless `checkpoint` is false."""
+        if not checkpoint:
+            self._db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         self._db.close()
 
     def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:

@@ -23,7 +23,7 @@ class AbsentDrive:
     fenced = BALLOT_ZERO
 
     def __init__(self, status: DriveStatus) -> None:
-        """`status`: MISSING, WRONG or FAULTY, and why."""
+        """`status`: MISSING, WRONG, HUNG or FAULTY, and why."""
         self._status = status
 
     @property

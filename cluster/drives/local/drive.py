@@ -3,8 +3,6 @@
 `open_local_drive` is the block in which the drive lives: its threads and tasks end with it.
 """
 
-import enum
-import math
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -38,6 +36,7 @@ from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.garbage import GarbageCollector
 from cluster.drives.local.health import DriveHealth
 from cluster.drives.local.local_shard import LocalShardFile
+from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.reconciler import Reconciler
 from cluster.drives.local.scrubber import Scrubber
 from cluster.drives.local.settings import DriveSettings
@@ -48,6 +47,7 @@ from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote, take_plac
 from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
+from cluster.drives.running import Brake
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import ClusterId, DataId
 from cluster.register.acceptor import Acceptor
@@ -55,18 +55,7 @@ from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.runtime import Runtime
 from cluster.supervision import TaskFailed
-from cluster.threads import loop_calls
-
-_SLOW_SECONDS = 0.2  # more for each call of a drive that pretends to be slow
-
-
-class PretendedFault(enum.Enum):
-    """What `storectl chaos drive` can do to a drive of a running node."""
-
-    NONE = "none"
-    HANG = "hang"  # no call returns
-    SLOW = "slow"
-    FULL = "full"
+from cluster.threads import loop_calls, start_thread
 
 
 class LocalDrive:
@@ -89,6 +78,8 @@ class LocalDrive:
         self.health = DriveHealth(member.drive, folder.root, runtime.emit, settings.on_change)
         self._on_change = settings.on_change
         self._forgiven: Collection[DataId] = ()
+        self.write_error = ""  # of a commit, even one that ended after the drive had left service
+        self._closed: trio.Event | None = None  # once a thread is closing the drive
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
             folder.apply, threads.running, self._report_bug, on_idle=folder.writer.drop_cache
@@ -173,6 +164,7 @@ class LocalDrive:
             self.health.take_out(DriveState.MISSING, "it met a bug, and is opened again")
 
     def _end_commit(self, landed: OnCommitted, batch: Batch, error: str) -> None:
+        self.write_error = self.write_error or error
         self._on_change()
         self._run_callback(landed, batch, error)
 
@@ -182,7 +174,7 @@ class LocalDrive:
             self._runtime.emit(TaskFailed(task=f"the index of {self.root}", error=error))
 
     def _handle_commit_failure(self, reason: str) -> None:
-        """Take the drive out: for good, unless its file system was full or the process lacked something."""
+        """Take the drive out: as FAULTY, unless its file system was full or the process lacked something."""
         if self.folder.is_out_of_space:
             self.health.take_out(DriveState.MISSING, f"{NO_ROOM}: {reason}")
         elif self.folder.may_retry:
@@ -244,6 +236,7 @@ class LocalDrive:
         lost = self._commits.find_rollback(watermark)
         if lost:
             # The drive itself records the loss: its node may have no other drive.
+            self.folder.rollback = lost
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
             self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(lost))
 
@@ -342,8 +335,7 @@ class LocalDrive:
 
     def pretend(self, fault: PretendedFault) -> None:
         """Behave as with a bad disk from now on, to see how the store bears that."""
-        delays = {PretendedFault.HANG: math.inf, PretendedFault.SLOW: _SLOW_SECONDS}
-        self._threads.running.brake.set(delays.get(fault, 0.0))
+        apply_pretended_fault(self._threads.running.brake, fault)
         self._space.counts_as_full = fault is PretendedFault.FULL
 
     # -- the end
@@ -353,7 +345,8 @@ class LocalDrive:
 
         Takes at most some seconds, even if the disk hangs.
         """
-        self._threads.running.brake.set(0.0)
+        if self.state in ANSWERING:
+            self._threads.running.brake.set(0.0)
         with trio.move_on_after(8) as scope:
             scope.shield = True
             self._registers.rows.chosen_flags.write()
@@ -366,7 +359,16 @@ class LocalDrive:
         self._reader.stop()
         with trio.move_on_after(3) as scope:
             scope.shield = True
-            await trio.to_thread.run_sync(self._join_threads, abandon_on_cancel=True)
+            await self.wait_closed()
+
+    async def wait_closed(self) -> None:
+        """After `aclose`, wait until every call to the disk has returned, and the directory is unlocked."""
+        if self._closed is None:
+            loop, closed = loop_calls(), trio.Event()
+            close = partial(self._join_threads, checkpoint=not self._commits.failed)
+            await start_thread(close, lambda _: loop.soon(closed.set))
+            self._closed = closed
+        await self._closed.wait()
 
     async def _finish_file_work(self) -> bool:
         """Whether no thread writes a file any more, and the files of aborted stages are gone."""
@@ -380,12 +382,13 @@ class LocalDrive:
             await self._threads.wait_idle()
         return not scope.cancelled_caught
 
-    def _join_threads(self) -> None:
+    def _join_threads(self, *, checkpoint: bool) -> None:
         # A commit that hangs may still land, over what is written after it: until then nobody else may open the folder.
         self._writer.join()
         self._reader.join()
+        self._threads.join()
         try:
-            self.folder.close()
+            self.folder.close(checkpoint=checkpoint)
         finally:
             self.folder.release()
 
@@ -400,13 +403,22 @@ async def open_local_drive(
     settings: DriveSettings | None = None,
     files: FileOps | None = None,
     vfs: str = CHECKSUM_VFS,
+    brake: Brake | None = None,
+    acknowledged: int = 0,
+    check_index: bool = False,
 ) -> AsyncIterator[LocalDrive]:
-    """Run the drive while the block runs. Raises ConfigError where another process holds it, OSError, apsw.Error."""
-    settings, files, threads = settings or DriveSettings(), files or FileOps(), FileThreads()
+    """Run the drive while the block runs. Raises ConfigError where another process holds it, OSError, apsw.Error.
+
+    See DriveFolder for `acknowledged` and `check_index`. A drive that was rolled back is FAULTY from the start.
+    """
+    settings, files, threads = settings or DriveSettings(), files or FileOps(), FileThreads(brake)
     folder = await _open_folder(
         threads,
-        partial(DriveFolder, root, member.drive, files, vfs, ballast_bytes=settings.ballast_bytes),
-    )
+        partial(
+            DriveFolder, root, member.drive, files, vfs, ballast_bytes=settings.ballast_bytes,
+            acknowledged=acknowledged, check_index=check_index,
+        ),
+    )  # fmt: skip
     try:
         drive = LocalDrive(folder, cluster, member, runtime, settings, files, threads)
     except BaseException:  # no thread can be started, for one
@@ -414,9 +426,10 @@ async def open_local_drive(
         folder.release()
         raise
     try:
-        await drive.upkeep.measure()
         if folder.rollback:
             drive.health.fail(folder.rollback)
+        else:
+            await drive.upkeep.measure()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drive.upkeep.run)
             yield drive
@@ -430,6 +443,8 @@ async def _open_folder(threads: FileThreads, opening: Callable[[], DriveFolder])
     is_given_up = False
 
     def work() -> DriveFolder:
+        threads.running.brake.hold()
+        threads.running.brake.check_write()
         folder = opening()
         if is_given_up:
             folder.close()

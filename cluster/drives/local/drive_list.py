@@ -33,7 +33,7 @@ from cluster.ids import DriveId
 def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) -> DriveId | None:
     """Raises ConfigError unless the folder can become another drive of the node.
 
-    `damaged`: drives of the node with damaged indexes. Returns the one that the folder holds; None: it is empty.
+    `damaged`: faulty drives of the node that are given up. Returns the one that the folder holds; None: it is empty.
     """
     for slot in plan.slots:
         inside, outside = path.is_relative_to(slot.path), slot.path.is_relative_to(path)
@@ -86,7 +86,7 @@ def take_in_folder(
 ) -> Plan:
     """Formats a folder as another drive. Returns the node's plan with it as the last slot.
 
-    `others`: the folders of the node's open drives. `damaged`: drives with damaged indexes, and why they are out: the
+    `others`: the folders of the node's open drives. `damaged`: faulty drives that are given up, and why they are out: the
     new drive keeps the shards in such a folder, and gets an index of its own. Raises ConfigError.
     """
     former = check_new_folder(plan, path, damaged)
@@ -119,7 +119,7 @@ def take_in_folder(
 
 
 def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> None:
-    """Removes the damaged index of a drive that never comes back. Raises ConfigError, OSError.
+    """Removes the index of a drive that never comes back. Raises ConfigError, OSError.
 
     The folder itself says so before: with an empty index the drive would vote as if it had promised nothing.
     """

@@ -85,6 +85,19 @@ class FileOps:
         """Make the file's content and size durable."""
         os.fdatasync(fd)
 
+    def evict(self, path: Path) -> None:
+        """Make a file durable and drop it from the page cache, so that later reads show what the medium holds.
+
+        After a failed fsync Linux keeps the unwritten pages, marked as clean (Rebello et al., "Can Applications
+        Recover from fsync Failures?", 2020). Raises OSError.
+        """
+        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            os.fdatasync(fd)  # dirty pages cannot be dropped
+            os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+        finally:
+            os.close(fd)
+
     def sync_directory(self, path: Path) -> None:
         """Make the directory's entries durable."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -4,13 +4,14 @@ A system call on a dying disk may never return, and a thread cannot be stopped. 
 its thread. Each drive has its own limit of threads: threads that hang on one disk take none from other drives.
 """
 
+import threading
 from collections.abc import Callable
 from typing import TypeVar
 
 import trio
 
 from cluster.drives.drive import DriveError
-from cluster.drives.running import RunningCalls
+from cluster.drives.running import Brake, RunningCalls
 from cluster.runtime import lacks_thread_or_memory
 from cluster.threads import run_in_thread
 
@@ -21,11 +22,13 @@ THREADS = 8  # of one drive: enough for a disk to sort its requests
 class FileThreads:
     """Cancelling `run` returns at once; the thread goes on until its system call returns."""
 
-    def __init__(self) -> None:
+    def __init__(self, brake: Brake | None = None) -> None:
         self._limiter = trio.CapacityLimiter(THREADS)
-        self.running = RunningCalls()
+        self.running = RunningCalls(brake)
         self._waiting: set[trio.CancelScope] = set()
         self._failed = ""
+        self._jobs: set[threading.Lock] = set()  # each is held while its job runs
+        self._is_joined = False
 
     async def run(self, work: Callable[[], _T], *, may_take_long: bool = False) -> _T:
         """Run `work` in a thread.
@@ -42,7 +45,16 @@ class FileThreads:
             finally:
                 self.running.end(number)
 
-        job = work if may_take_long else watched
+        def job() -> _T:
+            with (running := threading.Lock()):
+                self._jobs.add(running)
+                try:
+                    if self._is_joined:
+                        raise DriveError("the drive is closed")
+                    return work() if may_take_long else watched()
+                finally:
+                    self._jobs.discard(running)
+
         with trio.CancelScope() as scope:
             if self._failed:
                 raise DriveError(self._failed)
@@ -62,6 +74,13 @@ class FileThreads:
         self._failed = self._failed or reason
         for scope in tuple(self._waiting):
             scope.cancel()
+
+    def join(self) -> None:
+        """Wait until all jobs have ended, and let no other begin. Call it in a worker thread: it may hang."""
+        self._is_joined = True
+        for running in self._jobs.copy():
+            with running:
+                pass
 
     async def wait_idle(self) -> None:
         """Wait until no thread runs, abandoned ones included. Nothing can be run afterwards."""

@@ -3,14 +3,15 @@
 Everything here blocks: for threads.
 """
 
+from contextlib import ExitStack
 from pathlib import Path
 
 import apsw
 
 from cluster.drives.index.check import IndexCheck
-from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK
+from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rollback
 from cluster.drives.index.rows import Batch
-from cluster.drives.index.sqlite import Index
+from cluster.drives.index.sqlite import INDEX_FILE, Index
 from cluster.drives.local.ballast import Ballast
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.folder_guard import DriveLock, FolderGuard
@@ -21,46 +22,78 @@ from cluster.ids import DriveId
 
 RECONCILED = "reconciled"  # the control value with the next folder of shards to reconcile
 SCRUB = "scrub"  # the control value with the plan of the check of all data
+_READ_BYTES = 1 << 20
 NO_ROOM = "there is no room even for deletions: make some on its file system"
 
 
 class DriveFolder:
     """An open folder. Opening recovers the index from its log, and may read the whole log.
 
+    The log is always read from the medium. After a failed fsync the page cache holds a commit that the disk lacks, and
+    a power cut would lose every commit that was appended behind that gap.
+
+    `acknowledged`: the number of the last commit that the drive is known to have reported as durable; an index with a
+    lower one was rolled back. `check_index`: read and check the whole index from the medium, too.
+
     Raises ConfigError where another process has the drive, OSError, apsw.Error, IndexVersionError.
     """
 
     def __init__(
-        self, root: Path, drive: DriveId, files: FileOps, vfs: str, *, ballast_bytes: int
+        self,
+        root: Path,
+        drive: DriveId,
+        files: FileOps,
+        vfs: str,
+        *,
+        ballast_bytes: int,
+        acknowledged: int = 0,
+        check_index: bool = False,
     ) -> None:
         self.root, self._vfs = root, vfs
         self.is_out_of_space = False  # the last batch did not fit, even without the ballast
         self.may_retry = False  # the last batch failed for a reason outside the drive
         self._lock = DriveLock(root)
-        try:
+        with ExitStack() as on_error:
+            on_error.callback(self._lock.release)
             for path in root.iterdir():
                 if path.name not in SYSTEM_ENTRIES:
                     make_private(path)  # a restored backup, or Kubernetes, has left more rights
+            _evict_index(root, files, whole=check_index)
             self.writer = Index(root, vfs=vfs, writable=True)
+            on_error.callback(self.writer.close, checkpoint=False)
+            if check_index:
+                self._check_pages()
             files.sync_directory(root)
             self.control = self.writer.control()
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.writer.last_body()
             self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
+            if check_index and not acknowledged and self.writer.value("clean") is None:
+                raise apsw.CorruptError("it is missing or empty")
             # Why the drive must stay out of service: an earlier start found that it was rolled back. Empty: it was not.
             self.rollback = (self.writer.value(ROLLBACK) or b"").decode()
+            lost = describe_rollback(acknowledged=acknowledged, found=self.durable)
+            if lost and not self.rollback:
+                self.rollback = lost
+                self.writer.apply(Batch(ctl={ROLLBACK: lost.encode()}))
             self.scrub = self.writer.value(SCRUB)
             # After a crash any folder may hold files without a row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_folders(root, int(reconciled or 0))
             self.writer.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             self.checkpointer = Index(root, vfs=vfs)
+            on_error.callback(self.checkpointer.close)
             self.guard = FolderGuard(root, drive)
             self._ballast = Ballast(root, files, ballast_bytes)
             self._ballast.restore()
-        except BaseException:
-            self._lock.release()
-            raise
+            on_error.pop_all()
+
+    def _check_pages(self) -> None:
+        check = self.open_check()
+        try:
+            check.check_pages()
+        finally:
+            check.close()
 
     def open_reader(self) -> Index:
         """Open another connection to the index, for a reading thread."""
@@ -102,11 +135,30 @@ class DriveFolder:
             return False  # a reader still uses the log: next time
         return True
 
-    def close(self) -> None:
-        """Close the index. No thread may use it any more."""
-        self.checkpointer.close()
-        self.writer.close()
+    def close(self, *, checkpoint: bool = True) -> None:
+        """Close the index. No thread may use it any more. After an I/O error there must be no `checkpoint`."""
+        self.checkpointer.close(checkpoint=checkpoint)
+        self.writer.close(checkpoint=checkpoint)
 
     def release(self) -> None:
         """Unlock the folder for other processes. Never blocks."""
         self._lock.release()
+
+
+def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:
+    """Drop the log from the page cache; with `whole`, also the database file, and read that again.
+
+    SQLite's own check reports a page that cannot be read as corrupt. The plain read raises OSError instead.
+    """
+    index = root / INDEX_FILE
+    for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
+        if log.exists():
+            files.evict(log)
+    if whole and index.exists():
+        files.evict(index)
+        fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
+        try:
+            while count := files.read(fd, [buffer], offset):
+                offset += count
+        finally:
+            files.close(fd)

@@ -45,7 +45,7 @@ class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     set_id: int
     position: int
-    faulty: str = ""  # why the drive was taken out; it stays out until it is replaced
+    faulty: str = ""  # the drive has lost acknowledged commits, and how: it must not vote again
 
 
 class Format(msgspec.Struct, frozen=True, kw_only=True):

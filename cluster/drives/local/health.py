@@ -15,7 +15,7 @@ from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.ids import DriveId
 from cluster.supervision import Emit
 
-_OUT = frozenset({DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG})
+_OUT = frozenset({DriveState.HUNG, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG})
 
 
 class DriveTakenOut(msgspec.Struct, frozen=True):
@@ -59,7 +59,7 @@ class DriveHealth:
         self.out_of_service.set()
 
     def fail(self, reason: str) -> None:
-        """Take the drive out for good: it stays FAULTY until it is replaced."""
+        """Take the drive out after an error: it is FAULTY until it has been verified, or is replaced."""
         self.take_out(DriveState.FAULTY, reason)
 
     def set_fullness(self, state: DriveState) -> None:

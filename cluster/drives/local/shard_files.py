@@ -295,8 +295,10 @@ def verify_unknown_shard(
 
     Raises FileNotFoundError, OSError.
 
-    All blocks are checked: after a power cut the end of a file may be there while earlier parts are not.
+    All blocks are checked: after a power cut the end of a file may be there while earlier parts are not. They are
+    read from the medium: after a failed fsync the page cache may hold a complete file that the disk does not have.
     """
+    files.evict(path)
     fd = files.open_read(path)
     try:
         header, payload_bytes = _read_identity(fd, path.stat().st_size, cluster, files)

@@ -31,6 +31,7 @@ from cluster.errors import ConfigError
 from cluster.ids import ClusterId, DriveId, NodeId
 
 Owner: TypeAlias = tuple[ClusterId, NodeId]
+NO_ANSWER = "does not answer (its disk may hang)"
 
 
 class Slot(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,9 +87,8 @@ def inspect_folders(paths: Sequence[Path]) -> list[FoundFolder]:
             )
 
     answers = call_for_folders(work, paths)
-    hung = "does not answer (its disk may hang)"
     return [
-        answers.get(path) or FoundFolder(path=path, content=FolderContent.DAMAGED, detail=hung)
+        answers.get(path) or FoundFolder(path=path, content=FolderContent.DAMAGED, detail=NO_ANSWER)
         for path in paths
     ]
 
@@ -115,6 +115,17 @@ def plan_drives(
             return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
         code, arranged = arrange(len(founds))
         return _plan_first_start(founds, _draw_names(code, len(founds), new_id), arranged)
+    return plan_known_drives(founds, code=code, owner=owner, last_places=last_places)
+
+
+def plan_known_drives(
+    founds: Sequence[FoundFolder],
+    *,
+    code: str | None,
+    owner: Owner | None,
+    last_places: Mapping[DriveId, Path] | None,
+) -> Plan:
+    """Like plan_drives, where at least one folder holds a drive."""
     owner = find_owner(founds, owner)
     founds = [_reject_foreign_drive(found, owner) for found in founds]
     formats = [found.format for found in founds if found.format is not None]
@@ -325,7 +336,7 @@ def _make_slot(
         return Slot(member=member, path=found.path, state=state, reason=reason)
 
     if member.faulty:
-        return unusable(DriveState.FAULTY, f"{member.faulty}: the drive stays out")
+        return unusable(DriveState.FAULTY, member.faulty)
     here = [f.path for f in founds if f.format is not None and f.format.drive == member.drive]
     if len(here) > 1:
         listed = " and ".join(str(path) for path in here)
@@ -334,6 +345,8 @@ def _make_slot(
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
     if forming and found.content in {FolderContent.EMPTY, FolderContent.ABSENT}:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+    if found.detail == NO_ANSWER:
+        return unusable(DriveState.HUNG, f"{found.path} {NO_ANSWER}: it returns when it does")
     if found.content in {FolderContent.FOREIGN, FolderContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
         return unusable(DriveState.WRONG, reason)
@@ -396,7 +409,10 @@ def mark_formed(plan: Plan, files: FileOps) -> None:
     """Write into the drives that the cluster is formed: the first start is over."""
 
     def work(path: Path) -> None:
-        form = inspect_folder(path).format
+        try:
+            form = inspect_folder(path).format
+        except OSError:
+            return  # the drive has failed since the node started, and the others suffice
         if form is not None and form.forming:
             write_format(path, replace(form, forming=False), files)
 

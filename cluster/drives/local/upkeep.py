@@ -66,7 +66,8 @@ class Upkeep:
             nursery.start_soon(self._repeat, settings.free_seconds, self._follow_commits)
             nursery.start_soon(self._repeat, settings.free_seconds, self._follow_discards)
             # Apart from the guard, which may hang itself.
-            nursery.start_soon(self._repeat, settings.guard_seconds, self._find_hung_calls)
+            watch_seconds = min(settings.guard_seconds, settings.hung_seconds / 6)
+            nursery.start_soon(self._repeat, watch_seconds, self._find_hung_calls)
             nursery.start_soon(self._repeat, settings.guard_seconds, self.guard_folder)
             for seconds, chore in self._chores:
                 nursery.start_soon(self._repeat, seconds, chore)
@@ -103,7 +104,8 @@ class Upkeep:
         """Take the drive out when a system call does not return: such a call reports no error."""
         seconds, what = self._threads.running.oldest(trio.current_time())
         if seconds > self._settings.hung_seconds:
-            self._health.fail(f"{what} hung")
+            reason = f"{what} hung for more than {self._settings.hung_seconds:g} seconds"
+            self._health.take_out(DriveState.HUNG, reason)
 
     async def guard_folder(self) -> None:
         """Take the drive out when its folder has gone, or is another one."""

@@ -192,7 +192,7 @@ async def test_a_commit_that_hangs_takes_the_drive_out_and_lets_everybody_go(ben
             nursery.start_soon(staging)
             assert isinstance(await waiting.first(), Failed)
         assert shard == ["told"]
-        assert drive.state is DriveState.FAULTY
+        assert drive.state is DriveState.HUNG
         gate.set()
         await trio.sleep(0.05)
         assert len(waiting.replies) == 1
@@ -263,7 +263,7 @@ async def test_files_that_hang_take_the_drive_out_and_hold_nobody(bench):
                     for number in range(50):
                         nursery.start_soon(staging, drive, number)
                     await stage(healthy, header(), LARGE)
-                assert drive.state is DriveState.FAULTY
+                assert drive.state is DriveState.HUNG
                 assert "hung" in drive.reason
                 assert healthy.state is DriveState.ACTIVE
     finally:

@@ -76,7 +76,7 @@ def test_callers_of_one_folder_take_turns(tmp_path):
 def test_a_start_goes_on_without_a_folder_that_hangs(formed, hung, ids):
     plan = plan_for(formed, ids)
     states = [slot.state for slot in plan.slots]
-    assert states.pop(1) is DriveState.WRONG
+    assert states.pop(1) is DriveState.HUNG
     assert set(states) == {DriveState.ACTIVE}
     assert "does not answer" in plan.slots[1].reason
     mark_formed(plan, FileOps())

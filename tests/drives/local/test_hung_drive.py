@@ -67,10 +67,10 @@ async def test_a_write_or_sync_that_hangs_takes_the_drive_out_and_lets_everybody
             async with trio.open_nursery() as nursery:
                 for number in range(THREADS + 2):  # more than there are threads
                     nursery.start_soon(staging, number)
-            assert drive.state is DriveState.FAULTY
+            assert drive.state is DriveState.HUNG
             assert sorted(told) == list(range(THREADS + 2))
             assert isinstance(await ask(drive, query()), Failed)
-            assert (await drive.status()).state is DriveState.FAULTY
+            assert (await drive.status()).state is DriveState.HUNG
 
 
 async def test_a_read_that_hangs_takes_the_drive_out(bench, gate):
@@ -81,7 +81,7 @@ async def test_a_read_that_hangs_takes_the_drive_out(bench, gate):
             hang(bench.tools, "read", gate)
             with pytest.raises(DriveError, match="hung"):
                 await drive.read_blocks(header(), 0, [BLOCK])
-            assert drive.state is DriveState.FAULTY
+            assert drive.state is DriveState.HUNG
 
 
 async def test_a_read_of_the_index_that_hangs_takes_the_drive_out_and_lets_everybody_go(
@@ -105,7 +105,7 @@ async def test_a_read_of_the_index_that_hangs_takes_the_drive_out_and_lets_every
                 answer = await ask(drive, query())
             assert isinstance(answer, Failed)
             assert sorted(told) == list(range(5))
-            assert drive.state is DriveState.FAULTY
+            assert drive.state is DriveState.HUNG
             gate.set()
             with pytest.raises(DriveError):  # nor does a later one wait
                 await drive._rows.count_debt(())
@@ -116,7 +116,7 @@ async def test_a_folder_whose_look_hangs_is_noticed_though_the_guard_hangs(bench
     with trio.fail_after(60):
         async with bench.open() as drive:
             hang(drive.folder.guard, "check", gate)
-            await until(lambda: drive.state is DriveState.FAULTY)
+            await until(lambda: drive.state is DriveState.HUNG)
 
 
 async def test_a_stop_does_not_wait_for_a_write_that_hangs_and_is_not_clean(bench, gate):
@@ -127,6 +127,7 @@ async def test_a_stop_does_not_wait_for_a_write_that_hangs_and_is_not_clean(benc
             await until(arrived.is_set)
             nursery.cancel_scope.cancel()
     gate.set()
+    await drive.wait_closed()
     async with bench.open() as drive:
         assert not drive.folder.was_clean
         # The thread may have finished the file by now; without a row it is no shard.

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import FULL, DriveFullError, DriveState
-from cluster.drives.local.drive import PretendedFault
+from cluster.drives.local.pretended_faults import PretendedFault
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
 
 LARGE = [bytes(BLOCK), b"the rest"]

@@ -1,4 +1,4 @@
-"""Missing drives come back into service; failed drives do not."""
+"""Missing drives come back into service, and drives come and go. See test_returning_drives for those that fail."""
 
 import random
 import shutil
@@ -18,7 +18,8 @@ from cluster.drives.local.folder_guard import DriveLock
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.health import DriveTakenOut
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.slots import DriveNotOpened, DriveReturned, DriveSlots, open_slots
+from cluster.drives.local.slot_keeper import DriveNotOpened, DriveReturned
+from cluster.drives.local.slots import DriveSlots, open_slots
 from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
 from cluster.errors import ConfigError
 from cluster.ids import BucketId, DriveId
@@ -37,6 +38,7 @@ class Machine:
     root: Path
     runtime: ThreadRuntime = attrs.field(factory=ThreadRuntime)
     files: FileOps = attrs.field(factory=FileOps)
+    settings: DriveSettings = SETTINGS
 
     def folder(self, index: int) -> Path:
         return self.root / f"d{index}"
@@ -54,8 +56,9 @@ class Machine:
         return open_slots(
             plan,
             self.runtime,
-            settings=SETTINGS,
+            settings=self.settings,
             files=self.files,
+            state=self.root,
             search_seconds=0.02,
             open_seconds=2,
         )
@@ -157,26 +160,6 @@ async def test_a_drive_of_another_version_is_shown_and_the_others_start(machine)
         assert "version 99" in reason
         set_version(1)
         await until(slots, "active", "active", "active")
-
-
-async def test_a_failed_drive_stays_out_and_the_others_remember_it(machine):
-    async with machine.open() as slots:
-        slots.drives[2].health.fail("a write failed: EIO")
-        await until(slots, "active", "active", "faulty")
-        await trio.sleep(0.1)
-        await until(slots, "active", "active", "faulty")
-    async with machine.open() as slots:
-        await until(slots, "active", "active", "faulty")
-        assert "a write failed: EIO" in (await slots.drives[2].status()).reason
-
-
-async def test_drives_that_fail_at_once_are_all_remembered(machine):
-    async with machine.open() as slots:
-        for drive in slots.drives:
-            drive.health.fail("the controller is gone")
-        await until(slots, "faulty", "faulty", "faulty")
-    async with machine.open() as slots:
-        await until(slots, "faulty", "faulty", "faulty")
 
 
 async def test_a_drive_of_another_process_is_an_error_of_the_start_only(machine):

@@ -1,0 +1,117 @@
+"""Records why drives left service, so that they are verified before they return, also after a restart.
+
+The marks are kept in the state directory, because a drive that has failed cannot store anything, and all drives of a
+node may fail together. A lost mark costs no more safety than a power cut does: every opening reads the write-ahead log
+from the medium, and peers compare the commit number with their watermarks.
+"""
+
+import enum
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.drives.os_errors import INDEX_DAMAGED
+from cluster.errors import ConfigError
+from cluster.ids import DriveId
+from cluster.secrets import write_private
+from cluster.supervision import Emit
+from cluster.threads import run_in_thread
+
+MARKS_FILE = "drive-faults.json"
+_WRITE_SECONDS = 2.0  # the state directory may be on the storage that hangs
+
+
+class FaultKind(enum.Enum):
+    """Why a drive left service."""
+
+    HANG = "hang"
+    IO_ERROR = "io-error"
+    CORRUPTION = "corruption"  # of the index
+    ROLLBACK = "rollback"  # acknowledged commits are lost; the drives themselves store this mark
+
+
+_ADVICE = {
+    FaultKind.HANG: "The drive returns by itself when its disk answers again",
+    FaultKind.IO_ERROR: (
+        "The drive is verified and returns by itself when its disk works again, which may need a remount; "
+        "`storectl drive readmit` tries at once, and `storectl drive replace` gives it up"
+    ),
+    FaultKind.CORRUPTION: (
+        "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, `storectl drive "
+        "readmit` verifies it again, and `storectl salvage` copies out the objects that can still be read"
+    ),
+    FaultKind.ROLLBACK: (
+        "The drive must not vote again, and is rebuilt from the others (`storectl drive replace`). If too few of them "
+        "are left, the store needs forced recovery: `storectl cluster recover`"
+    ),
+}
+
+
+class FaultMark(msgspec.Struct, frozen=True):
+    """The fault of one drive."""
+
+    kind: FaultKind
+    reason: str
+    acknowledged: int = 0  # the number of the last commit that the drive has reported as durable
+
+    @property
+    def needs_index_check(self) -> bool:
+        """Whether the whole index is read before the drive returns. A timeout has damaged nothing."""
+        return self.kind is not FaultKind.HANG
+
+    def explain(self, latest: str = "") -> str:
+        """The cause and the way out, for operators. `latest`: why the last attempt to return failed."""
+        attempt = f" (now: {latest})" if latest and latest != self.reason else ""
+        return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
+
+
+def classify_failure(reason: str) -> FaultKind:
+    """The kind of fault of a drive whose files or index have reported this error."""
+    return FaultKind.CORRUPTION if reason.startswith(INDEX_DAMAGED) else FaultKind.IO_ERROR
+
+
+class FaultMarksNotStored(msgspec.Struct, frozen=True):
+    """Event: the marks could not be written. They apply until the node stops."""
+
+    path: str
+    reason: str
+
+
+class FaultMarks:
+    """The marks of the drives of one worker."""
+
+    def __init__(self, state: Path) -> None:
+        """Read the marks from a state directory. Blocking. Raises ConfigError."""
+        self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
+        try:
+            self._marks = msgspec.json.decode(self._path.read_bytes(), type=dict[str, FaultMark])
+        except FileNotFoundError:
+            self._marks = {}
+        except (OSError, msgspec.DecodeError) as error:
+            raise ConfigError(
+                f"{self._path} cannot be read ({error}): remove it, and the drives are opened as after a power cut"
+            ) from error
+
+    def get(self, drive: DriveId) -> FaultMark | None:
+        """The mark of a drive, if it has one."""
+        return self._marks.get(drive.hex())
+
+    async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
+        """Set or clear a mark at once, and wait briefly until that is durable. Errors become events."""
+        if mark == self.get(drive):
+            return
+        others = {name: one for name, one in self._marks.items() if name != drive.hex()}
+        self._marks = others if mark is None else others | {drive.hex(): mark}
+        problem = "its disk does not answer"
+        with trio.move_on_after(_WRITE_SECONDS) as scope:
+            scope.shield = True  # a node that is being stopped needs the mark when it starts
+            try:
+                await run_in_thread(self._write, self._writer, abandon_on_cancel=True)
+                return
+            except (OSError, RuntimeError, MemoryError) as error:
+                problem = str(error)
+        emit(FaultMarksNotStored(str(self._path), problem))
+
+    def _write(self) -> None:
+        write_private(self._path, msgspec.json.format(msgspec.json.encode(self._marks)) + b"\n")

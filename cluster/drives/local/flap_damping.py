@@ -1,0 +1,33 @@
+"""Decides how long a drive that keeps failing is held out of service. Pure.
+
+Each failure adds to a penalty that decays exponentially, as in route flap damping (RFC 2439, 2.3).
+"""
+
+import attrs
+
+LONGEST_HOLD_SECONDS = 1800.0
+HALF_LIFE_SECONDS = 3600.0
+_HIGHEST_PENALTY = 8.0  # so that any history is forgotten within half a day
+
+
+@attrs.define
+class FlapDamping:
+    """The penalty of one drive. `now` is in seconds of a monotonic clock."""
+
+    unit_seconds: float
+    _penalty: float = attrs.field(default=0.0, init=False)
+    _updated: float = attrs.field(default=0.0, init=False)
+
+    def record_failure(self, now: float) -> float:
+        """Count a failure, and return the seconds for which the drive is held out.
+
+        Failures in quick succession cost 0, 1, 3, 7, ... units, up to LONGEST_HOLD_SECONDS.
+        """
+        earlier: float = self._penalty * 0.5 ** (max(0.0, now - self._updated) / HALF_LIFE_SECONDS)
+        self._penalty, self._updated = min(earlier + 1, _HIGHEST_PENALTY), now
+        factor: float = 2**earlier - 1
+        return min(self.unit_seconds * factor, LONGEST_HOLD_SECONDS)
+
+    def reset(self) -> None:
+        """Forget all failures."""
+        self._penalty = 0.0
