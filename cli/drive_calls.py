@@ -43,7 +43,7 @@ def _describe(node: Node, drive: KnownDrive) -> dict[str, Any]:
         "reason": status.reason if status.state is not DriveState.REBUILDING else "",
         "votes": position is not None and position.voting,
         "is_complete": position is not None and position.data_complete,
-        "total_bytes": usage.total if usage is not None else None,
+        "total_bytes": usage.total if usage is not None and usage.total else None,
         "used_bytes": usage.total - usage.free if usage is not None else None,
         "heal_debt": status.heal_debt,
     }

@@ -118,6 +118,6 @@ def roomy_spares(
     active = {entry.node for entry in layout.nodes if entry.state == "active"}
     for one in drives:
         usage = one.status.usage
-        if one.role == "free" and one.ref.node in active and usage and usage.total >= least:
+        if one.role == "free" and one.ref.node in active and usage and not 0 < usage.total < least:
             found.setdefault(one.ref.node, []).append(one.ref.drive)
     return found

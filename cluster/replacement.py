@@ -172,7 +172,7 @@ async def _refuse_small_folder(
 ) -> None:
     """Refuses a file system that cannot hold what the other drives of the set hold."""
     total, least = await node.node_drives.measure(folder), most_used(drives, set_id)
-    if total < least:
+    if 0 < total < least:  # 0: the file system reports no size
         raise ConfigError(
             f"{folder} is too small: it has {total / 1e9:.1f} GB, and the other drives of set {set_id} hold up to "
             f"{least / 1e9:.1f} GB"

@@ -17,6 +17,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 from cluster.wire import Uint63
 
 Blob: TypeAlias = bytes | bytearray | memoryview
+UNLIMITED = 1 << 60  # bytes
 
 
 class DriveState(enum.Enum):
@@ -59,7 +60,7 @@ class ShardCorruptError(DriveError):
 
 
 class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """Bytes of the drive's file system."""
+    """Bytes of the drive's file system. One that reports no size has a `total` of 0, and UNLIMITED `room`."""
 
     total: int
     free: int

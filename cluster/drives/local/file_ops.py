@@ -119,9 +119,14 @@ class FileOps:
         old.replace(new)
 
     def free_bytes(self, path: Path) -> tuple[int, int]:
-        """(total, free) bytes of the file system; `free` is what this process may use."""
+        """(total, free) bytes of the file system; `free` is what this process may use. (0, 0): it reports no size."""
         stat = os.statvfs(path)
         return stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize
+
+    def free_inodes(self, path: Path) -> tuple[int, int]:
+        """(total, free) inodes of the file system. (0, 0): it has no fixed number of them, as Btrfs."""
+        stat = os.statvfs(path)
+        return stat.f_files, stat.f_favail
 
 
 class CachedFileOps(FileOps):

@@ -1,9 +1,10 @@
 """Decides whether a drive may take more data. Pure."""
 
-from cluster.drives.drive import FULL, DriveState, DriveUsage
+from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
 from cluster.drives.local.stage import ROW_SHARD_BYTES
 
 _COMMIT_BYTES = 64 << 10  # by which the commit of a shard may lengthen the log of the index
+_RESERVED_INODES = 4096  # at most a tenth of those of a small file system
 
 
 class FreeSpace:
@@ -11,6 +12,9 @@ class FreeSpace:
 
     The index file never shrinks: space of deleted rows can be used for new rows only. So a drive that small objects
     have filled takes records again after deletions, though its file system shows no more free space.
+
+    Inodes have a reserve, too. A drive without them is READONLY and never CROWDED, because records need none. A file
+    system that reports no size (ramfs, some FUSE mounts) is full only at the moment when a write fails with ENOSPC.
     """
 
     def __init__(self, *, min_free_bytes: int, min_free_ratio: float, workers: int = 1) -> None:
@@ -19,14 +23,16 @@ class FreeSpace:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # for stages, since the last measurement
         self._spare_bytes = 0
+        self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
         self.counts_as_full = False  # operators try out how the store bears a full drive
 
-    def update(self, total: int, free: int, spare: int) -> None:
-        """Store a measurement: bytes of the file system, and `spare` bytes inside the index."""
+    def update(self, total: int, free: int, spare: int, inodes: tuple[int, int] = (0, 0)) -> None:
+        """Store a measurement: bytes of the file system, `spare` bytes inside the index, and (total, free) inodes."""
         if self.counts_as_full:
-            free, spare = 0, 0
-        room = max(0, free - self._reserve(total))
+            total, free, spare = total or UNLIMITED, 0, 0
+        self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
+        room = max(0, free - self._reserve(total)) if total else UNLIMITED
         self.usage = DriveUsage(total=total, free=free, room=room)
         self._spare_bytes, self._reserved_bytes = spare, 0
 
@@ -36,7 +42,9 @@ class FreeSpace:
         A shard that the drive owes may take three quarters of the reserve: records may have taken half of it on the
         other drives of a full set, and a new drive has to hold as much as they do.
         """
-        if self.usage is None:
+        if size > ROW_SHARD_BYTES and self._free_inodes < self._inode_reserve // 4:
+            return False
+        if self.usage is None or not self.usage.total:
             return True
         free = self.usage.free + (self._spare_bytes if size <= ROW_SHARD_BYTES else 0)
         kept = self._reserve(self.usage.total)
@@ -59,17 +67,29 @@ class FreeSpace:
         free, reserve = self.usage.free + self._spare_bytes, self._reserve(self.usage.total)
         if free < reserve // 2 or (free < reserve and state is DriveState.CROWDED):
             return DriveState.CROWDED
-        if free < reserve or (free <= reserve * 3 // 2 and state in FULL):
+        if _is_below(free, reserve, was_full=state in FULL):
             return DriveState.READONLY
-        return DriveState.ACTIVE
+        is_out = _is_below(self._free_inodes, self._inode_reserve, was_full=state in FULL)
+        return DriveState.READONLY if is_out else DriveState.ACTIVE
+
+    @property
+    def lacks_inodes(self) -> bool:
+        """Whether a full drive has too few free inodes to become ACTIVE."""
+        return _is_below(self._free_inodes, self._inode_reserve, was_full=True)
 
     @property
     def is_short(self) -> bool:
-        """Whether the drive will soon be full: free space is below twice the reserve."""
+        """Whether the drive will soon be full: free space or inodes are below twice their reserve."""
         if self.usage is None:
             return False
+        if self._free_inodes < 2 * self._inode_reserve:
+            return True
         return self.usage.free + self._spare_bytes < 2 * self._reserve(self.usage.total)
 
     def _reserve(self, total: int) -> int:
         wanted = max(self._min_free_bytes, int(total * self._min_free_ratio))
         return min(wanted, total // 10)
+
+
+def _is_below(free: int, reserve: int, *, was_full: bool) -> bool:
+    return free < reserve or (was_full and reserve > 0 and free <= reserve * 3 // 2)

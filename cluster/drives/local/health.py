@@ -27,6 +27,15 @@ class DriveTakenOut(msgspec.Struct, frozen=True):
     reason: str
 
 
+class DriveSpaceChanged(msgspec.Struct, frozen=True):
+    """Event: a drive has run out of space or inodes, or has enough of them again."""
+
+    drive: DriveId
+    path: str
+    state: DriveState
+    reason: str
+
+
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
@@ -62,15 +71,19 @@ class DriveHealth:
         """Take the drive out after an error: it is FAULTY until it has been verified, or is replaced."""
         self.take_out(DriveState.FAULTY, reason)
 
-    def set_fullness(self, state: DriveState) -> None:
-        """Set ACTIVE, READONLY or CROWDED, with advice for the operator."""
-        self.set_state(state, "")
-        if state in FULL:
-            self.reason = f"{self._root} is full: delete objects or add drives"
+    def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
+        """Set ACTIVE, READONLY or CROWDED, with advice for the operator, and log a change."""
+        reason = ""
         if state is DriveState.CROWDED:
-            self.reason = (
+            reason = (
                 f"{self._root} hardly has room for records: delete objects there, or make it larger"
             )
+        elif state in FULL:
+            what = "has run out of inodes" if lacks_inodes else "is full"
+            reason = f"{self._root} {what}: delete objects or add drives"
+        if (state, reason) != (self.state, self.reason):
+            self.set_state(state, reason)
+            self._emit(DriveSpaceChanged(self._drive, str(self._root), state, reason))
 
     def handle_write_error(self, error: OSError) -> DriveError:
         """Change the state as a failed write of a shard demands. Returns the error for the caller of the write."""

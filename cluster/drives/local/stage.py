@@ -6,7 +6,7 @@ from pathlib import Path
 
 import trio
 
-from cluster.drives.drive import STAGING, Blob, DriveError, DriveState
+from cluster.drives.drive import FULL, STAGING, Blob, DriveError, DriveFullError, DriveState
 from cluster.drives.index.rows import ShardRow
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
@@ -50,7 +50,8 @@ class LocalStage:
         """
         self._root, self._cluster, self._header = root, cluster, header
         self._health, self._rows, self._threads, self._files = health, rows, threads, files
-        self._states = states  # in which the drive takes this shard
+        # The states in which the drive goes on with this shard. One that was admitted may use half of the reserve.
+        self._states = {*states, DriveState.READONLY}
         self._discard_later = discard_later
         self._buffered: list[bytes] = []
         self._bytes = 0
@@ -88,7 +89,8 @@ class LocalStage:
     async def _run_file_work(self, work: Callable[[], None]) -> None:
         """Run `work` in a thread. Any error, and a cancellation, aborts the stage. Raises DriveError."""
         if self._is_over or self._health.state not in self._states:
-            raise DriveError(self._health.reason or "the stage was aborted")
+            kind = DriveFullError if self._health.state in FULL else DriveError
+            raise kind(self._health.reason or "the stage was aborted")
         self._has_file = True
 
         def locked() -> None:

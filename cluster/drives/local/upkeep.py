@@ -8,7 +8,7 @@ from typing import TypeAlias
 import apsw
 import trio
 
-from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveState
+from cluster.drives.drive import ANSWERING, FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
@@ -133,23 +133,25 @@ class Upkeep:
         with suppress(DriveError):  # the index is busy: the next measurement will tell
             spare = await self._rows.read(lambda index: index.spare_bytes())
         try:  # the disk is asked last: the update forgets all reservations
-            total, free = await self._threads.run(lambda: self._files.free_bytes(root))
+            (total, free), inodes = await self._threads.run(
+                lambda: (self._files.free_bytes(root), self._files.free_inodes(root))
+            )
         except OSError as error:
             if not is_shortage(error):  # after a shortage the next measurement will tell
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
         if spare is not None:
-            self._space.update(total, free, spare)
+            self._space.update(total, free, spare, inodes)
         state = self._space.decide_state(self._health.state)
-        if state is not self._health.state:
-            self._health.set_fullness(state)
+        if state is not self._health.state or state in FULL:
+            self._health.set_fullness(state, lacks_inodes=self._space.lacks_inodes)
 
     async def _checkpoint(self) -> None:
         if self._space.usage is None:
             return
         # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
-        file_limit = self._space.usage.total // _LOG_SHARE // self._settings.workers
+        file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE // self._settings.workers
         shares = min(self._settings.workers, _MOST_LOG_SHARES)
         limit = min(self._settings.checkpoint_bytes // shares, file_limit // 2)
         if self._health.state in FULL:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.drives.drive import DriveState
+from cluster.drives.drive import UNLIMITED, DriveState
 from cluster.drives.local.free_space import FreeSpace
 
 GIB = 1 << 30
@@ -83,3 +83,38 @@ def test_what_is_free_in_the_index_is_room_for_rows_and_for_nothing_else():
     assert made.decide_state(CROWDED) is ACTIVE
     assert not made.reserve(16 * 1024 + 1)  # would be a file
     assert made.reserve(16 * 1024)
+
+
+@pytest.mark.parametrize(
+    ("before", "inodes", "after", "is_short"),
+    [
+        (ACTIVE, (2000, 400), ACTIVE, False),
+        (ACTIVE, (2000, 200), ACTIVE, True),
+        (ACTIVE, (2000, 199), READONLY, True),
+        (ACTIVE, (2000, 0), READONLY, True),  # records need no inodes
+        (READONLY, (2000, 300), READONLY, True),
+        (READONLY, (2000, 301), ACTIVE, True),
+        (ACTIVE, (10**9, 10**4), ACTIVE, False),
+        (READONLY, (0, 0), ACTIVE, False),  # a file system that does not count them
+    ],
+)
+def test_a_drive_without_inodes_is_full(before, inodes, after, is_short):
+    space = room(50 * GIB)
+    space.update(100 * GIB, 50 * GIB, 0, inodes)
+    assert (space.decide_state(before), space.is_short) == (after, is_short)
+    assert space.lacks_inodes or after is ACTIVE
+
+
+def test_repairs_leave_the_last_inodes():
+    space = room(50 * GIB)
+    space.update(100 * GIB, 50 * GIB, 0, (2000, 49))
+    assert not space.reserve(1 << 20, is_owed=True)
+    assert space.reserve(1000, is_owed=True)  # a row of the index
+
+
+@pytest.mark.parametrize("before", [ACTIVE, READONLY])
+def test_a_file_system_that_reports_no_size_takes_everything(before):
+    space = room(0, total=0)
+    assert (space.decide_state(before), space.is_short) == (ACTIVE, False)
+    assert space.reserve(5 * GIB)
+    assert space.usage.room == UNLIMITED
