@@ -8,6 +8,13 @@ from cli import render_topology
 from cli.asking import ask, show, tell
 from cli.options import JSON, STATE
 
+_ERASURE = click.option(
+    "--erasure",
+    metavar="K+M",
+    default="",
+    help="Erasure code of the new sets, for example 8+4. Default: that of the first sets.",
+)
+
 
 @click.group()
 def layout() -> None:
@@ -23,19 +30,47 @@ def layout_show(*, state: Path | None, as_json: bool) -> None:
 
 
 @layout.command("plan")
+@_ERASURE
 @STATE
 @JSON
-def layout_plan(*, state: Path | None, as_json: bool) -> None:
+def layout_plan(*, erasure: str, state: Path | None, as_json: bool) -> None:
     """What the free drives would form now, and what the next set lacks. Changes nothing."""
-    show(ask(state, "/layout/plan"), render_topology.plan, as_json=as_json)
+    show(ask(state, "/layout/plan", erasure=erasure), render_topology.plan, as_json=as_json)
 
 
 @layout.command("apply")
+@_ERASURE
 @STATE
 @JSON
-def layout_apply(*, state: Path | None, as_json: bool) -> None:
-    """Form what `plan` shows now. The cluster does it by itself when no drives have come for ten seconds."""
-    show(tell(state, "/layout/apply"), render_topology.applied, as_json=as_json)
+def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
+    """Form what `plan` shows now.
+
+    Unless `layout auto` is off, the cluster forms sets with the default code by itself, ten seconds after the last
+    drive was added.
+    """
+    show(tell(state, "/layout/apply", erasure=erasure), render_topology.applied, as_json=as_json)
+
+
+@layout.command("auto")
+@click.argument("wanted", metavar="on|off", type=click.Choice(["on", "off"]))
+@STATE
+@JSON
+def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
+    """Whether free drives form sets without `layout apply`. It is on in a new cluster.
+
+    Turn it off before you add drives or nodes, to review the plan, to choose another erasure code, or to keep spares.
+    """
+    show(tell(state, "/layout/auto", auto=wanted), render_topology.auto_grow, as_json=as_json)
+
+
+@layout.command("remove")
+@click.argument("names", metavar="SET|POOL...", nargs=-1, required=True)
+@STATE
+@JSON
+def layout_remove(*, names: tuple[str, ...], state: Path | None, as_json: bool) -> None:
+    """Remove sets that no bucket has used yet, and turn automatic growth off. Their drives become free."""
+    done = tell(state, "/layout/remove", names=" ".join(names))
+    show(done, render_topology.removed, as_json=as_json)
 
 
 @layout.command("history")

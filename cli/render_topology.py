@@ -49,12 +49,14 @@ def layout_table(content: dict[str, Any]) -> None:
         f"cluster {content['cluster']}   layout epoch {content['epoch']}   code {content['code']}"
     )
     cells = [
-        (row["set"], row["pool"] or "-", _state(row["positions"]), _spread(row["positions"]))
+        (row["set"], row["pool"] or "-", row["code"], _state(row), _spread(row["positions"]))
         for row in content["sets"]
     ]
-    table(("set", "pool", "state", "drives on nodes"), cells)
+    table(("set", "pool", "code", "state", "drives on nodes"), cells)
     changing = ", and changes" if content["is_system_changing"] else ""
     paragraph(f"the system set is on {_spread(content['system'])}{changing}")
+    if not content["auto_grow"]:
+        auto_grow(content)
     for row in content["free_drives"]:
         if row["drives"] is None:
             paragraph(f"node {row['node_name']} does not answer: its free drives are not known")
@@ -62,9 +64,26 @@ def layout_table(content: dict[str, Any]) -> None:
             paragraph(f"free drives on node {row['node_name']}: {len(row['drives'])}")
 
 
-def _state(positions: list[dict[str, Any]]) -> str:
-    if all(row["votes"] and row["is_complete"] for row in positions):
-        return "whole"
+def auto_grow(content: dict[str, Any]) -> None:
+    """`storectl layout auto`."""
+    if content["auto_grow"]:
+        paragraph("automatic growth is on: free drives form new sets by themselves")
+    else:
+        paragraph(
+            "automatic growth is off: free drives form new sets only by `storectl layout apply`"
+        )
+
+
+def removed(content: dict[str, Any]) -> None:
+    """`storectl layout remove`."""
+    for set_id in content["removed"]:
+        paragraph(f"set {set_id} was removed, and its drives are free")
+    auto_grow({"auto_grow": False})
+
+
+def _state(one_set: dict[str, Any]) -> str:
+    if all(row["votes"] and row["is_complete"] for row in one_set["positions"]):
+        return "whole" if one_set["is_used"] else "unused"
     return "rebuilding"
 
 
@@ -78,9 +97,13 @@ def _spread(refs: list[dict[str, Any]]) -> str:
 def plan(content: dict[str, Any]) -> None:
     """`storectl layout plan`."""
     if content["sets"]:
+        option = "" if content["is_default_code"] else f" --erasure {content['code']}"
+        by_itself = "" if option or content["waits_because"] else ", or in a moment by itself"
         paragraph(
-            f"{_sets(content)} can be formed now: by `storectl layout apply`, or in a moment by itself"
+            f"{_sets(content)} can be formed now: by `storectl layout apply{option}`{by_itself}"
         )
+        if content["waits_because"]:
+            paragraph(f"no set forms by itself, because {content['waits_because']}")
     else:
         paragraph("no new set can be formed now")
     _say_rest(content)
@@ -98,7 +121,7 @@ def applied(content: dict[str, Any]) -> None:
 def _sets(content: dict[str, Any]) -> str:
     drives = sum(len(row["drives"]) for row in content["drives"])
     count = content["sets"]
-    return f"{count} new set{'' if count == 1 else 's'} of {drives} drives"
+    return f"{count} new set{'' if count == 1 else 's'} of {drives} drives ({content['code']})"
 
 
 def _say_rest(content: dict[str, Any]) -> None:

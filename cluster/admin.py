@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import astuple
 
 from cluster.drives.drive import (
+    FULL,
     STAGING,
     VOTING,
     Drive,
@@ -17,15 +18,16 @@ from cluster.drives.drive import (
 from cluster.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.ids import DriveId, NodeId
 from cluster.joining.worker_folders import disk_of
-from cluster.layout.document import ErasureSet, Layout, NodeEntry
+from cluster.layout.document import Code, ErasureSet, NodeEntry
 from cluster.layout.names import name_of, node_names
 from cluster.layout.placement import home_set
-from cluster.layout.quorum import adaptive_data_shards, durable_shards
+from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
 from cluster.node import Node
 from cluster.outage_warnings import list_outage_warnings
 from cluster.register.keys import object_row
 from cluster.register.records import Part, Version, decode_parts
+from cluster.space_warnings import list_space_warnings
 from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
 from cluster.transport.base import Traffic
 from cluster.transport.links import LinkStatus
@@ -51,7 +53,7 @@ async def describe_cluster(node: Node) -> dict[str, Any]:
     return {
         "cluster": layout.cluster.hex(),
         "epoch": layout.epoch,
-        "code": f"{layout.k}+{layout.m}",
+        "code": ", ".join(dict.fromkeys(one["code"] for one in sets)),
         "codec": layout.codec,
         "ready": is_ready,
         "reason": why,
@@ -135,11 +137,12 @@ def _describe_set(
     )
     return {
         "set": erasure_set.set_id,
+        "code": str(node.layout.code_of(erasure_set.set_id)),
         "drives": len(members),
         "voting": sum(drive.drive in members and drive.state in VOTING for drive in drives),
         "can_write": not refusal,
         "is_full": is_full,
-        "room_for_bytes": _largest_object(node.layout, members, drives),
+        "room_for_bytes": _largest_object(node.layout.code_of(erasure_set.set_id), members, drives),
         "refusal": refusal,
         "tolerates": _describe_remaining(counts),
     }
@@ -158,17 +161,19 @@ def _find_refusal(node: Node, set_id: int) -> tuple[str, bool]:
     return "", False
 
 
-def _largest_object(
-    layout: Layout, members: Collection[DriveId], drives: Sequence[DriveStatus]
-) -> int:
+def _largest_object(code: Code, members: Collection[DriveId], drives: Sequence[DriveStatus]) -> int:
     """Bytes of the largest object that the set can store now."""
     rooms = sorted(
         drive.usage.room
         for drive in drives
         if drive.drive in members and drive.state in STAGING and drive.usage is not None
     )
-    k = adaptive_data_shards(layout.k, layout.m, len(rooms))
-    return 0 if k is None else k * rooms[-durable_shards(k, layout.n)]
+    full = sum(drive.drive in members and drive.state in FULL for drive in drives)
+    sizes = (  # each drive that is too small for its shard counts as full
+        room * (data_shards(code.k, code.m, live=len(rooms) - small, full=full + small) or 0)
+        for small, room in enumerate(rooms)
+    )
+    return max(sizes, default=0)
 
 
 def _describe_remaining(counts: RemainingTolerance) -> dict[str, int | None]:
@@ -190,8 +195,8 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
         if is_free and status.state is DriveState.REBUILDING
         else status.state.value,
         "reason": status.reason,
-        "total_bytes": usage.total if usage is not None else None,
-        "free_bytes": usage.free if usage is not None else None,
+        "total_bytes": usage.total if usage is not None and usage.total else None,
+        "free_bytes": usage.free if usage is not None and usage.total else None,
         "heal_debt": status.heal_debt,
     }
 
@@ -205,13 +210,14 @@ def _list_warnings(
         for one in sets
         if one["is_full"]
     ]
+    warnings += list_space_warnings(node.layout, drives)
     orders = node.core.upkeep.switch.orders
     if orders is not None and orders.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     if node.waits is not None:
         warnings.append(node.waits.reason)
-    if node.layout.m == 0:
+    if any(node.layout.code_of(one.set_id).m == 0 for one in node.layout.sets):
         warnings.append("this layout has no parity: a lost drive is lost data")
     elif len({node.layout.machines[entry.node] for entry in node.layout.nodes}) == 1:
         warnings.append("all drives are on one node: the store is down while this machine is")

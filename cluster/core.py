@@ -46,6 +46,7 @@ from cluster.secrets import Vault
 from cluster.supervision import Background, keep_all_running
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.history import LayoutAdopted, describe_change
+from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
 
 LAYOUT_PING_SECONDS = 0.5  # between two pings of one peer to fetch its newer layout
@@ -121,7 +122,7 @@ class Core:
         self.store = ObjectStore(
             table=self.table, drives_of=self.layout_drives.drives_of, layout=lambda: self.layout,
             clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
-            writes=writes,
+            writes=writes, use_sets=SetUsage(self.agreement, self.table).use,
         )  # fmt: skip
         self.reference_checks = ReferenceCheckWorker(
             table=self.table, drives_of=self.layout_drives.drives_of, own=own, layout=lambda: self.layout,

@@ -48,6 +48,6 @@ class NodeHealth:
             if members.electorate.read.is_lost(members.unable()):
                 return self._node.core.describe_lost_quorum(set_id)
             answering = sum(drive.state in ANSWERING for drive in members.drives)
-            if set_id != SYSTEM and answering < layout.k:
-                return f"set {set_id}: {answering} drives answer, and object data needs {layout.k}"
+            if set_id != SYSTEM and answering < (k := layout.code_of(set_id).k):
+                return f"set {set_id}: {answering} drives answer, and object data needs {k}"
         return ""

@@ -3,7 +3,7 @@
 The composition root of the cluster side.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -45,6 +45,7 @@ from cluster.preparation import open_state_folder, prepare_drives, write_node_re
 from cluster.register.mutations import HeadIs
 from cluster.runtime import Runtime
 from cluster.secrets import KeyPair, read_root_key_pair
+from cluster.space_warnings import log_unequal_drives
 from cluster.state_folder import StateFolder
 from cluster.supervision import keep_all_running
 from cluster.topology import agreement
@@ -237,9 +238,10 @@ async def open_node(
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)
 
         start = _Start(node, state, runtime, files, options.bootstrap, admission)
-        services = {
+        services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
             "drives that left": node_drives.follow_layout,
+            "unequal drives": partial(log_unequal_drives, core, runtime),
         }
         if member is not None:
             transport.plug(member.transport)

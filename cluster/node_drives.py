@@ -16,6 +16,7 @@ from cluster.runtime import Runtime
 from cluster.state_folder import StateFolder
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes import placed_drives
+from cluster.topology.unused_sets import freed_drives
 
 
 class NodeDrives:
@@ -26,7 +27,7 @@ class NodeDrives:
     ) -> None:
         self._slots, self._state = slots, state
         self._agreement, self._runtime = agreement, runtime
-        self._placed = placed_drives(agreement.current)
+        self._followed = agreement.current
 
     async def check_folder(self, path: Path, replacing: DriveId | None = None) -> bool:
         """Raises ConfigError unless the folder can become a drive of this node.
@@ -90,16 +91,19 @@ class NodeDrives:
     async def follow_layout(self) -> None:
         """Let drives go when the layout has no use for them any more. Runs until cancelled.
 
-        They hold old rows, which would bring deleted data back if they got a place again.
+        They hold old rows, which would bring deleted data back if they got a place again. The drives of a set that was
+        removed hold nothing, and stay as free drives.
         """
         while True:
             layout = self._agreement.current
-            placed = placed_drives(layout)
-            for drive in (self._placed - placed).intersection(self._slots.by_id):
+            left = placed_drives(self._followed) - placed_drives(layout)
+            for drive in (left - freed_drives(self._followed, layout)).intersection(
+                self._slots.by_id
+            ):
                 with suppress(
                     ConfigError
                 ):  # no drive could store that: this one stays, without a place
                     await self.remove(drive)
-            self._placed = placed
+            self._followed = layout
             if self._agreement.current is layout:
                 await self._agreement.wait_changed()

@@ -33,10 +33,12 @@ async def find_unreadable(core: Core, seconds: float) -> tuple[list[UnreadableOb
     names: dict[bytes, str] = {}
     is_complete = False
     with trio.move_on_after(seconds), suppress(ClusterError):
-        for erasure_set in core.layout.sets:
+        layout = core.layout
+        for erasure_set in layout.sets:
             copier = Copier(core.table, erasure_set.set_id, HealingSettings())
             drives = core.layout_drives.drives_of(erasure_set.set_id)
-            await find_lost_data(copier, drives, core.layout.k, MOST_LISTED, lost)
+            k = layout.code_of(erasure_set.set_id).k
+            await find_lost_data(copier, drives, k, MOST_LISTED, lost)
         is_complete = len(lost) < MOST_LISTED
     if lost:
         with trio.move_on_after(seconds), suppress(ClusterError):

@@ -20,7 +20,7 @@ from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.ids import DataId, DriveId, NodeId
 from cluster.layout.document import Layout, Position
-from cluster.layout.quorum import Quorum, durable_shards
+from cluster.layout.quorum import fewest_shards
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import CheckPage, DebtPage, ListChecks, ListDebts
 from cluster.topology.agreement import LayoutAgreement
@@ -44,7 +44,8 @@ def others_know_all_bodies(layout: Layout, set_id: int, silent: Collection[int])
     """Whether each body of a set was durable on a complete drive that is not at one of these positions. Pure."""
     positions = enumerate(layout.erasure_set(set_id).positions)
     unknown = sum(number in silent or not one.data_complete for number, one in positions)
-    return unknown < min(durable_shards(layout.k, layout.n), Quorum(layout.n).accept)
+    code = layout.code_of(set_id)
+    return unknown < fewest_shards(code.k, code.n)
 
 
 def _complete(layout: Layout, place: PositionRef, drive: DriveId) -> Layout:

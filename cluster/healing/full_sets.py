@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import trio
 
-from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive, DriveError, DriveUsage
+from cluster.drives.drive import ANSWERING, FULL, Drive, DriveError, DriveUsage
 from cluster.drives.upkeep_switch import UpkeepSwitch
 from cluster.errors import ClusterError
 from cluster.healing.clients_first import ClientsFirst
@@ -32,10 +32,9 @@ _ROUND = 1 / 64
 _STATUS_SECONDS = 5.0
 
 
-def takes_no_bodies(drives: Sequence[Drive], k: int, n: int) -> bool:
-    """Whether a set is full: some of its drives take no more bodies, and too few others are left. Pure."""
-    taking = sum(drive.state in STAGING for drive in drives)
-    return taking < durable_shards(k, n) and any(drive.state in FULL for drive in drives)
+def is_full(drives: Sequence[Drive]) -> bool:
+    """Whether a set is full: it is as soon as one drive is, because each drive has to hold all its records. Pure."""
+    return any(drive.state in FULL for drive in drives)
 
 
 def is_roomy(usages: Sequence[DriveUsage], needed: int) -> bool:
@@ -71,13 +70,14 @@ class FullSets:
     async def relieve_all(self) -> None:
         """Moves some bodies out of each full set, if another set has room. Raises ClusterError."""
         layout = self._layout()
-        for erasure_set in layout.sets if len(layout.sets) > 1 else ():
+        used = [one for one in layout.sets if one.is_used]
+        for erasure_set in used if len(layout.sets) > 1 else ():
             drives = self._context.drives_of(erasure_set.set_id)
             first = next((i for i, drive in enumerate(drives) if drive.state in ANSWERING), None)
             if (
                 first is not None
                 and erasure_set.positions[first].node == self._me
-                and takes_no_bodies(drives, layout.k, layout.n)
+                and is_full(drives)
                 and await self._has_roomy_set(erasure_set.set_id)
             ):
                 await self._relieve(erasure_set, drives[first])
@@ -87,7 +87,9 @@ class FullSets:
         for erasure_set in layout.sets:
             if erasure_set.set_id != full:
                 drives = self._context.drives_of(erasure_set.set_id)
-                if is_roomy(await _measure(drives), durable_shards(layout.k, layout.n)):
+                code = layout.code_of(erasure_set.set_id)
+                needed = durable_shards(code.k, code.n)
+                if not is_full(drives) and is_roomy(await _measure(drives), needed):
                     return True
         return False
 
@@ -95,7 +97,8 @@ class FullSets:
         """Goes on with the walk over the rows of a set, until a round's bytes have moved."""
         set_id = erasure_set.set_id
         copier = Copier(self._context.table, set_id, self._settings)
-        capacity = min((one.total for one in await _measure([own])), default=0) * self._layout().k
+        k = self._layout().code_of(set_id).k
+        capacity = min((one.total for one in await _measure([own])), default=0) * k
         end, (first, stop) = self.moved_bytes + capacity * _ROUND, span_of(set_id)
 
         async def move(row: RowAt) -> bool:
@@ -119,8 +122,7 @@ class FullSets:
 
     def _goes_on(self, set_id: int, end: float) -> bool:
         """Whether the set is still full, and `moved_bytes` has not reached the end of the round."""
-        layout, drives = self._layout(), self._context.drives_of(set_id)
-        return self.moved_bytes < end and takes_no_bodies(drives, layout.k, layout.n)
+        return self.moved_bytes < end and is_full(self._context.drives_of(set_id))
 
     async def _move_bodies(self, row: RowKey, set_id: int, end: float) -> None:
         """Moves the bodies of one record to other sets, until `moved_bytes` reaches `end`. Raises ClusterError."""

@@ -12,16 +12,25 @@ import trio
 
 from cluster.drives.drive import VOTING
 from cluster.drives.layout_drives import LayoutDrives
+from cluster.erasure.profile import Profile
 from cluster.errors import ClusterError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.ids import DriveId, NodeId
-from cluster.layout.document import SYSTEM, DriveRef
+from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.growth import FreeDrives, Growth, find_system_size, grow, plan_growth
+from cluster.topology.growth import (
+    FreeDrives,
+    Growth,
+    find_obstacle,
+    find_system_size,
+    grow,
+    plan_growth,
+)
+from cluster.topology.refusals import WrongStepError
 from cluster.topology.system_changes import begin_system_change
 
 _CHECK_SECONDS = 2.0  # between two checks for free drives
@@ -48,7 +57,7 @@ class GrowthDriver:
         seen, since = None, 0.0
         while True:
             await sleep_at_most(_CHECK_SECONDS)
-            now = self._agreement.current, self._layout_drives.free_drives()
+            now = self._agreement.current, self._layout_drives.free_drives(), self.find_obstacle()
             if now != seen:
                 seen, since = now, trio.current_time()
             elif len(now[0].nodes) == 1 and not any(now[1].values()):
@@ -57,14 +66,18 @@ class GrowthDriver:
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._grow(now[1])
 
-    async def plan(self) -> Growth:
-        """Plans which sets the free drives can form now."""
-        free = await self.choose_fresh(self._layout_drives.free_drives())
-        return plan_growth(self._agreement.current, free)
+    def find_obstacle(self) -> str:
+        """Says why free drives form no set without a command now; empty: they do."""
+        return find_obstacle(self._agreement.current, self._layout_drives.find_down())
 
-    async def apply(self) -> Growth:
-        """Forms all sets that are possible now. Raises ClusterError."""
-        growth = await self.plan()
+    async def plan(self, profile: Profile | None = None) -> Growth:
+        """Plans which sets the free drives can form now, by default with the code of the first pool."""
+        free = await self.choose_fresh(self._layout_drives.free_drives())
+        return plan_growth(self._agreement.current, free, profile)
+
+    async def apply(self, profile: Profile | None = None) -> Growth:
+        """Forms all sets that are possible now, whatever `find_obstacle` says. Raises ClusterError."""
+        growth = await self.plan(profile)
         if growth.sets:
             await self._agreement.propose(self._table, partial(grow, growth=growth))
         return growth
@@ -96,14 +109,25 @@ class GrowthDriver:
         if not self.is_first():
             return
         layout = self._agreement.current
-        if plan_growth(layout, free).sets and (await self.apply()).sets:
-            return
+        if plan_growth(layout, free).sets and not self.find_obstacle():
+            growth = await self.plan()
+            if growth.sets:
+                await self._agreement.propose(self._table, partial(self._grow_unasked, growth))
+                return
+        # An unused set gets no system registers, so that it can still be removed.
+        unused = {p.drive for one in layout.sets if not one.is_used for p in one.positions}
         down = [
             ref.drive
             for ref in layout.all_drives()
-            if self._layout_drives.drive(ref).state not in VOTING
+            if ref.drive in unused or self._layout_drives.drive(ref).state not in VOTING
         ]
         size = find_system_size(layout, down)
         if size is not None:
             change = partial(begin_system_change, size=size, avoid=down)
             await self._agreement.propose(self._table, change)
+
+    def _grow_unasked(self, growth: Growth, layout: Layout) -> Layout:
+        """Checks again under the newest layout: an operator may just have turned automatic growth off."""
+        if obstacle := find_obstacle(layout, self._layout_drives.find_down()):
+            raise WrongStepError(obstacle)
+        return grow(layout, growth)

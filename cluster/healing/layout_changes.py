@@ -52,7 +52,8 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
             if position.previous is not None:
                 sources.append(position.previous)
             place = PositionRef(erasure_set.set_id, number)
-            found.append(Rebuild(place, position, tuple(sources), Quorum(layout.n).read))
+            needed = Quorum(len(erasure_set.positions)).read
+            found.append(Rebuild(place, position, tuple(sources), needed))
     return found
 
 

@@ -4,8 +4,10 @@ It is stored and sent as `SCLY` ‖ version ‖ msgpack. The form is canonical: 
 decode_layout refuses bytes that encode_layout would not write.
 """
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
+from operator import attrgetter
 from typing import Literal
 
 import msgspec
@@ -32,6 +34,7 @@ FINGERPRINT_BYTES = 32
 SYSTEM_SIZES = (1, 3, 5, 7)
 # Instead of a set's id: the registers of the cluster itself. As `system_set`: `system` names the drives that hold them.
 SYSTEM = -1
+_SET_ID = attrgetter("set_id")
 
 
 class LayoutError(ClusterError):
@@ -76,11 +79,29 @@ class Position(_Document, frozen=True):
         return "complete" if self.data_complete else "partial"
 
 
+class Code(_Document, frozen=True):
+    """An erasure code: k data shards and m parity shards."""
+
+    k: int
+    m: int
+
+    @property
+    def n(self) -> int:
+        """Drives in a set."""
+        return self.k + self.m
+
+    def __str__(self) -> str:
+        return f"{self.k}+{self.m}"
+
+
 class ErasureSet(_Document, frozen=True):
     """n = k + m drives, interleaved across nodes; position p of an object's shards lives on positions[p]."""
 
     set_id: int
     positions: tuple[Position, ...]
+    code: Code | None = None  # None: that of the first pool. Read it by Layout.code_of
+    # False: the set holds nothing, and can be removed. Nothing is stored there before a layout says True.
+    is_used: bool = True
 
 
 class Machines(dict[NodeId, str]):
@@ -125,9 +146,11 @@ class Layout(_Document, frozen=True):
     epoch: int
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
-    sets: tuple[ErasureSet, ...]
+    sets: tuple[
+        ErasureSet, ...
+    ]  # in the order of their ids, which have gaps where sets were removed
     system_set: int  # the set whose drives hold the system registers, or SYSTEM
-    k: int
+    k: int  # with m, the code of the first pool and the default for new ones; see code_of
     m: int
     codec: str  # identity of the code: matrix and word size
     block: int = BLOCK_BYTES
@@ -139,10 +162,12 @@ class Layout(_Document, frozen=True):
     system_previous: tuple[DriveRef, ...] = ()  # the drives that held the registers before
     system_since: int = 0  # the epoch in which the present step of that change began
     history: tuple[LayoutChange, ...] = ()  # the last changes, oldest first
+    last_removed_set: int = 0  # the highest id of a set that was removed: ids are never used again
+    auto_grow: bool = True  # free drives form sets without a command
 
     @property
     def n(self) -> int:
-        """Drives in a set."""
+        """Drives in a set of the first pool. Other pools may have another number: see code_of."""
         return self.k + self.m
 
     @property
@@ -160,9 +185,24 @@ class Layout(_Document, frozen=True):
 
     def erasure_set(self, set_id: int) -> ErasureSet:
         """The set with that id. Raises KeyError for an unknown one."""
-        if 0 <= set_id < len(self.sets) and self.sets[set_id].set_id == set_id:
-            return self.sets[set_id]
-        raise KeyError(set_id)
+        found = self.find_set(set_id)
+        if found is None:
+            raise KeyError(set_id)
+        return found
+
+    def find_set(self, set_id: int) -> ErasureSet | None:
+        """The set with that id; None: it was removed, or is not known yet."""
+        index = bisect_left(self.sets, set_id, key=_SET_ID)
+        is_there = index < len(self.sets) and self.sets[index].set_id == set_id
+        return self.sets[index] if is_there else None
+
+    def code_of(self, set_id: int) -> Code:
+        """The erasure code of a set. Raises KeyError for an unknown one."""
+        return self.erasure_set(set_id).code or Code(self.k, self.m)
+
+    def sets_with(self, changed: ErasureSet) -> tuple[ErasureSet, ...]:
+        """The sets, with this one in place of the set that has its id."""
+        return tuple(changed if one.set_id == changed.set_id else one for one in self.sets)
 
     @property
     def system_drives(self) -> tuple[DriveRef, ...]:
@@ -268,14 +308,19 @@ def _check_nodes(layout: Layout) -> None:
 def _check_sets(layout: Layout) -> None:
     _check(1 <= len(layout.sets) <= MAX_SETS, f"{len(layout.sets)} sets")
     taken: Counter[DriveId] = Counter()
+    before = -1
     for index, erasure_set in enumerate(layout.sets):
-        _check(erasure_set.set_id == index, f"set {erasure_set.set_id} stands at {index}")
+        set_id, code = erasure_set.set_id, erasure_set.code or Code(layout.k, layout.m)
+        is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
+        _check(is_next, f"set {set_id} stands at {index}")
+        before = set_id
+        _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
         _check(
-            len(erasure_set.positions) == layout.n,
-            f"set {index} has {len(erasure_set.positions)} positions, not {layout.n}",
+            len(erasure_set.positions) == code.n,
+            f"set {set_id} has {len(erasure_set.positions)} positions, not {code.n}",
         )
         for number, position in enumerate(erasure_set.positions):
-            where = f"set {index} position {number}"
+            where = f"set {set_id} position {number}"
             _check(1 <= position.since <= layout.epoch, f"{where}: since epoch {position.since}")
             voting = position.vote_since
             _check(1 <= voting <= layout.epoch, f"{where}: vote since epoch {voting}")
@@ -289,7 +334,7 @@ def _check_sets(layout: Layout) -> None:
 def _check_pools(layout: Layout) -> None:
     if layout.pools:
         pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
-        _check(pooled == list(range(len(layout.sets))), "not every set is in one pool")
+        _check(pooled == [one.set_id for one in layout.sets], "not every set is in one pool")
         names = [pool.name for pool in layout.pools]
         _check(len(set(names)) == len(names), "two pools have one name")
         _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
@@ -299,7 +344,7 @@ def _check_system(layout: Layout) -> None:
     if layout.system_set == SYSTEM:
         _check(len(layout.system) in SYSTEM_SIZES, f"{len(layout.system)} system drives")
     else:
-        _check(0 <= layout.system_set < len(layout.sets), f"system set {layout.system_set}")
+        _check(layout.find_set(layout.system_set) is not None, f"system set {layout.system_set}")
         _check(not layout.system, "the system set is both a set and a list of drives")
     for refs in (layout.system, layout.system_next, layout.system_previous):
         drives = {ref.drive for ref in refs}

@@ -1,15 +1,19 @@
 """Chooses the set of a key's register, and the set of a new body. Pure.
 
 The register's set is fixed for the life of its bucket, so that adding sets never moves a register. A body may lie in
-any set: new sets are used at once, and bodies move only out of full sets.
+any set: new bodies are spread by free space, and stored ones move only out of full sets.
 """
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
 from hashlib import blake2b
-
-import msgspec
+from itertools import accumulate
 
 from cluster.ids import BucketId
+from cluster.layout.document import ErasureSet, Layout
+
+_NEARLY_EVEN = 0.9  # a set with this much of the average free space keeps all its bodies
 
 
 def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
@@ -20,23 +24,51 @@ def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
     return generation[int.from_bytes(digest, "big") % len(generation)]
 
 
-class SetSpace(msgspec.Struct, frozen=True):
-    """The free space of a set."""
+def spread_body(home: int, homes: Collection[int], free: Mapping[int, int], roll: float) -> int:
+    """Draws the set of a new body, so that the sets in `free` get bodies in proportion to their free bytes.
 
-    set_id: int
-    staging: int  # drives that take shards now
-    free: int  # bytes on the fullest of these, as last measured
-
-
-def choose_set(rooms: Sequence[SetSpace], needed: int, roll: float) -> int | None:
-    """Draws a set with at least `needed` drives that take shards, in proportion to free space; None: no set has them.
-
-    `roll`: a random number, 0 <= roll < 1. A set whose free space is not known yet gets a small share.
+    Keys are spread evenly over `homes`. A home set that gets more than its share in that way passes on the excess, and
+    no more (a maximal coupling): a body in another set than its record needs both sets to be read. So no body leaves
+    its home where all sets are alike. `roll`: a random number, 0 <= roll < 1.
     """
-    able = [room for room in rooms if room.staging >= needed]
-    left = roll * sum(room.free + 1 for room in able)
-    for room in able:
-        left -= room.free + 1
-        if left < 0:
-            return room.set_id
-    return able[-1].set_id if able else None
+    total, sources = sum(free.values()), free.keys() & {home, *homes}
+    if home not in free or not total:
+        return home
+    stays = free[home] * len(sources) / total
+    if stays >= _NEARLY_EVEN or roll < stays:
+        return home
+    wanted = {
+        one: size - (total // len(sources) if one in sources else 0) for one, size in free.items()
+    }
+    lacking = {one: size for one, size in wanted.items() if size > 0}
+    return choose_set(lacking, (roll - stays) / (1 - stays))
+
+
+def choose_set(free: Mapping[int, int], roll: float) -> int:
+    """Draws one of these sets, of which there is at least one, in proportion to its free bytes.
+
+    `roll`: a random number, 0 <= roll < 1. Sets whose free space is 0, or not known yet, get a small share.
+    """
+    ends = list(accumulate(size + 1 for size in free.values()))
+    return list(free)[min(bisect_right(ends, roll * ends[-1]), len(ends) - 1)]
+
+
+def sibling_sets(layout: Layout, home: int) -> frozenset[int]:
+    """The sets over which the bodies of a home set are spread, including itself.
+
+    Sets of workers with another number lie on the same disks, and so add no space. A set that the loss of one machine
+    makes unreadable gets no bodies from a set that survives it.
+    """
+    workers, machines = layout.workers, layout.machines
+
+    def survives_a_machine(one: ErasureSet) -> bool:
+        on_machine = Counter(machines[position.node] for position in one.positions)
+        return max(on_machine.values()) <= layout.code_of(one.set_id).m
+
+    own = layout.erasure_set(home)
+    worker, is_safe = workers[own.positions[0].node], survives_a_machine(own)
+    return frozenset(
+        one.set_id
+        for one in layout.sets
+        if workers[one.positions[0].node] == worker and (not is_safe or survives_a_machine(one))
+    )

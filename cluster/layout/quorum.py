@@ -65,6 +65,11 @@ def durable_shards(k: int, n: int) -> int:
     return min(k + 1, n)
 
 
+def fewest_shards(k: int, n: int) -> int:
+    """The fewest drives of a set on which any body is durable, also a body with fewer than k data shards."""
+    return min(durable_shards(k, n), Quorum(n).accept)
+
+
 def adaptive_data_shards(k: int, m: int, live: int) -> int | None:
     """The number k' of data shards for a PUT when only `live` drives can take shards; None: refuse the PUT (503).
 
@@ -77,3 +82,19 @@ def adaptive_data_shards(k: int, m: int, live: int) -> int | None:
     if m > 0 and live >= max(2, Quorum(n).accept):
         return live - 1
     return None
+
+
+def data_shards(k: int, m: int, *, live: int, full: int) -> int | None:
+    """The number of data shards for a PUT when `live` drives take shards and `full` others are out of space.
+
+    A drive that is away gets its shard when it returns, but a full one may never get it. So each full drive costs one
+    data shard, and the other drives hold m parity shards: the body survives the loss of as many drives and machines as
+    any other. None: the set cannot store it.
+    """
+    adaptive = adaptive_data_shards(k, m, live)
+    return None if adaptive is None or full >= k else min(adaptive, k - full)
+
+
+def needed_shards(body_k: int, k: int, n: int) -> int:
+    """How many shards of a body with `body_k` data shards must be durable in a set whose code has k of n."""
+    return max(durable_shards(body_k, n), fewest_shards(k, n))

@@ -31,7 +31,7 @@ def voters_of(layout: Layout, set_id: int) -> Voters:
         return _system_voters(layout)
     positions = layout.erasure_set(set_id).positions
     voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
-    quorum = Quorum(layout.n)
+    quorum = Quorum(len(positions))
     electorate = Electorate(Group(voters, quorum.read), (Group(voters, quorum.accept),))
     return Voters(tuple(position.ref for position in positions), electorate)
 

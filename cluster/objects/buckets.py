@@ -38,6 +38,7 @@ from cluster.register.eras import pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
 from cluster.runtime import Runtime
+from cluster.topology.set_usage import UseSets
 
 KNOWN_BUCKETS = 10_000
 MAX_FENCES = 8  # refused deletions, one after the other, that one operation gets past
@@ -62,11 +63,12 @@ class Buckets:
         table: Table,
         runtime: Runtime,
         layout: Callable[[], Layout],
+        use_sets: UseSets,
         writes: Callable[[], bytes | None] = lambda: None,
     ) -> None:
         """`writes`: see WriteCounts.read_system."""
         self._table, self._runtime, self._layout = table, runtime, layout
-        self._writes = writes
+        self._use_sets, self._writes = use_sets, writes
         self._deletions = Deletions(table)
         self._known: dict[str, _KnownBucket] = {}  # by name
         self._reads: SharedReads[Reading] = SharedReads()
@@ -99,8 +101,16 @@ class Buckets:
         """Creates a bucket, whose keys have their registers on today's sets that have room. Raises ExistsError."""
         sets = tuple(s.set_id for s in self._layout().sets)
         with_room = tuple(s for s in sets if self._table.members_of(s).takes_records)
+        if not all(one.is_used for one in self._layout().sets):
+            # Many programs create their bucket at each start: that must not take new sets into use.
+            with contextlib.suppress(NotFoundError):
+                await self._find(name)
+                raise ExistsError(f"bucket {name} exists")
+        generation = await self._use_sets(with_room or sets)
+        if not generation:
+            raise UnavailableError(f"the sets for bucket {name} were removed meanwhile")
         record = BucketRecord(
-            BucketId(self._runtime.rng.randbytes(16)), 1, False, with_room or sets,
+            BucketId(self._runtime.rng.randbytes(16)), 1, False, generation,
             self._runtime.wall_ms(), owner, attributes, versioning, quota,
             creator,
         )  # fmt: skip

@@ -21,6 +21,7 @@ from cluster.objects.settings import ObjectSettings
 from cluster.register.keys import object_row
 from cluster.runtime import Runtime
 from cluster.supervision import Background
+from cluster.topology.set_usage import UseSets
 
 
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,6 +40,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     slow_uploads: BufferPool  # for incomplete stripes of slow uploads; as large as `buffers`
     read_times: ReadTimes
     free_space: FreeSpaceMeter
+    use_sets: UseSets
     recent: RecentReads
     quotas: Quotas
 

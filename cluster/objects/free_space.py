@@ -1,33 +1,82 @@
-"""Measures the free space of erasure sets in the background, so that no PUT waits for it."""
+"""Keeps what a node knows about the free space of erasure sets. No PUT waits for a measurement."""
 
 from collections.abc import Sequence
 from contextlib import suppress
 
 import trio
 
-from cluster.drives.drive import STAGING, Drive, DriveError
+from cluster.drives.drive import FULL, STAGING, Drive, DriveError
+from cluster.ids import DriveId
+from cluster.layout.document import Layout
+from cluster.layout.placement import sibling_sets
 from cluster.supervision import Background
 
 MEASURED_SECONDS = 5.0  # between two measurements of a set, which only requests for its value start
+REFUSAL_SECONDS = (
+    60.0  # a drive that had no space for a shard is not offered one as large for so long
+)
 
 
 class FreeSpaceMeter:
-    """Knows how many bytes are free on the fullest drive of each set, among those that take shards."""
+    """Knows how many bytes are free on the fullest drive of each set, and which drives are full."""
 
     def __init__(self) -> None:
-        self._free: dict[int, int] = {}
+        self._free: dict[int, int | None] = {}
         self._measured_at: dict[int, float] = {}
+        self._full: set[DriveId] = set()  # drives that were full when they last answered
+        self._refusals: dict[DriveId, tuple[int, float]] = {}  # bytes of the shard, and Trio time
+        self._layout: Layout | None = None
+        self._siblings: dict[int, frozenset[int]] = {}  # under that layout
 
-    def least(self, set_id: int, drives: Sequence[Drive], nursery: Background) -> int:
-        """Returns the bytes of the last measurement, 0 before the first.
+    def find_full(self, drives: Sequence[Drive]) -> int:
+        """The bitmap of the drives that are out of space.
 
-        Starts a new one in the nursery when it is old.
+        A full drive still counts while it does not answer: it will be as full when it returns.
+        """
+        full = 0
+        for position, drive in enumerate(drives):
+            state, drive_id = drive.state, drive.drive_id
+            if state in FULL:
+                self._full.add(drive_id)
+            elif state in STAGING:
+                self._full.discard(drive_id)
+            if drive_id in self._full:
+                full |= 1 << position
+        return full
+
+    def note_refusal(self, drive: Drive, shard_bytes: int) -> None:
+        """Remembers that a drive had no space for a shard. It may still take smaller ones."""
+        if drive.state in STAGING:
+            self._refusals[drive.drive_id] = shard_bytes, trio.current_time()
+
+    def find_refusing(self, drives: Sequence[Drive], shard_bytes: int) -> int:
+        """The bitmap of the drives that have lately refused a shard of at most this size."""
+        refusing = 0
+        for position, drive in enumerate(drives):
+            if (refusal := self._refusals.get(drive.drive_id)) is not None:
+                refused, at = refusal
+                if shard_bytes >= refused and trio.current_time() - at < REFUSAL_SECONDS:
+                    refusing |= 1 << position
+        return refusing
+
+    def siblings(self, layout: Layout, home: int) -> frozenset[int]:
+        """See sibling_sets. Computed once for each layout."""
+        if layout is not self._layout:
+            self._layout, self._siblings = layout, {}
+        if home not in self._siblings:
+            self._siblings[home] = sibling_sets(layout, home)
+        return self._siblings[home]
+
+    def least(self, set_id: int, drives: Sequence[Drive], nursery: Background) -> int | None:
+        """Returns the bytes above the reserve on the fullest of the drives that take shards, as last measured.
+
+        None: there is no measurement yet, or no drive reports a size. Starts a new one in the nursery when it is old.
         """
         now = trio.current_time()
         if now - self._measured_at.get(set_id, -MEASURED_SECONDS) >= MEASURED_SECONDS:
             self._measured_at[set_id] = now
             nursery.start_soon(self._measure, set_id, drives)
-        return self._free.get(set_id, 0)
+        return self._free.get(set_id)
 
     async def _measure(self, set_id: int, drives: Sequence[Drive]) -> None:
         """Asks all drives at once. Drives that answer too late for the next measurement do not count."""
@@ -36,12 +85,12 @@ class FreeSpaceMeter:
         async def ask(drive: Drive) -> None:
             with suppress(DriveError):
                 status = await drive.status()
-                if status.usage is not None:
-                    found.append(status.usage.free)
+                if status.usage is not None and status.usage.total:
+                    found.append(status.usage.room)
 
         with trio.move_on_after(MEASURED_SECONDS):
             async with trio.open_nursery() as nursery:
                 for drive in drives:
                     if drive.state in STAGING:
                         nursery.start_soon(ask, drive)
-        self._free[set_id] = min(found, default=0)
+        self._free[set_id] = min(found, default=None)

@@ -10,7 +10,7 @@ from cluster.clock import BALLOT_ZERO
 from cluster.errors import UnavailableError
 from cluster.ids import UploadId
 from cluster.layout.document import Layout
-from cluster.layout.quorum import durable_shards
+from cluster.layout.quorum import needed_shards
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
@@ -50,7 +50,7 @@ async def put_body(
     # The reserve of a full drive is there so that objects can be deleted, not for small new ones.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline:
-        staged = _StagedBody(context, ref)
+        staged = _StagedBody(context, ref, bucket.generation)
         part, seal = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
@@ -117,7 +117,8 @@ def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
     before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
     same = sum(1 << p for p in range(len(now)) if before[p].drive == now[p].drive)
     staged = part.staged & same
-    if staged.bit_count() < durable_shards(part.k, part.k + part.m):
+    code = layout.code_of(part.set_id)
+    if staged.bit_count() < needed_shards(part.k, code.k, code.n):
         raise UnavailableError("drives were replaced while the body was stored on them")
     return replace(part, staged=staged)
 
@@ -128,13 +129,20 @@ class _StagedBody:
 
     _context: StoreContext
     _ref: RegisterRef
+    _homes: tuple[int, ...]
     early: EarlyPrepare | None = None
 
     async def store(self, request: PutRequest, head: bytearray, number: int) -> tuple[Part, Seal]:
         """See store_shards."""
         try:
             return await store_shards(
-                self._context, self._ref, request, head, number, on_closing=self._prepare
+                self._context,
+                self._ref,
+                request,
+                head,
+                number,
+                homes=self._homes,
+                on_closing=self._prepare,
             )
         except BaseException:
             self._close()

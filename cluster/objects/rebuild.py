@@ -164,13 +164,16 @@ def _open_stages(
     context: StoreContext, owner: RowKey, home: int, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
     drives, lost = context.drives_of(part.set_id), []
+    # A body that was coded to do without some drives has all its parity: it takes none of their reserve.
+    has_parity = part.staged.bit_count() - part.k >= context.layout().code_of(part.set_id).m
     for position in positions:
         header = ShardHeader(
             data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
             block=part.block, codec=part.codec, home=None if part.set_id == home else home,
         )  # fmt: skip
+        is_owed = bool(part.staged >> position & 1) or not has_parity
         try:
-            stage = drives[position].open_stage(header, part.size // part.k + 1, is_owed=True)
+            stage = drives[position].open_stage(header, part.size // part.k + 1, is_owed=is_owed)
         except DriveError:
             continue  # full, out of service, or the shard is just being written
         lost.append(_LostShard(drives[position], header, stage))

@@ -1,101 +1,137 @@
-"""Chooses the erasure set for a body: its key's home set if that takes D shards, else another one by free space."""
+"""Chooses the erasure set and the number of data shards for a body.
 
-from collections.abc import Sequence
+In order of preference: a set that has more than its share of the free space, the key's home set, another set with its
+whole code, the home set with fewer data shards, another set with fewer data shards.
+"""
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 
 import msgspec
-from msgspec.structs import replace
 
 from cluster.drives.drive import FULL, STAGING, Drive
-from cluster.errors import QuorumError, StorageFullError
-from cluster.layout.placement import SetSpace, choose_set
-from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
+from cluster.errors import QuorumError, StorageFullError, UnavailableError
+from cluster.layout.document import Code
+from cluster.layout.placement import choose_set, spread_body
+from cluster.layout.quorum import Quorum, data_shards
 from cluster.objects.context import StoreContext
+
+# Smaller bodies leave their home set only when they must: a body in another set costs a reference check on each drive.
+SPREAD_BYTES = 64 * 1024
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The set on which one attempt stores a body, and its code."""
+    """The set on which one attempt stores a body. Positions are bitmaps."""
 
     set_id: int
     drives: Sequence[Drive]
-    k: int
-    avoid: frozenset[int] = frozenset()  # positions that failed in an earlier attempt
+    code: Code  # of the set
+    k: int  # data shards of this body
+    avoid: int  # positions that get no shard
+    full: int  # those of them that are out of space, so that no repair will bring them one
 
 
 class SetChoice:
     """Chooses the targets of one body, one attempt after the other."""
 
-    def __init__(self, context: StoreContext, home: int) -> None:
-        self._context, self._layout, self._home = context, context.layout(), home
-        self._tried: set[int] = set()
+    def __init__(
+        self, context: StoreContext, home: int, size: int | None = 0, homes: Collection[int] = ()
+    ) -> None:
+        """`size`: of the body; None: unknown. `homes`: the sets over which the keys of its bucket are spread."""
+        self._context, self._layout = context, context.layout()
+        self._home, self._homes, self._size = home, homes, size
+        self._failed: dict[int, Target] = {}  # the last attempt on each set, with what it has found
+        # Drives that refused earlier bodies are avoided, until that leaves no target: they may have space again.
+        self._heeds_refusals, self._has_heeded = True, False
 
     def first(self) -> Target:
-        """Chooses the home set if possible. Raises StorageFullError, QuorumError."""
-        layout, drives = self._layout, self._context.drives_of(self._home)
-        live = _count_staging(drives)
-        if live < self._needed:
-            another = self._another()
-            if another is not None:
-                return another
-        k = adaptive_data_shards(layout.k, layout.m, live)
-        if k is not None:
-            return self._target(self._home, k)
-        weak = self._another_with_fewer()
-        if weak is not None:
-            return weak
+        """Chooses the target of the first attempt. Raises StorageFullError, QuorumError."""
+        target = self._spread() or self._choose()
+        if target is not None:
+            return target
+        drives = self._context.drives_of(self._home)
+        live = sum(drive.state in STAGING for drive in drives)
         if any(drive.state in FULL for drive in drives):
-            raise StorageFullError(f"{live} of {layout.n} drives have room")
-        raise QuorumError(Quorum(layout.n).accept, live, "can take shards")
+            raise StorageFullError(f"{live} of {len(drives)} drives have room")
+        raise QuorumError(Quorum(len(drives)).accept, live, "can take shards")
 
-    def after_failure(
-        self, failed: Target, lost: frozenset[int], error: QuorumError | StorageFullError
-    ) -> Target:
-        """Chooses another set, or the same one without the lost positions and with fewer data shards.
+    def after_failure(self, failed: Target, error: UnavailableError | StorageFullError) -> Target:
+        """Chooses another set, or the same one with fewer data shards. Raises `error` if neither is possible.
 
-        Raises `error` if neither is possible.
+        `failed` includes the positions that the attempt has lost, or found full.
         """
-        layout = self._layout
-        another = self._another() if failed.k == layout.k else None
-        if another is not None:
-            return another
-        avoid = failed.avoid | lost
-        fewer = adaptive_data_shards(layout.k, layout.m, layout.n - len(avoid))
-        if fewer is None or fewer >= failed.k:
+        self._failed[failed.set_id] = failed
+        target = self._choose()
+        if target is None:
             raise error
-        return replace(failed, k=fewer, avoid=avoid)
+        return target
 
-    @property
-    def _needed(self) -> int:
-        return durable_shards(self._layout.k, self._layout.n)
+    async def claim(self, target: Target) -> Target:
+        """Marks the target's set as used, or chooses another one if that fails. Raises as `after_failure`."""
+        while True:
+            with suppress(UnavailableError):
+                if await self._context.use_sets([target.set_id]):
+                    return target
+            error = UnavailableError(f"set {target.set_id} cannot be taken into use now")
+            target = self.after_failure(msgspec.structs.replace(target, k=0), error)
 
-    def _target(self, set_id: int, k: int) -> Target:
-        self._tried.add(set_id)
-        return Target(set_id=set_id, drives=self._context.drives_of(set_id), k=k)
-
-    def _another(self) -> Target | None:
-        if len(self._layout.sets) == 1:
+    def _spread(self) -> Target | None:
+        """Draws another set for the body, so that all sets fill in proportion to their free space; None: it stays."""
+        is_small = self._size is not None and self._size < SPREAD_BYTES
+        if is_small or not self._homes or len(self._layout.sets) == 1:
             return None
-        roll = self._context.runtime.rng.random()
-        chosen = choose_set(self._rooms(), self._needed, roll)
-        return None if chosen is None else self._target(chosen, self._layout.k)
+        siblings = self._context.free_space.siblings(self._layout, self._home)
+        if len(siblings) == 1:
+            return None
+        free = {set_id: size for set_id in siblings if (size := self._free(set_id)) is not None}
+        chosen = spread_body(self._home, self._homes, free, self._context.runtime.rng.random())
+        target = self._plan(chosen) if chosen != self._home else None
+        return target if target is not None and not target.avoid else None
 
-    def _another_with_fewer(self) -> Target | None:
-        """Chooses the set with the most drives that take shards, for a code with fewer data shards."""
-        best = max(self._rooms(), key=lambda room: room.staging, default=None)
-        live = 0 if best is None else best.staging
-        k = adaptive_data_shards(self._layout.k, self._layout.m, live)
-        return None if best is None or k is None else self._target(best.set_id, k)
+    def _choose(self) -> Target | None:
+        target = self._choose_best()
+        if target is None and self._has_heeded:
+            self._heeds_refusals, self._has_heeded, self._failed = False, False, {}
+            return self._choose_best()
+        return target
 
-    def _rooms(self) -> list[SetSpace]:
+    def _choose_best(self) -> Target | None:
+        home = self._plan(self._home)
+        if home is not None and home.k == home.code.k:
+            return home
+        plans = (self._plan(one.set_id) for one in self._layout.sets if one.set_id != self._home)
+        others = {plan.set_id: plan for plan in plans if plan is not None}
+        whole = [set_id for set_id, plan in others.items() if plan.k == plan.code.k]
+        if whole:
+            siblings = self._context.free_space.siblings(self._layout, self._home)
+            near = [set_id for set_id in whole if set_id in siblings] or whole
+            free = {set_id: self._free(set_id) or 0 for set_id in near}
+            return others[choose_set(free, self._context.runtime.rng.random())]
+        return home or max(others.values(), key=lambda plan: plan.k / plan.code.k, default=None)
+
+    def _plan(self, set_id: int) -> Target | None:
+        """How a set would store the body; None: it cannot, or only as in an attempt that has failed."""
+        if set_id != self._home and self._context.layout().find_set(set_id) is None:
+            return None  # it was removed meanwhile
+        drives, code = self._context.drives_of(set_id), self._layout.code_of(set_id)
+        meter, failed = self._context.free_space, self._failed.get(set_id)
+        full = meter.find_full(drives)
+        avoid = sum(1 << p for p, drive in enumerate(drives) if drive.state not in STAGING)
+        if failed is not None:
+            avoid, full = avoid | failed.avoid, full | failed.full
+        elif self._heeds_refusals:
+            refusing = meter.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
+            self._has_heeded, full = self._has_heeded or bool(refusing), full | refusing
+        avoid |= full
+        k = data_shards(code.k, code.m, live=code.n - avoid.bit_count(), full=full.bit_count())
+        if k is None or (failed is not None and k >= failed.k):
+            return None
+        return Target(set_id=set_id, drives=drives, code=code, k=k, avoid=avoid, full=full)
+
+    def _free(self, set_id: int) -> int | None:
+        """The bytes of objects that a set can still take; None: unknown."""
         context = self._context
-        rooms: list[SetSpace] = []
-        for erasure_set in self._layout.sets:
-            set_id = erasure_set.set_id
-            if set_id != self._home and set_id not in self._tried:
-                drives = context.drives_of(set_id)
-                free = context.free_space.least(set_id, drives, context.nursery)
-                rooms.append(SetSpace(set_id, _count_staging(drives), free))
-        return rooms
-
-
-def _count_staging(drives: Sequence[Drive]) -> int:
-    return sum(drive.state in STAGING for drive in drives)
+        if context.layout().find_set(set_id) is None:
+            return None
+        least = context.free_space.least(set_id, context.drives_of(set_id), context.nursery)
+        return None if least is None else least * self._layout.code_of(set_id).k

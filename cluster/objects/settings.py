@@ -30,6 +30,9 @@ class ObjectSettings:
     retry_seconds: float = (
         3.0  # the same limit while the body can still be coded anew for fewer drives
     )
+    admission_seconds: float = (
+        0.25  # a streamed PUT waits so long to hear whether a late drive is full
+    )
     client_seconds: float = (
         0.25  # a client may hold the memory that it fills or empties in this time
     )

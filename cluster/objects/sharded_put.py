@@ -1,11 +1,11 @@
 """Stores a body as shards: one chunk is received while the chunk before it is hashed, coded and written.
 
 A drive that proves broken or full at the first stripe does not fail the PUT: the stripe is still in memory, so it goes
-to another set, or is coded anew for fewer drives. Drives that fail later cost redundancy; with fewer than D shards left
-the PUT fails.
+to another set, or is coded anew for fewer drives. Drives that fail later cost redundancy until they are repaired;
+with fewer than D shards left the PUT fails. So does a PUT that meets a full drive later: no repair would follow.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 import trio
@@ -39,24 +39,26 @@ async def store_shards(
     head: bytearray,
     number: int,
     *,
+    homes: Collection[int] = (),
     on_closing: Callable[[], None],
 ) -> tuple[Part, Seal]:
     """Makes the shards of a body durable; `head` was read from the source already. Raises as Objects.put.
 
+    `homes`: see SetChoice; without them the body stays in its home set if it can.
     `on_closing` is called when all bytes are written and have yet to become durable.
     """
-    layout, sets = context.layout(), SetChoice(context, ref.set_id)
+    layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
     hasher = _BodyHasher(request.digests)
     target = sets.first()
     moment = context.settings.client_seconds
     intake = Intake(context.buffers, context.slow_uploads, request.source, head)
     stripe = target.k * layout.block
-    first = await intake.receive(
-        stripe, layout.m * layout.block, ClientPace(_first_stripes(request, stripe, layout), moment)
-    )
+    pace = ClientPace(_first_stripes(request, stripe, layout), moment)
+    first = await intake.receive(stripe, target.code.m * layout.block, pace)
     lease, filled = first.lease, first.filled
     try:
         while True:
+            target = await sets.claim(target)
             body = _Body(context, ref, target, request, hasher, on_closing)
             try:
                 if first.is_last:
@@ -64,7 +66,7 @@ async def store_shards(
                 intake.put_back(await body.store_first(lease, filled))
                 break
             except (QuorumError, StorageFullError) as error:
-                target = sets.after_failure(target, body.lost, error)
+                target = sets.after_failure(body.failed, error)
     finally:
         lease.release()
     return await body.store_rest(intake, number)
@@ -107,27 +109,25 @@ class _Body:
         hasher: _BodyHasher,
         on_closing: Callable[[], None],
     ) -> None:
-        layout, k = context.layout(), target.k
+        layout, k, n = context.layout(), target.k, target.code.n
         self._hasher, self._on_closing = hasher, on_closing
         self._context, self._request, self._set_id = context, request, target.set_id
         self._header = ShardHeader(
             data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
-            m=layout.n - k, block=layout.block, codec=layout.codec,
+            m=n - k, block=layout.block, codec=layout.codec,
             home=None if target.set_id == ref.set_id else ref.set_id,
         )  # fmt: skip
-        self._codec = codec_for(k, layout.n - k, layout.codec)
+        self._codec = codec_for(k, n - k, layout.codec)
         self._stripe = k * layout.block
         self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
         self._digests: list[bytes] = []
         self._size = 0
-        self._staging = Staging(
-            context, target.drives, layout, target.set_id, self._header, target.avoid
-        )
+        self._staging = Staging(context, layout, target, self._header)
 
     @property
-    def lost(self) -> frozenset[int]:
-        """Positions that another attempt has to leave out."""
-        return self._staging.lost
+    def failed(self) -> Target:
+        """See Staging.failed."""
+        return self._staging.failed
 
     async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, Seal]:
         """Stores a body that is complete in one buffer."""

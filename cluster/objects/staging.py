@@ -1,6 +1,7 @@
 """Writes the shards of one body to n drives.
 
-Drives that fall behind are left out; with fewer than D durable shards it fails.
+Drives that fall behind are left out; with fewer than D durable shards it fails. It also fails when more drives turn out
+to be full than the body's code allows for (see `data_shards`).
 """
 
 from collections import deque
@@ -8,14 +9,16 @@ from collections.abc import Sequence
 
 import attrs
 import trio
+from msgspec.structs import replace
 
-from cluster.drives.drive import STAGING, Blob, Drive, DriveError, DriveFullError, Stage
+from cluster.drives.drive import ANSWERING, Blob, DriveError, DriveFullError, Stage
 from cluster.erasure.shard_format import ShardHeader
 from cluster.errors import QuorumError, StorageFullError
 from cluster.layout.document import Layout
-from cluster.layout.quorum import durable_shards
+from cluster.layout.quorum import needed_shards
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
+from cluster.objects.set_choice import Target
 
 
 class _Shard:
@@ -99,25 +102,24 @@ class Staging:
     """The shards of one body. Call `abort` after every error."""
 
     _context: StoreContext
-    _drives: Sequence[Drive]
     _layout: Layout
-    _set_id: int
+    _target: Target
     _header: ShardHeader
-    _avoid: frozenset[int]  # positions that failed in an earlier attempt
+    _size_hint: int = attrs.field(default=0, init=False)  # of a shard
     _shards: list[_Shard] = attrs.field(factory=list, init=False)
     _digests: bytes = attrs.field(default=b"", init=False)
     _written: int = attrs.field(default=0, init=False)  # bitmaps of positions
     _durable: int = attrs.field(default=0, init=False)
     _usable: int = attrs.field(default=0, init=False)  # positions that another attempt may use
+    _full: int = attrs.field(default=0, init=False)  # positions that are out of space
     _first_at: float = attrs.field(default=0.0, init=False)  # when the first shard was durable
-    _full: bool = attrs.field(default=False, init=False)
     _changed: trio.Event = attrs.field(factory=trio.Event, init=False)
 
     def open(self, size_hint: int) -> None:
         """Opens a shard on every drive that takes shards. Raises StorageFullError, QuorumError."""
-        header = self._header
-        for position, drive in enumerate(self._drives):
-            if drive.state not in STAGING or position in self._avoid:
+        header, self._size_hint, self._full = self._header, size_hint, self._target.full
+        for position, drive in enumerate(self._target.drives):
+            if drive.state not in ANSWERING or self._target.avoid >> position & 1:
                 continue
             own = ShardHeader(
                 data_id=header.data_id, owner=header.owner, position=position, k=header.k,
@@ -126,7 +128,7 @@ class Staging:
             try:
                 stage = drive.open_stage(own, size_hint)
             except DriveFullError:
-                self._full = True
+                self._note_full(position)
             except DriveError:
                 pass
             else:
@@ -137,19 +139,34 @@ class Staging:
             self._context.nursery.start_soon(self._write_shard, shard)
 
     @property
-    def lost(self) -> frozenset[int]:
-        """Positions that another attempt has to leave out."""
-        return frozenset(p for p in range(len(self._drives)) if not self._usable >> p & 1)
+    def failed(self) -> Target:
+        """The target, with the positions that another attempt has to leave out."""
+        lost = ~self._usable & (1 << self._target.code.n) - 1
+        return replace(self._target, avoid=lost | self._full, full=self._full)
 
     @property
     def _needed(self) -> int:
-        return durable_shards(self._header.k, self._header.k + self._header.m)
+        return needed_shards(self._header.k, self._target.code.k, self._target.code.n)
+
+    @property
+    def _can_succeed(self) -> bool:
+        return self._needed <= len(self._active) and not self._is_too_full
+
+    @property
+    def _is_too_full(self) -> bool:
+        """Whether the drives that have space cannot hold as many parity shards as the set's code has."""
+        return self._header.k + self._full.bit_count() > self._target.code.k
+
+    def _note_full(self, position: int) -> None:
+        self._full |= 1 << position
+        self._context.free_space.note_refusal(self._target.drives[position], self._size_hint)
 
     @property
     def _is_spread(self) -> bool:
         if self._context.settings.ack == "shards":
             return True
-        of_node, positions = self._layout.machines, self._layout.erasure_set(self._set_id).positions
+        of_node = self._layout.machines
+        positions = self._layout.erasure_set(self._target.set_id).positions
         machines = [of_node[position.node] for position in positions]
         return is_spread(self._durable, self._active_positions(), machines, self._header.k)
 
@@ -175,9 +192,16 @@ class Staging:
         return sum(shard.has_room for shard in self._active)
 
     async def wait_written(self) -> None:
-        """Waits until D drives have written their first blocks, as long as another attempt is possible."""
-        with trio.move_on_after(self._context.settings.retry_seconds):
-            while self._written.bit_count() < self._needed <= len(self._active):
+        """Waits until D drives have written their first blocks, as long as another attempt is possible.
+
+        The others get a moment more: if one of them is full, the body can still be coded for the rest.
+        """
+        settings = self._context.settings
+        with trio.move_on_after(settings.retry_seconds):
+            while self._written.bit_count() < self._needed and self._can_succeed:
+                await self._changed.wait()
+        with trio.move_on_after(settings.admission_seconds):
+            while self._active_positions() & ~self._written and self._can_succeed:
                 await self._changed.wait()
         self._require_done(self._written & self._active_positions())
 
@@ -191,7 +215,7 @@ class Staging:
         for shard in self._active:
             shard.complete()
         with trio.move_on_after(patience):
-            while self._durable.bit_count() < self._needed <= len(self._active):
+            while self._durable.bit_count() < self._needed and self._can_succeed:
                 await self._changed.wait()
         self._require_done(self._durable)
         if self._durable.bit_count() < len(self._active):
@@ -204,6 +228,7 @@ class Staging:
             with trio.move_on_at(patient_until):
                 while not self._is_spread:
                     await self._changed.wait()
+        self._require_done(self._durable)  # a late drive may have proved to be full
         now = trio.current_time()
         for shard in self._active:
             shard.scope.deadline = now + settings.straggler_feed_seconds
@@ -232,11 +257,14 @@ class Staging:
         Where these would be enough, they were only too slow: then it may use those that are done.
         """
         active = self._active_positions()
-        self._usable = done if active.bit_count() >= self._needed else active
+        self._usable = done if self._can_succeed else active
         self._require(done)
 
     def _require(self, positions: int) -> None:
         have = positions.bit_count()
+        if self._is_too_full:
+            count, n = self._full.bit_count(), self._target.code.n
+            raise StorageFullError(f"{count} of {n} drives are out of space for this object")
         if have < self._needed:
             if self._full:
                 raise StorageFullError(f"{have} of {self._needed} needed drives have room")
@@ -260,7 +288,8 @@ class Staging:
                 self._durable |= bit
                 is_done = True
         except DriveError as error:
-            self._full = self._full or isinstance(error, DriveFullError)
+            if isinstance(error, DriveFullError):
+                self._note_full(shard.position)
         finally:
             if not is_done:
                 shard.leave_out()

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import replace
@@ -49,6 +50,7 @@ from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 from cluster.runtime import Runtime
 from cluster.supervision import Background
+from cluster.topology.set_usage import UseSets, find_used_sets
 
 P = ParamSpec("P")
 _T = TypeVar("_T")
@@ -61,9 +63,10 @@ class ObjectStore:
         self, *, table: Table, drives_of: Callable[[int], Sequence[Drive]],
         layout: Callable[[], Layout], clock: HybridClock, runtime: Runtime, node_id: NodeId,
         nursery: Background, settings: ObjectSettings | None = None,
-        writes: WriteCounts | None = None,
+        writes: WriteCounts | None = None, use_sets: UseSets | None = None,
     ) -> None:  # fmt: skip
         settings = settings if settings is not None else ObjectSettings()
+        use_sets = use_sets or partial(find_used_sets, layout)
 
         def system_writes() -> bytes | None:
             return None if writes is None else writes.read_system(layout())
@@ -72,7 +75,7 @@ class ObjectStore:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
         shown = ShownReads(writes) if writes is not None and writes.boards else None
-        self._buckets = Buckets(table, runtime, layout, system_writes)
+        self._buckets = Buckets(table, runtime, layout, use_sets, system_writes)
         self.requests = 0  # of clients, so far: each finds its bucket first
         self.context = StoreContext(
             table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
@@ -80,7 +83,7 @@ class ObjectStore:
             buffers=BufferPool(settings.buffer_budget),
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
-            free_space=FreeSpaceMeter(),
+            free_space=FreeSpaceMeter(), use_sets=use_sets,
             recent=RecentReads(settings.recent_bytes, stamp_of, shown),
             quotas=Quotas(table, nursery),
         )  # fmt: skip

@@ -41,7 +41,7 @@ class Part(_Record, frozen=True):
     data_id: DataId
     intro: Ballot  # ballot of the state that introduced this data
     codec: str  # identity of the code, e.g. "isa_l_rs_cauchy/8"
-    set_id: int  # shard p lies on drive layout.sets[set_id][p]
+    set_id: int  # shard p lies on the drive at position p of that set
     k: int
     m: int
     block: int  # bytes of a block: the unit of coding and of CRC

@@ -123,14 +123,15 @@ def _check_replacement(
         refuse_used(layout, new)
     _refuse_crowded(layout, place, new, force=force)
     # The layout itself lies in the system set: without its accept quorum the new drive could never be given its vote.
-    quorum, is_system = Quorum(layout.n), place.set_id == layout.system_set
+    code = layout.code_of(place.set_id)
+    quorum, is_system = Quorum(code.n), place.set_id == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = "wait until a rebuilding drive votes, or put a drive of this set back first"
     _require_voters(place, sum(p.voting for p in others), needed, instead)
     complete = sum(p.data_complete for p in others)
-    if complete < layout.k and not accept_data_loss:
+    if complete < code.k and not accept_data_loss:
         raise DataLossError(
-            f"set {place.set_id} would have {complete} complete positions, and its code needs {layout.k}: data would "
+            f"set {place.set_id} would have {complete} complete positions, and its code needs {code.k}: data would "
             f"be lost. Put drives back, wait for rebuilding ones, or accept the loss explicitly"
         )
 
@@ -196,7 +197,7 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
     old = position_at(layout, place)
     if old.voting:
         raise WrongStepError(f"{place} votes already: only its data may be incomplete")
-    quorum = Quorum(layout.n)
+    quorum = Quorum(layout.code_of(place.set_id).n)
     sources = {p.drive for p in _others(layout, place) if p.voting}
     if old.previous is not None:
         sources.add(old.previous.drive)
@@ -274,8 +275,9 @@ def find_place(layout: Layout, drive: DriveId) -> PositionRef | None:
 
 def position_at(layout: Layout, place: PositionRef) -> Position:
     """The position. Raises NotInLayoutError."""
-    if 0 <= place.set_id < len(layout.sets) and 0 <= place.position < layout.n:
-        return layout.sets[place.set_id].positions[place.position]
+    erasure_set = layout.find_set(place.set_id)
+    if erasure_set is not None and 0 <= place.position < len(erasure_set.positions):
+        return erasure_set.positions[place.position]
     raise NotInLayoutError(f"no {place}: `cluster status` shows the sets")
 
 
@@ -291,20 +293,21 @@ def refuse_in_flight(layout: Layout) -> None:
 
 
 def _others(layout: Layout, place: PositionRef) -> list[Position]:
-    positions = layout.sets[place.set_id].positions
+    position_at(layout, place)  # refuses a set that was removed
+    positions = layout.erasure_set(place.set_id).positions
     return [p for number, p in enumerate(positions) if number != place.position]
 
 
 def _require_whole_set(layout: Layout, place: PositionRef) -> None:
     """Refuses an optional change unless the rest of the set is whole and can accept writes."""
     others = _others(layout, place)
-    for number, position in enumerate(layout.sets[place.set_id].positions):
+    for number, position in enumerate(layout.erasure_set(place.set_id).positions):
         if number != place.position and not (position.voting and position.data_complete):
             raise ChangeInFlightError(
                 f"{PositionRef(place.set_id, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
                 "the set is whole"
             )
-    needed = Quorum(layout.n).accept
+    needed = Quorum(layout.code_of(place.set_id).n).accept
     _require_voters(place, len(others), needed, "put new objects into another set instead")
 
 
@@ -329,7 +332,7 @@ def is_crowded(layout: Layout, place: PositionRef, node: NodeId) -> bool:
     """Whether a drive of this node at the position would put more than m drives of the set on another machine."""
     machines = layout.machines
     is_elsewhere = machines[node] != machines[position_at(layout, place).node]
-    return is_elsewhere and _count_with(layout, place, node) > layout.m
+    return is_elsewhere and _count_with(layout, place, node) > layout.code_of(place.set_id).m
 
 
 def _count_with(layout: Layout, place: PositionRef, node: NodeId) -> int:
@@ -347,7 +350,8 @@ def _refuse_crowded(layout: Layout, place: PositionRef, new: DriveRef, *, force:
         choices = f"take a drive of node {' or '.join(roomy[:3])}" if roomy else "add a node"
         raise CrowdedNodeError(
             f"set {place.set_id} would have {_count_with(layout, place, new.node)} drives on the machine of "
-            f"node {name_of(layout, new.node)}, and survives the loss of {layout.m}: {choices}, or force it"
+            f"node {name_of(layout, new.node)}, and survives the loss of {layout.code_of(place.set_id).m}: "
+            f"{choices}, or force it"
         )
 
 
@@ -367,12 +371,11 @@ def _refuse_system_member(layout: Layout, place: PositionRef) -> None:
 
 
 def _with_position(layout: Layout, place: PositionRef, position: Position) -> Layout:
-    erasure_set = layout.sets[place.set_id]
+    erasure_set = layout.erasure_set(place.set_id)
     positions = list(erasure_set.positions)
     positions[place.position] = position
-    sets = list(layout.sets)
-    sets[place.set_id] = replace(erasure_set, positions=tuple(positions))
-    return next_epoch(layout, sets=tuple(sets))
+    sets = layout.sets_with(replace(erasure_set, positions=tuple(positions)))
+    return next_epoch(layout, sets=sets)
 
 
 def next_epoch(layout: Layout, **changes: object) -> Layout:

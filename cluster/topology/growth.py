@@ -6,9 +6,12 @@ from contextlib import suppress
 
 import msgspec
 
+from cluster.erasure.profile import Profile
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
+from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
+from cluster.topology.changes import next_epoch
 from cluster.topology.formation import divide_by_worker, interleave
 from cluster.topology.members import add_pool
 from cluster.topology.refusals import NotInLayoutError
@@ -25,41 +28,47 @@ class Growth(msgspec.Struct, frozen=True, kw_only=True):
     """The sets that free drives can form."""
 
     sets: int
+    profile: Profile  # their code
     drives_of: FreeDrives  # those of the new sets, by node
     spare: int  # free drives that are left over
     shortage: int  # free drives that the next set lacks
     lacking: str  # the same in words
 
 
-def plan_growth(layout: Layout, free: FreeDrives) -> Growth:
-    """Forms as many sets as possible, with at most m drives of each on one machine."""
-    plans = [_plan_sets(layout, group) for group in divide_by_worker(free, layout.workers) or [{}]]
+def plan_growth(layout: Layout, free: FreeDrives, profile: Profile | None = None) -> Growth:
+    """Forms as many sets as possible, with at most m drives of each on one machine.
+
+    `profile`: their code; None: that of the first pool.
+    """
+    profile = profile or Profile(layout.k, layout.m)
+    groups = divide_by_worker(free, layout.workers) or [{}]
+    plans = [_plan_sets(layout, profile, group) for group in groups]
     nearest = min(plans, key=lambda plan: plan.shortage)
     return Growth(
-        sets=sum(plan.sets for plan in plans),
+        sets=sum(plan.sets for plan in plans), profile=profile,
         drives_of={node: drives for plan in plans for node, drives in plan.drives_of.items()},
         spare=sum(plan.spare for plan in plans), shortage=nearest.shortage, lacking=nearest.lacking,
     )  # fmt: skip
 
 
-def _plan_sets(layout: Layout, free: FreeDrives) -> Growth:
+def _plan_sets(layout: Layout, profile: Profile, free: FreeDrives) -> Growth:
     """Forms sets of drives that may all be in one set."""
-    machines, most = layout.machines, _most_on_a_machine(layout)
+    machines, most = layout.machines, _most_on_a_machine(layout, profile)
     order = interleave(free, machines)
     on_machine = Counter(machines[ref.node] for ref in order)
 
     def shortage(sets: int) -> int:
         """The number of drives that are missing for so many sets."""
-        return sets * layout.n - sum(min(count, sets * most) for count in on_machine.values())
+        return sets * profile.n - sum(min(count, sets * most) for count in on_machine.values())
 
     sets = 0
     while shortage(sets + 1) <= 0:
         sets += 1
-    chosen = _choose(layout, order, sets)
+    chosen = _choose(layout, profile, order, sets)
     full = [machine for machine, count in on_machine.items() if count >= (sets + 1) * most]
     return Growth(
-        sets=sets, drives_of=chosen, spare=len(order) - sets * layout.n, shortage=shortage(sets + 1),
-        lacking=_describe(layout, shortage(sets + 1), full, most),
+        sets=sets, profile=profile, drives_of=chosen, spare=len(order) - sets * profile.n,
+        shortage=shortage(sets + 1), lacking=_describe(profile, shortage(sets + 1), full, most),
     )  # fmt: skip
 
 
@@ -69,8 +78,35 @@ def grow(layout: Layout, growth: Growth) -> Layout:
     number = len(names) + 1
     while f"pool-{number}" in names:
         number += 1
-    is_free = _most_on_a_machine(layout) == layout.n
-    return add_pool(layout, f"pool-{number}", growth.drives_of, force=is_free)
+    is_free = _most_on_a_machine(layout, growth.profile) == growth.profile.n
+    return add_pool(
+        layout, f"pool-{number}", growth.drives_of, profile=growth.profile, force=is_free
+    )
+
+
+def find_obstacle(layout: Layout, down: Collection[DriveId]) -> str:
+    """Says why free drives form no set without a command now; empty: they do.
+
+    `down`: drives that do not answer. Free drives are kept for the positions that may need another drive.
+    """
+    if not layout.auto_grow:
+        return "automatic growth is off (`storectl layout auto on` turns it on)"
+    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
+    for erasure_set in layout.sets:
+        for position in erasure_set.positions:
+            if position.drive in down and position.learner is None:
+                return (
+                    f"drive {position.drive.hex()[:8]} of set {erasure_set.set_id} is out of service, and free drives "
+                    "are kept to replace it (`storectl drive replace`, `storectl node retire`)"
+                )
+            if position.node in draining:
+                return f"node {name_of(layout, position.node)} is being retired, and free drives are kept for its positions"
+    return ""
+
+
+def set_auto_grow(layout: Layout, *, is_on: bool) -> Layout:
+    """Turns automatic growth on or off."""
+    return next_epoch(layout, auto_grow=is_on)
 
 
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:
@@ -91,33 +127,33 @@ def _machines_to_lose(layout: Layout, system: Sequence[DriveRef]) -> int:
     return machines_to_lose(Threshold(system, Quorum(len(system)).accept), layout.machines)
 
 
-def _most_on_a_machine(layout: Layout) -> int:
+def _most_on_a_machine(layout: Layout, profile: Profile) -> int:
     """The most drives of a set that one machine may have. There is no limit with one machine, or without parity."""
     machines = layout.machines
     is_alone = len({machines[entry.node] for entry in layout.nodes}) == 1
-    return layout.n if is_alone or layout.m == 0 else layout.m
+    return profile.n if is_alone or profile.m == 0 else profile.m
 
 
-def _choose(layout: Layout, order: Sequence[DriveRef], sets: int) -> FreeDrives:
+def _choose(layout: Layout, profile: Profile, order: Sequence[DriveRef], sets: int) -> FreeDrives:
     """Chooses the drives of so many sets, from as many machines as possible."""
-    machines, most = layout.machines, sets * _most_on_a_machine(layout)
+    machines, most = layout.machines, sets * _most_on_a_machine(layout, profile)
     taken: Counter[str] = Counter()
     chosen: dict[NodeId, list[DriveId]] = {}
     for ref in order:
         machine = machines[ref.node]
-        if taken.total() < sets * layout.n and taken[machine] < most:
+        if taken.total() < sets * profile.n and taken[machine] < most:
             taken[machine] += 1
             chosen.setdefault(ref.node, []).append(ref.drive)
     return chosen
 
 
-def _describe(layout: Layout, lacking: int, full: Sequence[str], most: int) -> str:
+def _describe(profile: Profile, lacking: int, full: Sequence[str], most: int) -> str:
     drives = f"{lacking} more free drive{'' if lacking == 1 else 's'}"
-    if most == layout.n:
+    if most == profile.n:
         return f"the next set needs {drives}"
     listed = ", ".join(full[:_NAMED]) + (" and others" if len(full) > _NAMED else "")
     where = f" on other machines than {listed}" if full else ""
     return (
-        f"the next set needs {drives}{where}: of its {layout.n} drives at most {most} may be on one machine, so that "
+        f"the next set needs {drives}{where}: of its {profile.n} drives at most {most} may be on one machine, so that "
         "its loss costs no data"
     )

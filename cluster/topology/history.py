@@ -60,10 +60,18 @@ def _of_a_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
 
 def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
     for pool in new.all_pools:
-        fresh = [str(set_id) for set_id in pool.sets if set_id >= len(old.sets)]
+        fresh = [str(set_id) for set_id in pool.sets if old.find_set(set_id) is None]
         if fresh:
             yield f"{pool.name} was formed: set {', '.join(fresh)}"
-    for erasure_set, former in zip(new.sets, old.sets, strict=False):
+    if new.auto_grow != old.auto_grow:
+        yield f"automatic growth is {'on' if new.auto_grow else 'off'}"
+    for former in old.sets:
+        erasure_set = new.find_set(former.set_id)
+        if erasure_set is None:
+            yield f"set {former.set_id} was removed"
+            continue
+        if erasure_set.is_used and not former.is_used:
+            yield f"set {former.set_id} is in use"
         pairs = zip(erasure_set.positions, former.positions, strict=True)
         for number, (now, before) in enumerate(pairs):
             if now != before:

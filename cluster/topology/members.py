@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.erasure.profile import Profile
 from cluster.ids import DriveId, NodeId
-from cluster.layout.document import DriveRef, Layout, NodeEntry, Pool
+from cluster.layout.document import Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
 from cluster.layout.names import name_of
 from cluster.topology.changes import PositionRef, next_epoch, refuse_in_flight, refuse_used
 from cluster.topology.formation import divide_by_worker, form_pool
@@ -74,20 +74,33 @@ def uses_of(layout: Layout, node: NodeId) -> set[str]:
 
 
 def add_pool(
-    layout: Layout, name: str, drives_of: Mapping[NodeId, Sequence[DriveId]], *, force: bool = False
+    layout: Layout,
+    name: str,
+    drives_of: Mapping[NodeId, Sequence[DriveId]],
+    *,
+    profile: Profile | None = None,
+    force: bool = False,
 ) -> Layout:
-    """Adds sets of new drives on member nodes. Raises LayoutRefusedError, CrowdedNodeError, ConfigError."""
+    """Adds unused sets of new drives on member nodes, by default with the code of the first pool.
+
+    Raises LayoutRefusedError, CrowdedNodeError, ConfigError.
+    """
     refuse_in_flight(layout)
     for node, drives in drives_of.items():
         for drive in drives:
             refuse_used(layout, DriveRef(drive, node))
-    first, sets = len(layout.sets), layout.sets
+    profile = profile or Profile(layout.k, layout.m)
+    first = max(layout.sets[-1].set_id, layout.last_removed_set) + 1
+    new: tuple[ErasureSet, ...] = ()
     for group in divide_by_worker(drives_of, layout.workers):
-        sets += form_pool(
-            group, Profile(layout.k, layout.m), machines=layout.machines, first_set=len(sets),
+        new += form_pool(
+            group, profile, machines=layout.machines, first_set=first + len(new),
             since=layout.epoch + 1, force=force,
         )  # fmt: skip
-    pool = Pool(name, tuple(range(first, len(sets))))
+    sets = layout.sets + tuple(
+        replace(one, code=Code(profile.k, profile.m), is_used=False) for one in new
+    )
+    pool = Pool(name, tuple(one.set_id for one in new))
     if any(known.name == name for known in layout.all_pools):
         raise DriveInUseError(f"there is a pool named {name!r}: choose another name")
     return next_epoch(layout, sets=sets, pools=(*layout.all_pools, pool))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
-from cluster.topology.changes import PositionRef, find_place, is_crowded
+from cluster.topology.changes import PositionRef, find_place, is_crowded, position_at
 
 
 class Successors(msgspec.Struct, frozen=True):
@@ -33,7 +33,7 @@ def choose_successors(
     found = [place for drive in leaving if (place := find_place(layout, drive)) is not None]
     places = sorted(found, key=lambda place: (place.set_id, place.position))
     for place in places:
-        worker = workers[layout.sets[place.set_id].positions[place.position].node]
+        worker = workers[position_at(layout, place).node]
         fitting = [
             ref for ref in left
             if workers[ref.node] == worker and not is_crowded(layout, place, ref.node)
@@ -52,7 +52,7 @@ class _Distance:
     """The order in which free drives are taken for a position."""
 
     def __init__(self, layout: Layout, place: PositionRef) -> None:
-        positions = layout.sets[place.set_id].positions
+        positions = layout.erasure_set(place.set_id).positions
         self._machines, self._old = layout.machines, positions[place.position]
         self._on_machine = Counter(self._machines[position.node] for position in positions)
 
@@ -64,7 +64,7 @@ class _Distance:
 
 def _place(layout: Layout, place: PositionRef, ref: DriveRef) -> Layout:
     """The layout as if the drive had the position already."""
-    sets, positions = list(layout.sets), list(layout.sets[place.set_id].positions)
+    erasure_set = layout.erasure_set(place.set_id)
+    positions = list(erasure_set.positions)
     positions[place.position] = replace(positions[place.position], drive=ref.drive, node=ref.node)
-    sets[place.set_id] = replace(sets[place.set_id], positions=tuple(positions))
-    return replace(layout, sets=tuple(sets))
+    return replace(layout, sets=layout.sets_with(replace(erasure_set, positions=tuple(positions))))

@@ -34,6 +34,7 @@ from cluster.topology.refusals import (
     NotSyncedError,
     WrongStepError,
 )
+from cluster.topology.unused_sets import with_used_sets
 
 
 def choose_system_drives(
@@ -81,7 +82,9 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     if set(new) == set(layout.system_drives):
         raise WrongStepError("the system set is like that already: nothing is to be done")
     epoch = layout.epoch + 1
-    return replace(layout, epoch=epoch, system_next=new, system_since=epoch)
+    hosts = [one.set_id for one in layout.sets if any(p.ref in new for p in one.positions)]
+    sets = with_used_sets(layout, hosts)
+    return replace(layout, epoch=epoch, sets=sets, system_next=new, system_since=epoch)
 
 
 def _refuse_another_change(layout: Layout) -> None:

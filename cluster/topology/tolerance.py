@@ -85,12 +85,13 @@ def _needs_of_a_set(layout: Layout, erasure_set: ErasureSet, down: Collection[Dr
     everyone = [p.ref for p in up]
     voters = [p.ref for p in up if p.voting]
     complete = [p.ref for p in up if p.data_complete]
-    quorum = Quorum(layout.n)
+    code = layout.code_of(erasure_set.set_id)
+    quorum = Quorum(code.n)
     accept = Threshold(voters, quorum.accept)
     return _Needs(
-        reads=[Threshold(voters, quorum.read), Threshold(complete, layout.k)],
-        writes=[accept, Threshold(everyone, fewest_live_for_a_put(layout.k, layout.m))],
-        full=[accept, Threshold(everyone, durable_shards(layout.k, layout.n))],
+        reads=[Threshold(voters, quorum.read), Threshold(complete, code.k)],
+        writes=[accept, Threshold(everyone, fewest_live_for_a_put(code.k, code.m))],
+        full=[accept, Threshold(everyone, durable_shards(code.k, code.n))],
     )
 
 

@@ -47,7 +47,7 @@ async def test_a_drive_that_does_not_answer_hides_no_other_and_nobody_waits_for_
     meter = FreeSpaceMeter()
     async with trio.open_nursery() as nursery:
         ask = partial(meter.least, 0, drives, Background(nursery, print))
-        assert ask() == 0
+        assert ask() is None
         for _ in range(100):
             await trio.sleep(1)
             ask()

@@ -14,11 +14,10 @@ from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import Layout, NodeEntry
+from cluster.layout.document import Code, ErasureSet, Layout, NodeEntry, Position
 from cluster.metadata.commit import TableSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
-from cluster.topology.formation import form_sets
 from cluster.transport.base import PeerDownError, Traffic
 from tests.sim.network import LinkSettings, SimNetwork
 from tests.sim.run import SimRuntime
@@ -35,6 +34,7 @@ class Plan:
     nodes: int = 3
     machines: tuple[str, ...] = ()  # of the nodes; none: each has one for itself
     sets: int = 1
+    later_profile: Profile | None = None  # of all sets but the first, which are then unused
     links: LinkSettings = attrs.field(factory=LinkSettings)
     objects: ObjectSettings = attrs.field(factory=ObjectSettings)
     table: TableSettings = attrs.field(factory=TableSettings)
@@ -50,26 +50,29 @@ class Spread:
         self.rng, self.nursery, self.plan, self.say = rng, nursery, plan, say
         self.nodes = [NodeId(number) for number in range(1, plan.nodes + 1)]
         self.runtime = SimRuntime(Random(rng.getrandbits(64)))
+        profiles = [plan.profile, *[plan.later_profile or plan.profile] * (plan.sets - 1)]
         self.bare = [
-            [self._drive(set_id, position) for position in range(plan.profile.n)]
-            for set_id in range(plan.sets)
-        ]
-        places = [
-            (drive.drive_id, self.node_of(drive.drive_id), set_id, position)
-            for set_id, drives in enumerate(self.bare)
-            for position, drive in enumerate(drives)
+            [self._drive(set_id, position) for position in range(profile.n)]
+            for set_id, profile in enumerate(profiles)
         ]
         machines = plan.machines or [""] * plan.nodes
         self.layout = Layout(
             epoch=1, cluster=CLUSTER,
             nodes=tuple(NodeEntry(n, f"n{n}", machine=m) for n, m in zip(self.nodes, machines, strict=True)),
-            sets=form_sets(places, plan.profile), system_set=0, k=plan.profile.k, m=plan.profile.m,
+            sets=tuple(map(self._set, range(plan.sets))), system_set=0, k=plan.profile.k, m=plan.profile.m,
             codec=CODEC,
         )  # fmt: skip
         self.network = SimNetwork(Random(rng.getrandbits(64)), nursery, plan.links, say)
         self.lives: dict[NodeId, Life] = {}
         for node in self.nodes:
             self.start(node)
+
+    def _set(self, set_id: int) -> ErasureSet:
+        positions = tuple(Position(d.drive_id, self.node_of(d.drive_id)) for d in self.bare[set_id])
+        later = self.plan.later_profile
+        if later is None or set_id == 0:
+            return ErasureSet(set_id, positions)
+        return ErasureSet(set_id, positions, Code(later.k, later.m), is_used=False)
 
     def _drive(self, set_id: int, position: int) -> MemoryDrive:
         return MemoryDrive(

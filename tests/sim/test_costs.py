@@ -23,7 +23,7 @@ from tests.sim.run import simulate
 
 DELAY, COMMIT, READ = 0.010, 0.003, 0.0
 TRIP = 2 * DELAY
-LARGE = 1_000_000  # one chunk, sent while it is staged
+LARGE = 1_000_000  # several chunks of this world, sent while they are staged
 
 
 async def costs_of(rng, trace, work):
@@ -107,7 +107,8 @@ EXPECTED = {
     "list": (1, 0),
     "bucket": (1, 0),
     "get 1 MB": (1, 0),
-    "put 1 MB": (2, 2),  # the promises come while the shards become durable
+    # Drives first say that they have space for a streamed body. The promises come while the shards become durable.
+    "put 1 MB": (3, 2),
 }
 
 

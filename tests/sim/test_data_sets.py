@@ -115,11 +115,11 @@ def test_where_no_set_is_whole_the_home_set_takes_a_weaker_code_and_then_the_str
                 drive.faults.full = True
         await trio.sleep(2)
         version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].k) == (0, 3)
+        assert (version.parts[0].set_id, version.parts[0].k) == (0, 2)
         fill_up(world, 0)
         await trio.sleep(2)
         version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
-        assert (version.parts[0].set_id, version.parts[0].k) == (1, 3)
+        assert (version.parts[0].set_id, version.parts[0].k) == (1, 2)
         fill_up(world, 1)
         await trio.sleep(2)
         with pytest.raises(StorageFullError):
@@ -151,7 +151,7 @@ def test_free_space_weighs_and_is_measured_now_and_then():
                 async def status(inner=drive.status, set_id=set_id, free=free):
                     asked[set_id] += 1
                     found = await inner()
-                    return replace(found, usage=replace(found.usage, free=free))
+                    return replace(found, usage=replace(found.usage, room=free))
 
                 drive.status = status
         await trio.sleep(2)
@@ -211,7 +211,7 @@ def test_a_drive_that_only_votes_takes_no_bodies():
         version = await store.put(bucket, key(), put_request((1, SIZE), Random(1)))
         assert (version.parts[0].set_id, version.parts[0].staged) == (0, 0b111110)
 
-    run(work)
+    run(work, Plan(sets=1))
 
 
 def test_a_listing_that_one_of_several_sets_cannot_answer_fails_as_itself():

@@ -229,14 +229,23 @@ def test_a_body_of_several_chunks_fails_as_soon_as_a_node_is_known_to_be_silent(
 
     async def work(world):
         usual, _ = await timed_put(world, size)
-        world.cut_off(world.nodes[2])
         begun = trio.current_time()
         with pytest.raises(QuorumError):
-            await timed_put(world, size)
+            await timed_put(world, size, happens=lambda: world.cut_off(world.nodes[2]))
         assert trio.current_time() - begun < 3
         took, part = await timed_put(world, size)
         assert (part.k, part.staged) == (3, 0b011011)
         assert took < usual + 0.1
+
+    run(work, THREE)
+
+
+def test_a_body_of_several_chunks_is_coded_again_if_a_node_was_silent_from_the_start():
+    async def work(world):
+        await timed_put(world, SMALL)
+        world.cut_off(world.nodes[2])
+        took, part = await timed_put(world, 5 * MI)
+        assert (part.k, part.staged, took < 3) == (3, 0b011011, True)
 
     run(work, THREE)
 

@@ -178,20 +178,29 @@ class _RemoteStage:
         self._is_over = False
 
     async def write(self, blocks: Sequence[Blob]) -> None:
-        """See Stage."""
-        async with self._use_call() as call:
-            for run in _split_runs(blocks):
-                crcs = rpc.block_crcs(self._header, self._written, run)
-                announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
-                if not await call.send_body(rpc.STAGES.encode(announcement), run):
-                    await self._raise_failure(call)
-                self._written += len(run)
+        """See Stage.
+
+        If these are the first blocks and more will follow, it waits until the drive has admitted the shard: the caller
+        can still code the body for other drives.
+        """
+        confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
+        async with self._use_call(confirm=confirm) as call:
+            if confirm:
+                _check_reply(self._node, self._drive, await self._node.receive(call), rpc.Stored)
+            await self._send(call, blocks)
+
+    async def _send(self, call: Call, blocks: Sequence[Blob]) -> None:
+        for run in _split_runs(blocks):
+            crcs = rpc.block_crcs(self._header, self._written, run)
+            announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
+            if not await call.send_body(rpc.STAGES.encode(announcement), run):
+                await self._raise_failure(call)
+            self._written += len(run)
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage."""
-        if last:
-            await self.write(last)
         async with self._use_call() as call:
+            await self._send(call, last)
             await call.send_message(rpc.STAGES.encode(rpc.StageClose(digests)), last=True)
             reply = await self._node.receive(call)
             _check_reply(self._node, self._drive, reply, rpc.Stored)
@@ -209,7 +218,7 @@ class _RemoteStage:
             self._node.spawn(partial(call.cancel, "aborted"))
 
     @asynccontextmanager
-    async def _use_call(self) -> AsyncIterator[Call]:
+    async def _use_call(self, *, confirm: bool = False) -> AsyncIterator[Call]:
         """Give the call to one method of the stage, and begin it if necessary.
 
         Any error ends the stage. Raises DriveError.
@@ -220,7 +229,7 @@ class _RemoteStage:
         try:
             if self._call is None:
                 shard = rpc.pack_shard(self._header)
-                request = rpc.OpenStage(self._drive, shard, self._size_hint)
+                request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
                 self._call = await self._node.begin_call(
                     request, seconds=_STAGE_SECONDS, last=False
                 )

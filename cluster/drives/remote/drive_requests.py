@@ -156,6 +156,8 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
     header, written = request.shard.header, 0
     stage = drive.open_stage(header, request.size_hint)
     try:
+        if request.confirm:
+            await caller.reply(rpc.Stored(drive.state))
         while True:
             event = await caller.call.receive()
             if not isinstance(event, Message):

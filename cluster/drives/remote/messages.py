@@ -137,11 +137,12 @@ class Submit(Wire, frozen=True, tag=1):
 
 
 class OpenStage(Wire, frozen=True, tag=2):
-    """Begin a shard. StageBlocks and StageClose follow. Answered once, by Stored or DriveFailure."""
+    """Begin a shard. StageBlocks and StageClose follow. The last answer is Stored or DriveFailure."""
 
     drive: Bytes16
     shard: ShardName
     size_hint: Uint63
+    confirm: bool = False  # a first Stored says at once that the drive has space for the shard
 
 
 class ReadBlocks(Wire, frozen=True, tag=3):

@@ -1,0 +1,57 @@
+"""Takes new sets into use before anything is stored in them. See cluster.topology.unused_sets."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import TypeAlias
+
+import trio
+
+from cluster.errors import ClusterError, UnavailableError
+from cluster.layout.document import Layout
+from cluster.metadata.table import Table
+from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.refusals import WrongStepError
+from cluster.topology.unused_sets import mark_used
+
+# Returns those of the given sets that may be used from now on; the others were removed. Raises UnavailableError.
+UseSets: TypeAlias = Callable[[Sequence[int]], Awaitable[tuple[int, ...]]]
+
+
+class SetUsage:
+    """Marks sets as used for one node."""
+
+    def __init__(self, agreement: LayoutAgreement, table: Table) -> None:
+        self._agreement, self._table = agreement, table
+        self._changing: trio.Event | None = None  # set at the end of the change that is under way
+
+    async def use(self, set_ids: Sequence[int]) -> tuple[int, ...]:
+        """See UseSets. Only the first use of a set changes the layout, or waits at all."""
+        if self._has_unused(set_ids) and self._changing is not None:
+            await self._changing.wait()  # it is probably about the same sets
+        if self._has_unused(set_ids):
+            await self._mark(set_ids)
+        return _used(self._agreement.current, set_ids)
+
+    def _has_unused(self, set_ids: Sequence[int]) -> bool:
+        sets = map(self._agreement.current.find_set, set_ids)
+        return any(one is not None and not one.is_used for one in sets)
+
+    async def _mark(self, set_ids: Sequence[int]) -> None:
+        self._changing = ended = trio.Event()
+        try:
+            with suppress(WrongStepError):  # another node has marked them, or has removed them
+                await self._agreement.propose(self._table, partial(mark_used, set_ids=set_ids))
+        except ClusterError as error:
+            raise UnavailableError(f"new sets cannot be taken into use now: {error}") from error
+        finally:
+            ended.set()
+
+
+async def find_used_sets(layout: Callable[[], Layout], set_ids: Sequence[int]) -> tuple[int, ...]:
+    """UseSets for a store whose layout never changes."""
+    return _used(layout(), set_ids)
+
+
+def _used(layout: Layout, set_ids: Sequence[int]) -> tuple[int, ...]:
+    return tuple(one.set_id for one in map(layout.find_set, set_ids) if one and one.is_used)
