@@ -12,6 +12,7 @@ import attrs
 
 from cli.admin_client import AdminError, change_at_node, read_from_node
 from cli.chaos import faults
+from cli.chaos.records import Wrong
 from cli.local_cluster import DRIVES, LocalNode, StartError
 from cluster.secrets import KeyPair
 from cluster.state_folder import CREDENTIALS_FILE
@@ -46,6 +47,7 @@ class ChaosCluster:
             )
             for number in range(NODES)
         ]  # fmt: skip
+        self.wrong: list[Wrong] = []  # objects that a fault has checked itself, and missed
         self._usual: Any = None  # the losses that the whole store tolerates
         self._checks_before: dict[str, int] | None = (
             None  # None: all damage that was done has been looked for

@@ -54,7 +54,7 @@ class ChaosRun:
         self._rng = random.Random(seed)  # noqa: S311 - no secret
         self._cluster = ChaosCluster(root, self._rng)
         self._felt = Felt()  # during the present fault
-        self.verdict = Verdict(seed)
+        self.verdict = Verdict(seed, wrong=self._cluster.wrong)
 
     def run(self, seconds: float, only: Sequence[str] = ()) -> Verdict:
         """Break the store for so long, with these kinds of faults alone if there are any. Raises StartError."""

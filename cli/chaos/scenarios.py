@@ -9,6 +9,7 @@ from typing import Any, Literal, NamedTuple
 from cli.admin_client import change_at_node, read_from_node
 from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
+from cli.chaos.full_drive import fill_drive
 from cli.local_cluster import DRIVES
 
 Inject = Callable[[ChaosCluster, ChaosDrive], None]
@@ -101,7 +102,7 @@ SCENARIOS: Mapping[str, Scenario] = {
     "kill drive": Scenario("drive", _kill_drive),
     "wipe drive": Scenario("drive", _wipe_drive),
     "corrupt drive": Scenario("drive", _corrupt_drive),
-    "fill drive": Scenario("drive", _pretended("full", 10)),
+    "fill drive": Scenario("drive", fill_drive),
     "hang drive": Scenario("drive", _pretended("hang", 10)),
     "slow drive": Scenario("drive", _pretended("slow", 15)),
     "all drives stall": Scenario("cluster", _on_many_drives("hang", "hung", [NODES * DRIVES])),

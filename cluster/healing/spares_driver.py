@@ -63,7 +63,7 @@ def without_outages(
     counted = dict(states)
     for erasure_set in layout.sets:
         drives = [position.drive for position in erasure_set.positions]
-        if sum(drive not in down for drive in drives) < Quorum(layout.n).accept:
+        if sum(drive not in down for drive in drives) < Quorum(len(drives)).accept:
             counted = {drive: state for drive, state in counted.items() if drive not in drives}
     return counted
 

@@ -1,14 +1,18 @@
 """Free drives become sets, unless they hold old rows, and the system set spreads to them."""
 
 import contextlib
+from functools import partial
 from random import Random
 
+import pytest
 import trio
 
+from cluster.drives.drive import DriveState
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.healing.growth_driver import GrowthDriver
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
+from cluster.topology.growth import set_auto_grow
 from tests.healing.test_layout_changes import ME, World
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref
@@ -66,3 +70,26 @@ async def test_an_operator_does_not_have_to_wait(autojump_clock):
         assert (await driver.apply()).sets == 1
         assert len(world.layout.sets) == 2
         assert (await driver.apply()).sets == 0
+
+
+@pytest.mark.parametrize("obstacle", ["automatic growth is off", "out of service"])
+async def test_free_drives_wait_until_an_obstacle_is_gone(autojump_clock, obstacle):
+    async with growing() as (world, driver, nursery):
+        drive = world.drives[world.layout.sets[0].positions[-1].drive]
+
+        async def set_obstacle(*, is_there):
+            if obstacle == "out of service":
+                drive._state = DriveState.MISSING if is_there else DriveState.ACTIVE
+            else:
+                await world.agreement.propose(
+                    world.table, partial(set_auto_grow, is_on=not is_there)
+                )
+
+        await set_obstacle(is_there=True)
+        await add_drives(world, nursery, 10, 11, 12)
+        nursery.start_soon(driver.run)
+        await trio.sleep(60)
+        assert (len(world.layout.sets), obstacle in driver.find_obstacle()) == (1, True)
+        await set_obstacle(is_there=False)
+        await trio.sleep(20)
+        assert len(world.layout.sets) == 2

@@ -299,6 +299,23 @@ async def test_a_drive_is_full_below_its_reserve_and_takes_shards_again_above(be
             drive.open_stage(header(), 3 * gib)
 
 
+async def test_an_admitted_shard_may_use_half_of_the_reserve(bench):
+    gib = 1 << 30
+    room = {"free": 100 * gib}
+    bench.settings = attrs.evolve(bench.settings, min_free_bytes=2 * gib)
+    bench.tools.free_bytes = lambda _: (100 * gib, room["free"])
+    async with bench.open() as drive:
+        begun, room["free"] = drive.open_stage(header(), 0), gib
+        await drive.upkeep.measure()
+        assert drive.state is DriveState.READONLY
+        await begun.write([bytes(BLOCK)])
+        room["free"] = gib // 2
+        await drive.upkeep.measure()
+        with pytest.raises(DriveFullError):
+            await begun.write([bytes(BLOCK)])
+        begun.abort()
+
+
 async def test_a_drive_that_small_objects_have_filled_has_room_again_when_they_are_deleted(bench):
     """The file system shows no free space, because the index file never shrinks."""
     gib, reserve = 1 << 30, 256 * 1024

@@ -1,0 +1,51 @@
+"""Unequal drives, and drives without inodes, are named in the log and in the status."""
+
+import pytest
+import trio
+
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.health import DriveSpaceChanged
+from cluster.space_warnings import UnequalDrives
+from tests.cluster.test_drive_changes import Machine
+from tests.objects.local_store import ThreadRuntime
+
+pytestmark = pytest.mark.slow
+GIB = 1 << 30
+
+
+@pytest.fixture
+def events(monkeypatch):
+    found = []
+    monkeypatch.setattr(ThreadRuntime, "emit", lambda _, event: found.append(event))
+    return found
+
+
+async def logged(events, kind):
+    with trio.fail_after(60):
+        while not (found := [one for one in events if isinstance(one, kind)]):  # noqa: ASYNC110
+            await trio.sleep(0.05)
+    return found
+
+
+async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, events):
+    sizes = {"d1": 100 * GIB, "d2": 95 * GIB, "d3": 100 * GIB, "d4": 40 * GIB}
+    monkeypatch.setattr(FileOps, "free_bytes", lambda _, path: (sizes[path.name], 20 * GIB))
+    async with Machine(tmp_path, drives=2).running() as machine:
+        for number in (3, 4):
+            machine.folder(number).mkdir()
+            await machine.tell("/drive/add", folder=str(machine.folder(number)))
+        await machine.tell("/layout/apply")
+        (event,) = await logged(events, UnequalDrives)
+        assert f"{machine.folder(4)} has 40% of the size" in event.warning
+        warnings = (await machine.ask("/cluster/status"))["warnings"]
+        assert [line for line in warnings if "unequal" in line] == [event.warning]
+
+
+async def test_a_store_without_inodes_says_so(tmp_path, monkeypatch, events):
+    async with Machine(tmp_path, drives=1).running() as machine:
+        monkeypatch.setattr(FileOps, "free_inodes", lambda *_: (2000, 0))
+        status = await machine.ask("/cluster/status")
+        assert status["sets"][0]["is_full"]
+        (event,) = await logged(events, DriveSpaceChanged)
+        assert "inodes" in event.reason
+        assert event.reason in status["warnings"]
