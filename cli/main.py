@@ -20,6 +20,7 @@ _GROUPS = {
     "node": (__name__, "node"),
     "object": ("cli.cluster_commands", "object_group"),
     "policy": ("cli.access_commands", "policy"),
+    "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.upkeep_commands", "scrub"),
     "user": ("cli.access_commands", "user"),
 }

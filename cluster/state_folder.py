@@ -156,7 +156,7 @@ class StateFolder(msgspec.Struct, frozen=True):
     def members_secret(self) -> bytes | None:
         """Derive a key that all members of the cluster have, and nobody else; None: this node has no peers."""
         authority = self.read_authority()
-        return None if authority is None else hmac.digest(authority[1], b"sealing key", "sha256")
+        return None if authority is None else derive_members_secret(authority[1])
 
     def archive_former_store(self, subfolder: str = "former") -> None:
         """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""
@@ -168,6 +168,11 @@ class StateFolder(msgspec.Struct, frozen=True):
             aside.mkdir(mode=0o700)
             for path in present:
                 path.rename(aside / path.name)
+
+
+def derive_members_secret(authority_key: bytes) -> bytes:
+    """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
+    return hmac.digest(authority_key, b"sealing key", "sha256")
 
 
 def _unused(path: Path) -> Path:

@@ -241,15 +241,18 @@ class _DecryptedObject:
     async def open(self, start: int, stop: int) -> Reader:
         """See Object."""
         key = await self._find_key()
-        regions = [Region(key, self.version.size)]
-        if self.version.upload_id is not None:
-            regions = [
-                Region(part_key(key, decode_part(part.attributes).salt), part_size(part))
-                for part in await self._found.parts()
-            ]
+        parts = await self._found.parts() if self.version.upload_id is not None else None
+        regions = find_regions(key, self.version.size, parts)
         first, segments = find_segments(regions, start, stop)
         last = first + sum(segment.stored for segment in segments)
         return _DecryptingReader(await self._found.open(first, last), segments)
+
+
+def find_regions(key: bytes, size: int, parts: Sequence[Part] | None) -> list[Region]:
+    """Divides an object into what was encrypted together. `parts`: those of a multipart upload; None: it was a PUT."""
+    if parts is None:
+        return [Region(key, size)]
+    return [Region(part_key(key, decode_part(p.attributes).salt), part_size(p)) for p in parts]
 
 
 def part_size(part: Part) -> int:

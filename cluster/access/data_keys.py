@@ -5,7 +5,8 @@ others stay for the objects that need them. The keys of `AUTOMATIC` are made whe
 operators, who may disable them.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from typing import TypeAlias
 
 import msgspec
@@ -25,12 +26,12 @@ from cluster.errors import (
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
 from cluster.runtime import Runtime
-from cluster.secrets import KeyPair, Vault
+from cluster.secrets import KeyPair, Vault, unseal
 
 PLAIN = ""  # the key of objects whose clients name none
 AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # the second is what S3 calls its own key of a KMS
 KIND = "encryption key"  # for NotFoundError
-_DOCUMENT = b"data-keys"
+DATA_KEYS_DOCUMENT = b"data-keys"
 _MOST_KEYS = 1000
 _TRIES = 8
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
@@ -174,7 +175,7 @@ class DataKeys:
 
     async def _read(self) -> HeadIs:
         begun = trio.current_time()
-        found = await self._table.read_document(_DOCUMENT)
+        found = await self._table.read_document(DATA_KEYS_DOCUMENT)
         keys = _decoder.decode(found[0]) if found is not None else ()
         self._keys, self._read_at = {key.name: key for key in keys}, begun
         return HeadIs(stamp=None if found is None else found[1].stamp)
@@ -185,12 +186,24 @@ class DataKeys:
             keys = change(self._keys)
             try:
                 data = msgspec.msgpack.encode(tuple(keys.values()))
-                await self._table.write_document(_DOCUMENT, data, expect=(unchanged,))
+                await self._table.write_document(DATA_KEYS_DOCUMENT, data, expect=(unchanged,))
             except PreconditionError:
                 continue  # another node has changed them
             self._keys = keys
             return
         raise UnavailableError("the cluster's encryption keys are being changed")
+
+
+def open_secrets(document: bytes, master_keys: Collection[bytes]) -> dict[bytes, bytes]:
+    """Returns all secrets of the stored document that one of these master keys decrypts, by their ids."""
+    opened = {}
+    for secret in (secret for key in _decoder.decode(document) for secret in key.secrets):
+        for master_key in master_keys:
+            with suppress(SealedError):
+                opened[secret.secret_id] = bytes.fromhex(
+                    unseal(secret.sealed, master_key).secret_key
+                )
+    return opened
 
 
 def _require(keys: _Keys, name: str) -> _Keys:

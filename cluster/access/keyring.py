@@ -22,7 +22,7 @@ from cluster.runtime import Runtime
 from cluster.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
 from cluster.state_folder import KEY_BYTES, StateFolder
 
-_HANDED_ON = b"sealing-key"  # a replaced one, sealed with the secret of the members
+HANDED_ON = b"sealing-key"  # a replaced one, sealed with the secret of the members
 
 
 class SealingKeyMade(msgspec.Struct, frozen=True):
@@ -163,7 +163,7 @@ class ClusterKeys:
         """Finds candidates for the sealing key: in shares on this node's drives, and where another node left a new one."""
         found = await self._shares.candidates() if self._shares is not None else []
         secret = await self._runtime.offload(self._members_secret)
-        left = await self._table.read_document(_HANDED_ON) if secret is not None else None
+        left = await self._table.read_document(HANDED_ON) if secret is not None else None
         if secret is not None and left is not None:
             with suppress(SealedError):  # the cluster had another secret then
                 found.append(bytes.fromhex(unseal(left[0], secret).secret_key))
@@ -173,8 +173,8 @@ class ClusterKeys:
         """Leaves a new sealing key for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
-            pair = KeyPair(access_key=_HANDED_ON.decode(), secret_key=key.hex())
-            await self._table.write_document(_HANDED_ON, seal(pair, secret, self._runtime.rng))
+            pair = KeyPair(access_key=HANDED_ON.decode(), secret_key=key.hex())
+            await self._table.write_document(HANDED_ON, seal(pair, secret, self._runtime.rng))
 
     async def _share(self, key: bytes) -> None:
         if self._shares is not None:

@@ -192,12 +192,12 @@ def _identify(
 
 
 def _has_other_machines(name: PeerName, paths: Sequence[Path]) -> bool:
-    """Whether the layout on the drives has members beside the workers of this node. Raises ConfigError."""
+    """Whether the cluster of the drives may have members beside the workers of this node. Raises ConfigError."""
     founds = inspect_folders(paths)
     own = [found.path for found in founds if found.format and found.format.cluster == name.cluster]
     with open_offline_drives(own) as drives:
         layout = drives.find_layout()
-    return layout is not None and sum(entry.worker == 0 for entry in layout.nodes) > 1
+    return layout is None or sum(entry.worker == 0 for entry in layout.nodes) > 1
 
 
 def _find_name(folder: StateFolder, drives: Sequence[Path]) -> PeerName | None:

@@ -38,6 +38,12 @@ def record_ref(table: Table, name: str) -> RegisterRef:
     return table.system_ref(_PREFIX + name.encode())
 
 
+def bucket_name(row: RowKey) -> str:
+    """The name of the bucket whose register this is; empty: it is another register."""
+    prefix = system_row(_PREFIX)
+    return row[len(prefix) :].decode() if row.startswith(prefix) else ""
+
+
 async def read_bucket(table: Table, name: str) -> tuple[BucketRecord, Ballot]:
     """Reads a bucket's record, and the ballot at which it was written. Raises NotFoundError("bucket")."""
     found = await table.read_document(_PREFIX + name.encode())

@@ -21,11 +21,12 @@ from cluster.topology.agreement import read_copy
 
 @attrs.frozen(kw_only=True, eq=False)
 class OfflineDrive:
-    """A drive that no node has open. A mark as faulty does not matter here, because every read is verified."""
+    """A drive that no node has open. It is read even if it is marked as faulty, because every read is verified."""
 
     path: Path
     drive: DriveId | None  # None: format.json is unreadable, and only the shard files are used
     index: ReadOnlyIndex | None  # None: it is unreadable
+    is_marked: bool = False  # the drives of its node say that it has lost acknowledged commits
 
 
 @attrs.frozen(kw_only=True)
@@ -62,6 +63,7 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     if len(clusters) > 1:
         listed = ", ".join(f"{path} ({cluster.hex()[:8]})" for cluster, path in clusters.items())
         raise ConfigError(f"these drives belong to different clusters: {listed}. Name those of one")
+    marked = {m.drive for found in founds if found.format for m in found.format.members if m.faulty}
     with ExitStack() as stack:
         drives = []
         for found in founds:
@@ -75,7 +77,9 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
             except UnreadableIndexError as error:
                 problems.append(f"the index of {found.path} cannot be read: {error}")
             drive = found.format.drive if found.format is not None else None
-            drives.append(OfflineDrive(path=found.path, drive=drive, index=index))
+            drives.append(
+                OfflineDrive(path=found.path, drive=drive, index=index, is_marked=drive in marked)
+            )
         yield OfflineDrives(cluster=next(iter(clusters)), drives=drives, problems=problems)
 
 

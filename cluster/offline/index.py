@@ -9,7 +9,6 @@ Page checksums only tell that the index is damaged. From then on they are ignore
 page may be intact, and every row has a checksum of its own.
 """
 
-import functools
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -22,13 +21,14 @@ from cluster.drives.index.kept_log import find_log
 from cluster.drives.index.rows import HeadRow, body_crc
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, load_checksums
 from cluster.ids import DataId, RowKey
-from cluster.register.keys import AFTER_SYSTEM
 
-_VFS = "storectl-read-only"
+_BISECTED_BYTES = 128  # of a key, beyond the length of the last one that was read
+_LONGEST_ROW = 1200  # bytes; no register has a longer name
 _CACHE_KIB = 512  # for each drive
 _WRITING = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
 # Damage may also turn a value into text that is not UTF-8.
-_DAMAGE = (apsw.Error, UnicodeDecodeError)
+_DAMAGE = (apsw.Error, OSError, UnicodeDecodeError)
+_Page = tuple[int, int]  # a file, and an offset in it
 
 
 class UnreadableIndexError(Exception):
@@ -41,12 +41,15 @@ class ReadOnlyIndex:
     def __init__(self, root: Path) -> None:
         """Opens the index in the drive's directory. Raises UnreadableIndexError."""
         self.is_damaged = False  # some rows may have been missed
-        _register_vfs()
+        self._vfs = _ReadOnlyVfs()
         try:
+            # The VFS cannot pass on SQLite's result code for a path with a symbolic link.
             self._db = apsw.Connection(
-                str(root / INDEX_FILE), flags=apsw.SQLITE_OPEN_READONLY, vfs=_VFS
+                str((root / INDEX_FILE).resolve()),
+                flags=apsw.SQLITE_OPEN_READONLY,
+                vfs=self._vfs.name,
             )
-        except apsw.Error as error:
+        except _DAMAGE as error:
             raise UnreadableIndexError(str(error)) from error
         self._db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         self._one("PRAGMA locking_mode=EXCLUSIVE")
@@ -105,29 +108,32 @@ class ReadOnlyIndex:
                 return
 
     def _skip_damage(self, cursor: bytes) -> bytes | None:
-        """Finds the first row behind a page that SQLite cannot parse; None: there is none.
+        """Finds the first key behind a page that SQLite cannot parse; None: there is none.
 
-        A search by key descends from the root of the B-tree, and so avoids a damaged page that does not hold the key.
-        Ever larger keys are tried until one can be searched for. From there a scan backwards ends at the damage.
+        A search descends from the root of the B-tree, so it only fails at that page for the keys of one range. The end
+        of this range is found by bisection, with keys read as numbers.
         """
-        padded = cursor.ljust(len(AFTER_SYSTEM), b"\0")
-        for length in reversed(range(len(padded))):
-            for byte in range(padded[length] + 1, 256):
-                probe = padded[:length] + bytes([byte])
-                with suppress(*_DAMAGE):
-                    self._db.execute(
-                        "SELECT row FROM head WHERE row >= ? LIMIT 1", (probe,)
-                    ).fetchall()
-                    return self._scan_back(probe, cursor)
-        return None
+        found, page = self._search(cursor)
+        if page is None:  # the key of the next row is readable, and its other columns are not
+            return max(found, cursor) + b"\0" if isinstance(found, bytes) else None
+        width = min(len(cursor) + _BISECTED_BYTES, _LONGEST_ROW)
+        low, high = int.from_bytes(cursor[:width].ljust(width, b"\0")), 256**width
+        while high - low > 1:
+            middle = (low + high) // 2
+            if self._search(middle.to_bytes(width))[1] == page:
+                low = middle
+            else:
+                high = middle
+        return high.to_bytes(width) if high < 256**width else None
 
-    def _scan_back(self, probe: bytes, cursor: bytes) -> bytes:
-        first, sql = probe, "SELECT row FROM head WHERE row < ? AND row > ? ORDER BY row DESC"
-        with suppress(*_DAMAGE):
-            for (row,) in self._db.execute(sql, (probe, cursor)):
-                if isinstance(row, bytes) and cursor < row < first:
-                    first = row
-        return first
+    def _search(self, key: bytes) -> tuple[object, _Page | None]:
+        """Returns the first key that is not below this one, or else the page at which the search has failed."""
+        self._db.release_memory()  # so that every page is read from its file
+        try:
+            sql = "SELECT row FROM head WHERE row >= ? LIMIT 1"
+            return next(iter(self._db.execute(sql, (key,)).fetchall()), (None,))[0], None
+        except _DAMAGE:
+            return None, self._vfs.last_read
 
     def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
         """Returns the first row of a query; None: there is none, or it cannot be read."""
@@ -161,6 +167,16 @@ def _check_head(columns: Sequence[Any]) -> HeadRow | None:
 class _UnlockedFile(apsw.VFSFile):
     """A file without SQLite's locks, which need write access. The lock of the drive keeps writers out."""
 
+    def __init__(
+        self, vfs: "_ReadOnlyVfs", base: str, name: str | apsw.URIFilename, flags: list[int]
+    ) -> None:
+        super().__init__(base, name, flags)
+        self._vfs = vfs
+
+    def xRead(self, amount: int, offset: int) -> bytes:  # noqa: N802 - SQLite's name
+        self._vfs.last_read = id(self), offset
+        return super().xRead(amount, offset)
+
     def xLock(self, level: int) -> None:  # noqa: N802 - SQLite's name
         pass
 
@@ -171,20 +187,20 @@ class _UnlockedFile(apsw.VFSFile):
 class _ReadOnlyVfs(apsw.VFS):
     """Opens every file read-only, removes none, and finds a log that has lost its first name."""
 
+    def __init__(self) -> None:
+        load_checksums()
+        self.name = f"read-only-{id(self)}"
+        self.last_read: _Page = (0, 0)
+        super().__init__(self.name, base=CHECKSUM_VFS)
+
     def xOpen(self, name: str | apsw.URIFilename | None, flags: list[int]) -> apsw.VFSFile:  # noqa: N802
         assert name is not None  # no query here needs a temporary file
         flags[0] = flags[0] & ~_WRITING | apsw.SQLITE_OPEN_READONLY
         if not flags[0] & apsw.SQLITE_OPEN_WAL:
-            return _UnlockedFile(CHECKSUM_VFS, name, flags)
+            return _UnlockedFile(self, CHECKSUM_VFS, name, flags)
         path = name if isinstance(name, str) else name.filename()
         log = find_log(Path(path.removesuffix("-wal")))
-        return _UnlockedFile("unix", str(log or "/dev/null"), flags)
+        return _UnlockedFile(self, "unix", str(log or "/dev/null"), flags)
 
     def xDelete(self, filename: str, syncdir: bool) -> None:  # noqa: N802 - SQLite's signature
         pass
-
-
-@functools.cache  # SQLite keeps no reference to it
-def _register_vfs() -> apsw.VFS:
-    load_checksums()
-    return _ReadOnlyVfs(_VFS, base=CHECKSUM_VFS)

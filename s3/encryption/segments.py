@@ -102,13 +102,14 @@ def find_segments(regions: Sequence[Region], start: int, stop: int) -> tuple[int
         if low < high:
             if not found:
                 first = stored + low // SEGMENT * _STORED
-            found += _segments(region, low, high)
+            found += list_segments(region, low, high)
         plain += region.size
         stored += stored_size(region.size)
     return first, found
 
 
-def _segments(region: Region, low: int, high: int) -> Iterator[Segment]:
+def list_segments(region: Region, low: int, high: int) -> Iterator[Segment]:
+    """Yields the segments with bytes low..high-1 of a region's plaintext."""
     for number in range(low // SEGMENT, -(-high // SEGMENT)):
         begin = number * SEGMENT
         size = min(SEGMENT, region.size - begin)

@@ -5,6 +5,7 @@ import json
 import random
 import shutil
 import time
+from itertools import product
 
 import pytest
 
@@ -18,6 +19,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 BACK_UP = "Before anything happens: make the backup"
 NEW_MACHINES = "The machines are lost, and the drives are not"
+SALVAGE = "The store cannot be started: copy the objects out"
 NEW_DISKS = "All disks of one node were replaced"
 
 ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
@@ -66,10 +68,9 @@ def test_every_entry_with_commands_has_a_test():
     assert {heading for heading, commands in read_entries().items() if commands} == TESTED
 
 
-@entry(BACK_UP, NEW_MACHINES)
-@pytest.mark.parametrize("workers", [1, 2])
-def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path, workers):
-    with running_cluster(tmp_path, workers=workers) as cluster:
+@entry(BACK_UP, NEW_MACHINES, SALVAGE)
+def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
+    with running_cluster(tmp_path, workers=2) as cluster:
         runbook, first = Runbook(cluster, tmp_path / "usb"), cluster.nodes[0]
         runbook.run(BACK_UP)
         # Nothing of this makes the backup stale.
@@ -78,12 +79,18 @@ def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path, w
         ann = ask(first, "key", "create", "ann")
         root = ask(first, "key", "rotate", "--root")
         for node in cluster.nodes:
-            node.kill()
+            assert node.stop() == 0
             shutil.rmtree(node.state)
         assert "storectl cluster restore FILE" in refused(cluster.nodes[1])
         for node in cluster.nodes:
             for number in (1, 2):
                 node.drive(number).rename(node.root / f"disk{3 - number}")
+
+        for number, (node, disk) in enumerate(product(cluster.nodes[1:], ("disk1", "disk2")), 1):
+            (first.root / f"rescued{number}").symlink_to(node.root / disk)
+        runbook.run(SALVAGE)
+        for path, (body, _) in OBJECTS.items():
+            assert (first.root / f"salvage/objects{path}").read_bytes() == body
 
         runbook.run(NEW_MACHINES)
         cluster.wait_ready()

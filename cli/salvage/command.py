@@ -1,0 +1,125 @@
+"""The command line of `storectl salvage`, and its report."""
+
+import json
+import os
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import attrs
+import click
+
+from cli import exits
+from cli.backup_commands import PASSPHRASE, read_backup
+from cli.escaping import escaped
+from cli.exits import fail
+from cli.options import JSON, STATE
+from cli.render_drives import size
+from cli.salvage.output import MANIFEST_FILE, read_manifest
+from cli.table import paragraph
+from cluster.config import expand_drives
+from cluster.errors import ConfigError
+from cluster.state_folder import StateFolder
+
+if TYPE_CHECKING:
+    from cli.salvage.run import Summary
+
+
+@click.command("salvage")
+@click.option(
+    "--drives",
+    multiple=True,
+    required=True,
+    metavar="'DIR{1...6}'",
+    help="Drives of any nodes of the store. May be repeated.",
+)
+@click.option(
+    "--to",
+    "target",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="A new or empty directory for the objects.",
+)
+@click.option("--bucket", "buckets", multiple=True, help="Only this bucket. May be repeated.")
+@click.option("--prefix", default="", help="Only keys that begin like this.")
+@click.option(
+    "--backup",
+    type=click.Path(path_type=Path),
+    help="The file of `cluster backup`, for encrypted objects; --state does the same.",
+)
+@PASSPHRASE
+@STATE
+@JSON
+def salvage_command(
+    *,
+    drives: tuple[str, ...],
+    target: Path,
+    buckets: tuple[str, ...],
+    prefix: str,
+    backup: Path | None,
+    passphrase_file: Path | None,
+    state: Path | None,
+    as_json: bool,
+) -> None:
+    """Copy the objects of a stopped store from its drives into a directory.
+
+    It needs no quorum and never writes to the drives, which may be faulty, damaged or mounted read-only. Current
+    versions go to objects/BUCKET/KEY, older ones to versions/, and those whose keys are no usable paths to renamed/.
+    manifest.jsonl has the key, path and metadata of each. Objects that cannot be decoded are listed.
+
+    Exit status 0: every object was written. 1: some were not, or some may be unknown because too few drives are left.
+    """
+    from cli.machine import allow_many_files  # noqa: PLC0415 - slow to load
+    from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
+
+    os.umask(0o077)  # the objects are written decrypted
+    allow_many_files()
+    try:
+        summary = salvage(
+            expand_drives(drives),
+            target,
+            Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix)),
+            read_backup(backup, passphrase_file) if backup is not None else None,
+            StateFolder(state) if state is not None else None,
+        )
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
+    except OSError as error:
+        fail(
+            f"writing to {target} failed, and the salvage is incomplete: {error}. Run it again with another "
+            "directory; --bucket and --prefix divide the objects among several",
+            exits.FAILED,
+        )
+    (_print_json if as_json else _print_text)(summary, target)
+    sys.exit(exits.OK if summary.is_complete else exits.FAILED)
+
+
+def _failures(summary: "Summary", target: Path) -> Iterator[dict[str, Any]]:
+    for entry in read_manifest(target) if summary.failed else ():
+        if "error" in entry:
+            yield {name: entry[name] for name in ("bucket", "key", "version_id", "error")}
+
+
+def _print_json(summary: "Summary", target: Path) -> None:
+    """Prints one JSON object. Its last member may be too long to hold in memory."""
+    fields = {"complete": summary.is_complete, "manifest": str(target / MANIFEST_FILE)}
+    print(json.dumps(fields | attrs.asdict(summary)).removesuffix("}"), end=', "failures": [')
+    for number, failure in enumerate(_failures(summary, target)):
+        print("," if number else "", json.dumps(failure), sep="\n", end="")
+    print("]}")
+
+
+def _print_text(summary: "Summary", target: Path) -> None:
+    for failure in _failures(summary, target):
+        version = "" if failure["version_id"] == "null" else f" (version {failure['version_id']})"
+        name = f"{failure['bucket']}/{failure['key']}{version}"
+        print(escaped(f"not salvaged: {name}: {failure['error']}"))
+    for warning in (*summary.warnings, *summary.gaps):
+        paragraph(warning, mark="warning: ", colour="yellow")
+    renamed = f", {summary.renamed:,} of them in renamed/" if summary.renamed else ""
+    paragraph(
+        f"Objects written to {target}: {summary.written:,} ({size(summary.written_bytes)}){renamed}."
+    )
+    paragraph(f"Objects not salvaged: {summary.failed:,}.")
+    paragraph(f"Keys, paths and metadata are in {target / MANIFEST_FILE}.")

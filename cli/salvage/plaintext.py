@@ -1,0 +1,87 @@
+"""Reads a salvaged object as a client would get it, and describes it for the manifest. Blocking."""
+
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from cluster.errors import CorruptError, SealedError
+from cluster.offline.store import OfflineObject
+from s3.encrypted_objects import find_regions
+from s3.encryption.segments import CUSTOMER, DamagedError, decrypt, list_segments, unwrap
+from s3.object_meta import STANDARD, decode, size_of
+from s3.versions import version_text
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def read_plaintext(
+    found: OfflineObject, secrets: Mapping[bytes, bytes]
+) -> Iterator[bytes | memoryview]:
+    """Yields the bytes of an object. `secrets`: those of the cluster's encryption keys, by their ids.
+
+    Raises SealedError if its key is not there, and CorruptError, possibly after the last byte.
+    """
+    encryption = decode(found.version.attributes).encryption
+    if not encryption.algorithm:
+        yield from found.read()
+        return
+    if encryption.algorithm == CUSTOMER:
+        raise SealedError("it is encrypted with a key of the client (SSE-C), which is not stored")
+    if encryption.data_key not in secrets:
+        raise SealedError(
+            "it is encrypted, and its key was not found: name the cluster's backup by --backup, or a state directory "
+            "by --state, and the drives of the system set"
+        )
+    stored, pending = found.read(), bytearray()
+    try:
+        key = unwrap(secrets[encryption.data_key], encryption.wrapped, encryption.bound)
+        parts = found.parts() if found.version.upload_id is not None else None
+        for region in find_regions(key, encryption.size, parts):
+            for segment in list_segments(region, 0, region.size):
+                while len(pending) < segment.stored and (more := next(stored, None)) is not None:
+                    pending += more
+                yield decrypt(segment, bytes(pending[: segment.stored]))
+                del pending[: segment.stored]
+    except DamagedError as error:
+        raise CorruptError(str(error)) from error
+
+
+def describe_object(found: OfflineObject) -> dict[str, Any]:
+    """Returns what S3 tells about a version, as docs/formats/salvage.md has it."""
+    version = found.version
+    entry: dict[str, Any] = {
+        "bucket": found.bucket,
+        "key": found.key.decode(errors="surrogateescape"),
+        "version_id": version_text(version.version_id),
+        "is_latest": found.is_latest,
+        "last_modified": _format_time(version.mtime_ms),
+    }
+    if version.delete_marker:
+        return entry | {"delete_marker": True}
+    meta = decode(version.attributes)
+    lock, encryption = meta.lock, meta.encryption
+    optional = {
+        "headers": meta.headers,
+        "metadata": {n: v.decode(errors="surrogateescape") for n, v in meta.user.items()},
+        "tags": meta.tags,
+        "acl": meta.acl,
+        "checksum": meta.checksum_value
+        and {"algorithm": meta.checksum, "type": meta.checksum_type, "value": meta.checksum_value},
+        "retention": lock.mode and {"mode": lock.mode, "until": _format_time(lock.until_ms)},
+        "legal_hold": lock.hold,
+        "encryption": "SSE-C" if encryption.algorithm == CUSTOMER else encryption.algorithm,
+        "encryption_key": encryption.master,
+    }
+    return {
+        **entry,
+        "size": size_of(version),
+        "etag": version.validator,
+        "content_type": meta.content_type,
+        "storage_class": meta.storage_class or STANDARD,
+        **{name: value for name, value in optional.items() if value},
+    }
+
+
+def _format_time(ms: int) -> str:
+    last = datetime.max.replace(tzinfo=UTC) - _EPOCH
+    return (_EPOCH + min(timedelta(milliseconds=ms), last)).isoformat(timespec="milliseconds")

@@ -1,0 +1,133 @@
+"""Carries out a salvage: finds the keys, and copies every version from the drives into the output. Blocking."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+import attrs
+
+from cli.salvage.output import OutputDirectory, open_output
+from cli.salvage.plaintext import describe_object, read_plaintext
+from cluster.backup import Backup
+from cluster.errors import ConfigError, CorruptError, SealedError
+from cluster.ids import ClusterId
+from cluster.offline.drives import open_offline_drives
+from cluster.offline.keys import find_data_secrets
+from cluster.offline.store import OfflineObject, OfflineStore
+from cluster.state_folder import StateFolder
+
+
+@attrs.define(kw_only=True)
+class Summary:
+    """What a salvage has achieved. Each version counts as an object."""
+
+    cluster: str
+    written: int = 0
+    written_bytes: int = 0
+    renamed: int = 0  # of those written
+    failed: int = 0
+    gaps: Sequence[str] = ()  # why objects may be missing from both counts
+    warnings: list[str] = attrs.field(factory=list)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every selected object of the store was written."""
+        return not self.failed and not self.gaps
+
+
+@attrs.frozen(kw_only=True)
+class Selection:
+    """The objects to salvage."""
+
+    buckets: frozenset[str] = frozenset()  # empty: all
+    prefix: bytes = b""
+
+    def includes(self, found: OfflineObject) -> bool:
+        """Whether the object is one of them."""
+        in_bucket = not self.buckets or found.bucket in self.buckets
+        return in_bucket and found.key.startswith(self.prefix)
+
+
+def salvage(
+    drives: Sequence[Path],
+    target: Path,
+    selection: Selection,
+    backup: Backup | None,
+    state: StateFolder | None,
+) -> Summary:
+    """Writes the selected objects and the manifest into `target`.
+
+    Raises ConfigError, before anything is written, if the drives, the keys or the target cannot be used; and OSError if
+    writing fails.
+    """
+    with open_offline_drives(drives) as found:
+        store = OfflineStore(found)
+        if unknown := sorted(name for name in selection.buckets if store.lacks_bucket(name)):
+            raise ConfigError(f"these drives hold no bucket named {', '.join(unknown)}")
+        summary = Summary(cluster=found.cluster.hex())
+        keys = _given_keys(found.cluster, backup, state, summary.warnings)
+        secrets = find_data_secrets(store, found, *keys)
+        with open_output(target, drives) as output:
+            for one in _directories_first(filter(selection.includes, store.objects())):
+                _salvage_object(one, secrets, output, summary)
+        summary.gaps = store.describe_gaps()
+        summary.warnings += store.describe_damage()
+        return summary
+
+
+def _salvage_object(
+    found: OfflineObject, secrets: Mapping[bytes, bytes], output: OutputDirectory, summary: Summary
+) -> None:
+    entry = describe_object(found)
+    if not found.version.delete_marker:
+        try:
+            entry["path"] = output.write(
+                found.bucket, found.key, entry["version_id"], read_plaintext(found, secrets),
+                is_latest=found.is_latest, mtime_ms=found.version.mtime_ms,
+            )  # fmt: skip
+        except (CorruptError, SealedError) as error:
+            entry["error"] = str(error)
+            summary.failed += 1
+        else:
+            summary.written += 1
+            summary.written_bytes += entry["size"]
+            summary.renamed += entry["path"].startswith("renamed/")
+    output.record(entry)
+
+
+def _directories_first(objects: Iterable[OfflineObject]) -> Iterator[OfflineObject]:
+    """Holds the current version of a key back until all keys that begin with it have passed.
+
+    Of `a` and `a/…` only one can have its name in a file system. This way the one object is renamed, and not all those
+    in the directory. Each key that is held back is a prefix of the next, so there are at most 1,024 of them.
+    """
+    held: list[OfflineObject] = []
+    for one in objects:
+        while held and not (one.bucket == held[-1].bucket and one.key.startswith(held[-1].key)):
+            yield held.pop()
+        if one.is_latest:
+            held.append(one)
+        else:
+            yield one
+    yield from reversed(held)
+
+
+def _given_keys(
+    cluster: ClusterId, backup: Backup | None, state: StateFolder | None, warnings: list[str]
+) -> tuple[list[bytes], list[bytes]]:
+    """Returns the master keys and the private keys of authorities that the operator has named. Raises ConfigError."""
+    master_keys, authority_keys = [], []
+    if backup is not None:
+        if backup.cluster != cluster:
+            raise ConfigError(
+                f"the backup is of cluster {backup.cluster.hex()[:8]}, and the drives belong to {cluster.hex()[:8]}"
+            )
+        master_keys.append(backup.master_key)
+        authority_keys.append(backup.authority.key)
+    if state is not None:
+        try:
+            master_keys.append(state.read_key())
+        except SealedError as error:  # STORECTL_STATE may name the directory that was lost
+            warnings.append(str(error))
+        if (authority := state.read_authority()) is not None:
+            authority_keys.append(authority[1])
+    return master_keys, authority_keys

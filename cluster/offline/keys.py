@@ -1,0 +1,37 @@
+"""Finds the secrets with which the objects of a stopped store are encrypted. Blocking."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from random import SystemRandom
+
+import trio
+
+from cluster.access.data_keys import DATA_KEYS_DOCUMENT, open_secrets
+from cluster.access.keyring import HANDED_ON
+from cluster.errors import SealedError
+from cluster.key_shares import KeyShares
+from cluster.offline.drives import OfflineDrives
+from cluster.offline.store import OfflineStore
+from cluster.secrets import unseal
+from cluster.state_folder import derive_members_secret
+
+
+def find_data_secrets(
+    store: OfflineStore,
+    found: OfflineDrives,
+    master_keys: Sequence[bytes],
+    authority_keys: Sequence[bytes],
+) -> dict[bytes, bytes]:
+    """Returns the secrets of all encryption keys that can be decrypted, by their ids.
+
+    Beside the given master keys it tries those that a starting node would find: one that is put together from shares on
+    the drives, and one that has replaced a lost key, which the private key of the certificate authority decrypts.
+    """
+    shares = KeyShares(lambda: [drive.path for drive in found.drives], 0, SystemRandom())
+    keys = [*master_keys, *trio.run(shares.candidates)]
+    if replaced := store.read_document(HANDED_ON):
+        for key in authority_keys:
+            with suppress(SealedError):
+                keys.append(bytes.fromhex(unseal(replaced, derive_members_secret(key)).secret_key))
+    document = store.read_document(DATA_KEYS_DOCUMENT)
+    return open_secrets(document, set(keys)) if document is not None else {}

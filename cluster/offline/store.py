@@ -1,0 +1,169 @@
+"""Lists and reads the objects of a stopped store from the drives that are left. Blocking."""
+
+import functools
+import heapq
+from collections.abc import Iterator
+from itertools import repeat
+
+import attrs
+import msgspec
+
+from cluster.errors import ConfigError, CorruptError
+from cluster.ids import BucketId
+from cluster.layout.document import SYSTEM, Layout
+from cluster.objects.bucket_records import BucketRecord, bucket_name
+from cluster.offline.drives import OfflineDrives
+from cluster.offline.registers import FoundRegister, OfflineRegisters
+from cluster.offline.shards import OfflineShards
+from cluster.register.anti_entropy import FIRST_ROW
+from cluster.register.keys import (
+    AFTER_SYSTEM,
+    bucket_of,
+    is_object,
+    object_key,
+    owner_row,
+    spill_oldest,
+    spills_from,
+    system_row,
+)
+from cluster.register.records import Part, Version, decode_parts
+from cluster.topology.agreement import LAYOUT_DOCUMENT, read_copy
+
+
+@attrs.frozen(kw_only=True)
+class OfflineObject:
+    """One version of a key, or a delete marker. Its data is only read on demand."""
+
+    bucket: str  # the name; `_ID` in hex if the bucket's record is lost
+    key: bytes
+    version: Version
+    is_latest: bool
+    _register: FoundRegister
+    _shards: OfflineShards
+
+    def parts(self) -> tuple[Part, ...]:
+        """Returns its parts; none for an inline object. Raises CorruptError."""
+        body = self.version.body
+        return decode_parts(self._body()) if body is not None and body.count else self.version.parts
+
+    def read(self) -> Iterator[bytes | memoryview]:
+        """Yields the bytes as they are stored. Raises CorruptError, possibly after the last byte."""
+        if self.version.body is not None and not self.version.body.count:
+            yield self._body()
+        for part in self.parts():
+            yield from self._shards.read_part(owner_row(self._register.row), part)
+
+    def _body(self) -> bytes:
+        assert self.version.body is not None
+        data = self._register.read_body(self.version.body)
+        if data is None:
+            raise CorruptError("it is damaged in the index of every drive that has it")
+        return data
+
+
+class OfflineStore:
+    """The store that these drives hold. Its memory grows with the number of drives and buckets, not of objects."""
+
+    def __init__(self, found: OfflineDrives) -> None:
+        """Raises ConfigError if no drive has a readable layout."""
+        self._found = found
+        self.layout = layout = _find_layout(found)
+        self._system = OfflineRegisters(layout, SYSTEM, found.drives)
+        self._sets = {
+            one.set_id: OfflineRegisters(layout, one.set_id, found.drives) for one in layout.sets
+        }
+        self._shards = OfflineShards(layout, found.drives)
+        self._unreadable_buckets = False
+        self._names = dict(self._read_bucket_names())
+        self._name_of = functools.lru_cache(maxsize=1)(self._find_name)
+
+    def read_document(self, name: bytes) -> bytes | None:
+        """Returns the content of a system register; None: it is absent or unreadable."""
+        register = self._system.find(system_row(name))
+        return register.read_document() if register is not None else None
+
+    def lacks_bucket(self, name: str) -> bool:
+        """Whether it is certain that there is no bucket of this name."""
+        return self._knows_all_buckets and name not in self._names.values()
+
+    def objects(self) -> Iterator[OfflineObject]:
+        """Yields all versions of all keys: bucket by bucket, in the order of keys, the current version first."""
+        scans = [zip(one.scan(AFTER_SYSTEM, None), repeat(one)) for one in self._sets.values()]
+        for record, registers in heapq.merge(*scans, key=lambda pair: pair[0].row):
+            if not is_object(record.row) or not (name := self._name_of(bucket_of(record.row))):
+                continue
+            for register, version in _list_versions(record, registers):
+                yield OfflineObject(
+                    bucket=name, key=object_key(record.row), version=version, register=register,
+                    is_latest=version is record.state.head, shards=self._shards,
+                )  # fmt: skip
+
+    def describe_gaps(self) -> list[str]:
+        """Says what `objects` may have missed, after it has ended. Empty: it has shown every acknowledged write."""
+        gaps = []
+        for number, registers in self._sets.items():
+            if registers.is_empty:
+                gaps.append(f"no drive of set {number} is readable: its objects cannot be listed")
+            elif not registers.has_read_quorum:
+                gaps.append(
+                    f"the intact drives of set {number} are fewer than a read quorum: objects may be missing or "
+                    "outdated, and deleted ones may reappear"
+                )
+        if not self._knows_all_buckets:
+            gaps.append(
+                "too few drives of the system set are intact: a bucket whose name is lost is called by its id"
+            )
+        return gaps
+
+    def describe_damage(self) -> list[str]:
+        """Names the drives that could not be read in full, after `objects` has ended. Others may have made up for it."""
+        found = self._found
+        damaged = [one.path for one in found.drives if one.index and one.index.is_damaged]
+        return [*found.problems, *(f"the index of {path} is damaged in part" for path in damaged)]
+
+    @property
+    def _knows_all_buckets(self) -> bool:
+        return self._system.has_read_quorum and not self._unreadable_buckets
+
+    def _read_bucket_names(self) -> Iterator[tuple[BucketId, str]]:
+        for register in self._system.scan(FIRST_ROW, AFTER_SYSTEM):
+            if (name := bucket_name(register.row)) and register.state.live is not None:
+                data = register.read_document()
+                self._unreadable_buckets |= data is None
+                if data is not None:
+                    yield msgspec.msgpack.decode(data, type=BucketRecord).bucket_id, name
+
+    def _find_name(self, bucket: BucketId) -> str:
+        """Returns the name of a bucket; empty: it is deleted."""
+        if any(registers.is_bucket_deleted(bucket) for registers in self._sets.values()):
+            return ""
+        # No real name begins with an underscore.
+        return self._names.get(bucket, "" if self._knows_all_buckets else f"_{bucket.hex()}")
+
+
+def _find_layout(found: OfflineDrives) -> Layout:
+    """Returns the newest copy of the layout, or else the content of its register. Raises ConfigError."""
+    layout = found.find_layout()
+    if layout is None:
+        register = OfflineRegisters(None, SYSTEM, found.drives).find(system_row(LAYOUT_DOCUMENT))
+        layout = read_copy((register and register.read_document()) or b"")
+    if layout is None:
+        problems = "".join(f"; {problem}" for problem in found.problems)
+        raise ConfigError(
+            f"no drive has a readable index with the cluster's layout: name further drives{problems}"
+        )
+    return layout
+
+
+def _list_versions(
+    record: FoundRegister, registers: OfflineRegisters
+) -> Iterator[tuple[FoundRegister, Version]]:
+    """Yields the versions of a key with their registers, by the rules of cluster.objects.spilled_listing."""
+    yield from zip(repeat(record), record.state.versions)
+    spilled = record.state.spilled
+    if spilled is not None:
+        start, stop = spills_from(record.row, spilled.below)
+        for spill in registers.scan(start, stop):
+            # The record itself has the versions of a spill register that is being filled or emptied.
+            if spill_oldest(spill.row) < spilled.below:
+                yield from zip(repeat(spill), spill.state.versions)

@@ -1,0 +1,94 @@
+"""An index is read without a write, also after a crash and around damaged pages."""
+
+import random
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from cluster.clock import Ballot
+from cluster.drives.index.rows import Batch, HeadRow
+from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
+from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+
+ROWS = [b"b" * 16 + b"okey%05d" % number for number in range(2000)]
+
+
+def make_index(root, *, checkpoint):
+    """Leaves the files as a process that is killed does."""
+    live = root / "live"
+    live.mkdir()
+    with closing(Index(live, writable=True)) as index:
+        heads = {row: HeadRow(row, Ballot(1, 0, 0), 1, bytes(100), b"") for row in ROWS}
+        index.apply(Batch(heads=heads))
+        if checkpoint:
+            index.checkpoint(truncate=True)
+        shutil.copytree(live, root / "drive")
+    return root / "drive"
+
+
+def read(root):
+    before = {path: path.read_bytes() for path in root.iterdir()}
+    with closing(ReadOnlyIndex(root)) as index:
+        rows = [head.row for head in index.heads(b"", None)]
+    assert {path: path.read_bytes() for path in root.iterdir()} == before
+    return rows, index.is_damaged
+
+
+def overwrite(root, offset, data):
+    with (root / INDEX_FILE).open("r+b") as file:
+        file.seek(offset)
+        file.write(data)
+
+
+def leaves(root):
+    """The rows of each leaf page of the table of registers, by the page's offset."""
+    data = (root / INDEX_FILE).read_bytes()
+    pages = {at: data[at : at + PAGE_BYTES] for at in range(0, len(data), PAGE_BYTES)}
+    found = {
+        at: [row for row in ROWS if row in page] for at, page in pages.items() if page[0] == 10
+    }
+    return {at: rows for at, rows in found.items() if rows}
+
+
+@pytest.mark.parametrize("missing", [(), ("-shm",), ("-shm", "-wal")])
+def test_commits_that_are_only_in_the_log_are_seen(tmp_path, missing):
+    root = make_index(tmp_path, checkpoint=False)
+    for suffix in missing:
+        (root / f"{INDEX_FILE}{suffix}").unlink()
+    assert read(root) == (ROWS, False)
+
+
+def test_a_flipped_bit_costs_one_row(tmp_path):
+    root = make_index(tmp_path, checkpoint=True)
+    at, rows = list(leaves(root).items())[3]
+    overwrite(root, (root / INDEX_FILE).read_bytes().index(rows[5], at) + 60, b"\1")
+    assert read(root) == ([row for row in ROWS if row != rows[5]], True)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_destroyed_pages_cost_little_more_than_their_own_rows(tmp_path, seed):
+    root, rng = make_index(tmp_path, checkpoint=True), random.Random(seed)
+    pages = leaves(root)
+    ordered = sorted(pages, key=pages.get)
+    destroyed = [ordered[0], ordered[-1], *rng.sample(ordered, 3)]
+    for at in destroyed:
+        overwrite(root, at, rng.choice([bytes(PAGE_BYTES), rng.randbytes(PAGE_BYTES)]))
+    rows, is_damaged = read(root)
+    assert is_damaged
+    lost = {row for at in destroyed for row in pages[at]}
+    assert rows == sorted(set(rows))
+    # The row between two leaves lies in their parent, and is passed over with the first of them.
+    assert len(set(ROWS) - lost - set(rows)) <= len(destroyed)
+
+
+def test_an_index_without_a_header_or_of_another_version_is_unreadable(tmp_path):
+    root = make_index(tmp_path, checkpoint=True)
+    with closing(sqlite3.connect(root / INDEX_FILE)) as other:
+        other.execute("PRAGMA user_version=99")
+    with pytest.raises(UnreadableIndexError, match="version 99"):
+        ReadOnlyIndex(root)
+    overwrite(root, 0, bytes(100))
+    with pytest.raises(UnreadableIndexError):
+        ReadOnlyIndex(root)

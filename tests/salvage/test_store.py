@@ -1,0 +1,160 @@
+"""Which copies of a register count, and where shards are looked for. The indexes are written by hand."""
+
+from contextlib import ExitStack, closing
+
+import msgspec
+import pytest
+import xxhash
+from msgspec.structs import replace
+
+from cli.salvage.plaintext import describe_object, read_plaintext
+from cluster.clock import Ballot
+from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
+from cluster.drives.index.sqlite import Index
+from cluster.erasure.codec import CODEC
+from cluster.erasure.shard_format import digest_root, stripe_digest
+from cluster.errors import SealedError
+from cluster.layout.document import DriveRef, ErasureSet, Layout, Position, encode_layout
+from cluster.objects.bucket_records import BucketRecord
+from cluster.offline.drives import OfflineDrive, OfflineDrives
+from cluster.offline.index import ReadOnlyIndex
+from cluster.offline.store import OfflineStore
+from cluster.register.keys import object_row, system_row
+from cluster.register.records import BodyRef, KeyState, Part, Version, encode_state
+from s3.encryption.segments import CUSTOMER, Encryption
+from s3.object_meta import ObjectMeta, encode
+
+BUCKET, HOME, OTHER_SET, REPLACED = b"b" * 16, (0, 1, 2), (3, 4, 5), 6
+
+
+def drive_id(number):
+    return bytes([number]) * 16
+
+
+def at(ms):
+    return Ballot(ms, 0, 0)
+
+
+class Drives:
+    """Two sets of 2+1, whose read quorum is two, and a drive that has lost its position."""
+
+    def __init__(self, root, stack):
+        self._root, self._stack = root, stack
+        self.batches = [Batch() for _ in range(REPLACED + 1)]
+        sets = tuple(
+            ErasureSet(set_id, tuple(Position(drive_id(number), 1) for number in numbers))
+            for set_id, numbers in enumerate((HOME, OTHER_SET))
+        )
+        self.layout = Layout(1, bytes(16), (), sets, 0, 2, 1, CODEC)
+        record = msgspec.msgpack.encode(BucketRecord(BUCKET, 1, False, (0,), 0, "root", b""))
+        self.write(HOME, system_row(b"bucket/data"), 1, record)
+
+    def write(self, numbers, row, ms, data=None, **fields):
+        """Writes an inline object, a version with these fields, or else a tombstone."""
+        digest = xxhash.xxh3_128_digest(data or b"")
+        version = Version(None, False, at(ms), ms, len(data or b""), "", b"", ms)
+        version = replace(version, body=data and BodyRef(digest, len(data), digest), **fields)
+        state = encode_state(KeyState(versions=(version,) if data or fields else ()))
+        for batch in (self.batches[number] for number in numbers):
+            rowid = len(batch.bodies) + 1
+            batch.bodies[rowid] = data or b""
+            batch.heads[row] = HeadRow(row, at(ms), 1, state, pack_bodies([(digest, rowid)]))
+
+    def open(self, *numbers):
+        drives = []
+        for number in numbers or range(REPLACED + 1):
+            path, batch = self._root / str(number), self.batches[number]
+            path.mkdir()
+            batch.ctl["layout"] = encode_layout(self.layout)
+            with closing(Index(path, writable=True)) as index:
+                index.apply(batch)
+            index = self._stack.enter_context(closing(ReadOnlyIndex(path)))
+            drives.append(OfflineDrive(path=path, drive=drive_id(number), index=index))
+        return OfflineStore(OfflineDrives(cluster=bytes(16), drives=drives, problems=()))
+
+    def read(self, *numbers):
+        objects = self.open(*numbers).objects()
+        return {f"{one.bucket}/{one.key.decode()}": b"".join(one.read()) for one in objects}
+
+
+@pytest.fixture
+def drives(tmp_path):
+    with ExitStack() as stack:
+        yield Drives(tmp_path, stack)
+
+
+def key(name, bucket=BUCKET):
+    return object_row(bucket, name.encode())
+
+
+def test_the_highest_ballot_counts_also_if_it_is_a_deletion(drives):
+    for name in ("overwritten", "deleted"):
+        drives.write(HOME, key(name), 10, b"old")
+    drives.write((1, 2), key("overwritten"), 20, b"new")
+    drives.write((1, 2), key("deleted"), 20)
+    assert drives.read(0, 1) == {"data/overwritten": b"new"}
+
+
+def test_a_replaced_drive_brings_no_key_back(drives):
+    drives.write([REPLACED], key("deleted long ago"), 10, b"old")
+    assert drives.read() == {}
+
+
+def test_the_former_drive_of_a_position_counts_until_the_new_one_votes(drives):
+    first, *others = drives.layout.sets[0].positions
+    moving = replace(first, voting=False, previous=DriveRef(drive_id(REPLACED), 1))
+    sets = (ErasureSet(0, (moving, *others)), drives.layout.sets[1])
+    drives.layout = replace(drives.layout, sets=sets)
+    drives.write((1, REPLACED), key("kept"), 10, b"value")
+    assert drives.read(0, 2, REPLACED) == {"data/kept": b"value"}
+
+
+def test_a_snapshot_of_a_drive_brings_back_no_key_whose_tombstone_was_purged(drives):
+    drives.write([0], key("purged"), 10, b"old")
+    drives.write([0], key("newer than the snapshots of the others"), 30, b"new")
+    for number in (1, 2):
+        drives.batches[number].ctl["gc_floor"] = at(20).pack()
+    assert list(drives.read().values()) == [b"new"]
+
+
+def test_rows_of_a_bucket_that_a_read_quorum_does_not_know_are_left_out(drives):
+    drives.write([0], key("key", b"x" * 16), 10, b"value")
+    assert drives.read() == {}
+
+
+def test_without_the_system_set_buckets_go_by_their_ids_unless_they_are_deleted(drives):
+    drives.write(OTHER_SET, key("key"), 10, b"value")
+    drives.write([3], key("key", b"x" * 16), 10, b"value")
+    drives.batches[4].fences[b"x" * 16] = (2, True)
+    assert drives.read(*OTHER_SET) == {f"_{BUCKET.hex()}/key": b"value"}
+
+
+def test_a_set_without_drives_is_reported(drives):
+    store = drives.open(*HOME)
+    assert list(store.objects()) == []
+    assert ["set 1" in gap for gap in store.describe_gaps()] == [True]
+
+
+def test_shards_are_found_in_another_set_and_on_a_replaced_drive(drives):
+    data, data_id = b"left" + b"more", b"d" * 16
+    root = digest_root(stripe_digest(data))
+    part = Part(1, len(data), "", b"", data_id, at(10), CODEC, 1, 2, 1, 1 << 16, 0b11, root)
+    drives.write(HOME, key("remote"), 10, parts=(part,), size=len(data))
+    for number, position, block in ((OTHER_SET[0], 0, b"left"), (REPLACED, 1, b"more")):
+        batch = drives.batches[number]
+        batch.bodies[99] = block
+        batch.shards.append(
+            ShardRow(
+                data_id=data_id, position=position, owner=key("remote"), payload_bytes=4, body=99
+            )
+        )
+    assert drives.read() == {"data/remote": data}
+
+
+def test_an_object_with_a_key_of_the_client_is_listed_as_such(drives):
+    attributes = encode(ObjectMeta(encryption=Encryption(CUSTOMER, b"md5", b"wrapped", 1)))
+    drives.write(HOME, key("key"), 10, b"ciphertext", attributes=attributes)
+    (found,) = drives.open().objects()
+    assert describe_object(found)["encryption"] == "SSE-C"
+    with pytest.raises(SealedError, match="SSE-C"):
+        next(read_plaintext(found, {}))
