@@ -13,6 +13,7 @@ import trio
 from cli import access_calls, bucket_calls, drive_calls, layout_calls, node_calls, upkeep_calls
 from cli.chaos.calls import CHAOS_CALLS
 from cli.node_calls import make_token
+from cli.recovery_calls import RECOVERY_CALLS
 from cluster import admin
 from cluster.errors import ConfigError, ExistsError, NotFoundError, QuorumError, UnavailableError
 from cluster.node import Node
@@ -31,6 +32,7 @@ _CALLS = {
     **layout_calls.LAYOUT_CALLS,
     **upkeep_calls.UPKEEP_CALLS,
     **drive_calls.DRIVE_CALLS,
+    **RECOVERY_CALLS,
     **CHAOS_CALLS,
 }
 _MAX_ARGUMENTS = 128 * 1024  # enough for a policy in JSON, with its escapes

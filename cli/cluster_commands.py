@@ -12,6 +12,7 @@ import click
 from cli import (
     backup_commands,
     exits,
+    recovery_commands,
     render,
     sealing_key_commands,
 )
@@ -62,6 +63,8 @@ def _judge(status: dict[str, Any]) -> int:
 
 for _command in (
     *backup_commands.COMMANDS,
+    recovery_commands.recover,
+    recovery_commands.resume_gc,
     sealing_key_commands.replace_key,
 ):
     cluster_group.add_command(_command)

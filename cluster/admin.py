@@ -25,6 +25,7 @@ from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
 from cluster.node import Node
 from cluster.outage_warnings import list_outage_warnings
+from cluster.recovery_advice import list_recovery_warnings
 from cluster.register.keys import object_row
 from cluster.register.records import Part, Version, decode_parts
 from cluster.space_warnings import list_space_warnings
@@ -142,7 +143,9 @@ def _describe_set(
         "voting": sum(drive.drive in members and drive.state in VOTING for drive in drives),
         "can_write": not refusal,
         "is_full": is_full,
-        "room_for_bytes": _largest_object(node.layout.code_of(erasure_set.set_id), members, drives),
+        "room_for_bytes": _largest_object(
+            node.layout.code_of(erasure_set.set_id), members, drives, erasure_set.lost
+        ),
         "refusal": refusal,
         "tolerates": _describe_remaining(counts),
     }
@@ -161,7 +164,9 @@ def _find_refusal(node: Node, set_id: int) -> tuple[str, bool]:
     return "", False
 
 
-def _largest_object(code: Code, members: Collection[DriveId], drives: Sequence[DriveStatus]) -> int:
+def _largest_object(
+    code: Code, members: Collection[DriveId], drives: Sequence[DriveStatus], lost: int
+) -> int:
     """Bytes of the largest object that the set can store now."""
     rooms = sorted(
         drive.usage.room
@@ -170,7 +175,8 @@ def _largest_object(code: Code, members: Collection[DriveId], drives: Sequence[D
     )
     full = sum(drive.drive in members and drive.state in FULL for drive in drives)
     sizes = (  # each drive that is too small for its shard counts as full
-        room * (data_shards(code.k, code.m, live=len(rooms) - small, full=full + small) or 0)
+        room
+        * (data_shards(code.k, code.m, live=len(rooms) - small, full=full + small, lost=lost) or 0)
         for small, room in enumerate(rooms)
     )
     return max(sizes, default=0)
@@ -217,6 +223,7 @@ def _list_warnings(
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
     if node.waits is not None:
         warnings.append(node.waits.reason)
+    warnings += list_recovery_warnings(node.layout, node.core.describe_lost_quorum())
     if any(node.layout.code_of(one.set_id).m == 0 for one in node.layout.sets):
         warnings.append("this layout has no parity: a lost drive is lost data")
     elif len({node.layout.machines[entry.node] for entry in node.layout.nodes}) == 1:

@@ -95,11 +95,14 @@ class Core:
         self._next_layout_ping: dict[NodeId, float] = {}  # Trio time
         self.clock = HybridClock(runtime.wall_ms, runtime.rng.getrandbits(64))
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._tell_layout)
+        self.excluded = (
+            trio.Event()
+        )  # a peer has said that a forced recovery has shut this node out
         numbers = count()
         identity = CallerIdentity(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
             start=runtime.rng.getrandbits(63), on_newer=self._fetch_layout,
-            name_of=lambda node: name_of(self.layout, node),
+            name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
         )  # fmt: skip
 
         def make_peer(node: NodeId) -> RemoteNode:
@@ -163,6 +166,7 @@ class Core:
         self.server = DriveServer(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
             clock=self.clock, runtime=runtime, is_member=self._is_member, on_newer=self._fetch_layout,
+            is_excluded=lambda peer: peer in self.layout.excluded,
             on_ping=lambda peer: self.peers.node(peer).ping_if_down(),
             on_gossip=self.membership.answer, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
@@ -240,9 +244,9 @@ class Core:
         if self.describe_lost_quorum():
             with trio.move_on_after(seconds) as scope:
                 async with trio.open_nursery() as nursery:
-                    for entry in self.layout.nodes:
-                        if entry.node != self.me:
-                            nursery.start_soon(hear, self.peers.node(entry.node))
+                    for node in self.layout.members:
+                        if node != self.me:
+                            nursery.start_soon(hear, self.peers.node(node))
 
     def _layout_copies(self) -> list[LayoutCopy]:
         return [drive.layout for drive in self._own().values() if drive.layout is not None]
@@ -276,7 +280,8 @@ class Core:
             self.membership.wake()
 
     def _is_member(self, node: NodeId) -> bool:
-        return any(entry.node == node for entry in self.layout.nodes)
+        layout = self.layout
+        return node not in layout.excluded and any(entry.node == node for entry in layout.nodes)
 
     def _fetch_layout(self, peer: NodeId) -> None:
         """Ping a peer that has a newer layout: the answer brings it.

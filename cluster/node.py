@@ -37,11 +37,12 @@ from cluster.joining.optional import enter_if_wanted, open_member_if_reachable
 from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
-from cluster.layout.document import Layout, NodeEntry as LayoutNode
+from cluster.layout.document import EXCLUDED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node_drives import NodeDrives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.preparation import open_state_folder, prepare_drives, write_node_record
+from cluster.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.register.mutations import HeadIs
 from cluster.runtime import Runtime
 from cluster.secrets import KeyPair, read_root_key_pair
@@ -137,6 +138,8 @@ class Node:
     def set_waiting(self, error: Exception) -> None:
         """Answer clients with 503 until the cause of a failed start is gone."""
         match error:
+            case _ if self.core.excluded.is_set():
+                what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
             case SealedError():
@@ -157,6 +160,12 @@ class Node:
         if all(entry.node != self.plan.node for entry in self.layout.nodes):
             return "this node was removed from the cluster"
         return ""
+
+    async def stop_when_excluded(self) -> None:
+        """Stop serving clients once a peer says that a forced recovery has excluded this node."""
+        await self.core.excluded.wait()
+        self.set_waiting(ConfigError(EXCLUDED))
+        await trio.sleep_forever()
 
     async def ready(self) -> tuple[bool, str]:
         """Whether every set has its write quorum, and one line about what is missing. The line is public."""
@@ -240,6 +249,7 @@ async def open_node(
         start = _Start(node, state, runtime, files, options.bootstrap, admission)
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
+            "exclusion": node.stop_when_excluded,
             "drives that left": node_drives.follow_layout,
             "unequal drives": partial(log_unequal_drives, core, runtime),
         }
@@ -295,6 +305,10 @@ class _Start(msgspec.Struct, frozen=True):
         await self.runtime.offload(self._record)
         if node.member is not None and node.member.desk is None:
             node.member.open(await self.runtime.offload(self.state.read_key))
+        if node.core.excluded.is_set():
+            raise UnavailableError(EXCLUDED)
+        if warning := warn_of_two_machines(node.layout):
+            self.runtime.emit(TwoNodeCluster(warning))
         node.waits = None
 
     def _record(self) -> None:

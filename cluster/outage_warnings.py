@@ -11,7 +11,7 @@ def list_outage_warnings(core: Core, drives: Sequence[DriveStatus]) -> list[str]
     """One line for each node that is down, then one for each drive of the other nodes that is not active."""
     layout, warnings = core.layout, []
     names = node_names(layout.nodes)
-    for workers in group_workers(layout.nodes):
+    for workers in group_workers([one for one in layout.nodes if one.node not in layout.excluded]):
         down = [core.peers.node(entry.node) for entry in workers if not core.is_up(entry.node)]
         if len(down) < len(workers):
             warnings += [

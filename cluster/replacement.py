@@ -17,6 +17,7 @@ from cluster.ids import DriveId
 from cluster.known_drives import KnownDrive, find_known_drive, known_drives, most_used, roomy_spares
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.node import Node
+from cluster.recovery_advice import LAST_RESORT
 from cluster.topology.changes import PositionRef, begin_replacement, find_place, position_at
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
@@ -49,10 +50,7 @@ async def plan_replacement(
     dead = find_known_drive(drives, old, node.core.me)
     lost = node.core.describe_lost_quorum(SYSTEM)
     if lost:
-        raise UnavailableError(
-            f"{lost}. No place can be given to another drive until one of them is back: `storectl drive readmit "
-            "--all` takes in drives whose disks work again, and `storectl cluster recover` is for those that are lost"
-        )
+        raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
     if dead.place is None:
         raise ConfigError(f"{dead.name} has no place in a set: there is nothing to replace")
     if dead.status.state in ANSWERING and not force:

@@ -10,12 +10,13 @@ from functools import partial
 import msgspec
 
 from cluster.drives.drive import ANSWERING
-from cluster.errors import ConfigError
+from cluster.errors import ConfigError, UnavailableError
 from cluster.ids import DriveId, NodeId
 from cluster.known_drives import KnownDrive, find_known_drive, known_drives, roomy_spares
-from cluster.layout.document import DriveRef, Layout
+from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.names import name_of
 from cluster.node import Node
+from cluster.recovery_advice import LAST_RESORT
 from cluster.topology.changes import PositionRef, begin_move, cancel_move, find_place
 from cluster.topology.growth import FreeDrives
 from cluster.topology.members import set_node_state, uses_of
@@ -178,6 +179,8 @@ async def retire_node(node: Node, name: str, *, check_only: bool = False) -> Nod
     found = describe_node_retirement(node, name)
     if found.is_draining or found.is_empty:
         return found
+    if lost := node.core.describe_lost_quorum(SYSTEM):
+        raise UnavailableError(f"{lost}, so no node can be retired. {LAST_RESORT}")
     positions = [p for one in node.layout.sets for p in one.positions if p.node == found.node]
     free = node.core.layout_drives.free_drives()
     free.pop(found.node, None)

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus
 from cluster.drives.local.absent_drive import AbsentDrive
+from cluster.drives.local.lost_drive import LostDrive
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import RemoteNode
 from cluster.drives.succeeding_drive import SucceedingDrive
@@ -27,6 +28,7 @@ class LayoutDrives:
         self._me, self._layout, self._own, self._peer = me, layout, own, peer
         self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
         self._lists: dict[int, Sequence[Drive]] = {}
+        self._lost: set[DriveId] = set()
 
     def drives_of(self, set_id: int) -> Sequence[Drive]:
         """The drives of a set, by position; for the system set, in the order of its voters.
@@ -97,9 +99,15 @@ class LayoutDrives:
         if made_for is None or made_for[0] is not layout or made_for[1] is not own:
             self._made_for = layout, own
             self._lists.clear()
+            self._lost = {p.drive for s in layout.sets for p in s.positions if p.recovery == "lost"}
         return layout
 
     def _find(self, ref: DriveRef, set_id: int, position: int) -> Drive:
+        self._refresh()
+        drive = self._connect(ref, set_id, position)
+        return LostDrive(drive, set_id, position) if ref.drive in self._lost else drive
+
+    def _connect(self, ref: DriveRef, set_id: int, position: int) -> Drive:
         if ref.node != self._me:
             return RemoteDrive(self._peer(ref.node), ref.drive, set_id=set_id, position=position)
         drive = self._own().get(ref.drive)

@@ -18,6 +18,7 @@ from cluster.drives.rows.reference_checks import CHECKS_AT_A_TIME
 from cluster.errors import ClusterError
 from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
+from cluster.healing.undecodable import Survey
 from cluster.ids import DataId, DriveId, NodeId
 from cluster.layout.document import Layout, Position
 from cluster.layout.quorum import fewest_shards
@@ -136,6 +137,35 @@ class Completion:
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return True
         copier = Copier(self._table, place.set_id, self._settings)
+        if self._agreement.current.recovery is not None:
+            return await self._can_get_more(copier, drive, unnamed)
         request = ListDebts(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
         return not isinstance(page, DebtPage) or any(d.data_id not in unnamed for d in page.debts)
+
+    async def _can_get_more(
+        self, copier: Copier, drive: HostedDrive, unnamed: Collection[DataId]
+    ) -> bool:
+        """Whether the drive lacks a shard that can be computed. Raises ClusterError if a drive is away.
+
+        The drives that a forced recovery has given up never come back, so a body with too few shards is lost. It must
+        not keep the position incomplete: it may be locked against deletion.
+        """
+        layout, table = self._agreement.current, self._table
+        positions = layout.erasure_set(copier.set_id).positions
+        holders = {p.drive for p in positions if p.recovery != "lost"}
+        holders |= {
+            p.previous.drive for p in positions if p.previous
+        } - self._layout_drives.find_down()
+        survey = Survey(table, layout, self._layout_drives, holders)
+        after: DataId | None = _BEFORE_ALL
+        while after is not None:
+            request = ListDebts(after=after, limit=self._settings.rows, epoch=copier.epoch)
+            page = await copier.ask(drive, request)
+            if not isinstance(page, DebtPage):
+                return True
+            for debt in page.debts:
+                if debt.data_id not in unnamed and not await survey.is_lost(debt, copier.set_id):
+                    return True
+            after = page.next
+        return False

@@ -98,6 +98,10 @@ class Copier(msgspec.Struct, frozen=True):
                 return True
             unneeded = DropUnneeded(rows=[RowAt(row, was_chosen)], epoch=found.epoch)
             return isinstance(await self.ask(target, unneeded), Done)
+        if was_chosen is not None and found.ballot < was_chosen:
+            # Only drives that a forced recovery gave up had that state. A fresh ballot outranks it.
+            await self.table.confirm(healing_ref(row, self.set_id), rewrite=True)
+            return True
         return await self.install(target, found)
 
     async def decide_row(self, target: Drive, row: RowKey, ballot: Ballot) -> None:

@@ -60,7 +60,7 @@ class GrowthDriver:
             now = self._agreement.current, self._layout_drives.free_drives(), self.find_obstacle()
             if now != seen:
                 seen, since = now, trio.current_time()
-            elif len(now[0].nodes) == 1 and not any(now[1].values()):
+            elif len(now[0].nodes) == 1 and not any(now[1].values()) and now[0].recovery is None:
                 continue  # there is nothing to grow on
             elif trio.current_time() - since >= self._settings.grow_after_seconds:
                 with suppress(ClusterError):  # no quorum: the next check tries again

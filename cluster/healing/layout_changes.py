@@ -23,7 +23,7 @@ from cluster.metadata.table import Table
 from cluster.register.anti_entropy import ListMissing, MissingRows
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.changes import Evidence, PositionRef, activate, position_at
+from cluster.topology.changes import Evidence, PositionRef, activate, position_at, refill_sources
 from cluster.topology.moves import continue_move
 from cluster.topology.system_changes import finish_system_change, switch_system_set
 
@@ -46,12 +46,16 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
     found = []
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
-            if position.voting or position.node != node:
+            if position.voting or position.node != node or position.recovery == "lost":
+                continue
+            place = PositionRef(erasure_set.set_id, number)
+            if position.recovery:
+                sources, needed = refill_sources(layout, place)
+                found.append(Rebuild(place, position, tuple(sources), needed))
                 continue
             sources = [other.ref for other in erasure_set.positions if other.voting]
             if position.previous is not None:
                 sources.append(position.previous)
-            place = PositionRef(erasure_set.set_id, number)
             needed = Quorum(len(erasure_set.positions)).read
             found.append(Rebuild(place, position, tuple(sources), needed))
     return found

@@ -170,6 +170,8 @@ class ReferenceCheckWorker:
         except ClusterError:
             verdicts = [BodyVerdict.LATER] * len(bodies)
             again[BodyVerdict.LATER] = settings.reference_again_ms
+        if self._layout().is_gc_paused:  # the body stays, and is checked again
+            verdicts = [BodyVerdict.UNNAMED if v is BodyVerdict.COLLECT else v for v in verdicts]
         for body, verdict in zip(bodies, verdicts, strict=True):
             for keeper, due in body.found:
                 keeper.apply_verdict(due, verdict, again.get(verdict, 0))

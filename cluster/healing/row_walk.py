@@ -66,6 +66,8 @@ class RowWalk:
         async def work(kind: RowKind, start: RowKey | None) -> Walked:
             if kind is RowKind.CHOSEN:
                 return await compare_rows(copier, drive, start)
+            if layout.is_gc_paused:
+                return Walked()
             if kind is RowKind.TOMBSTONE:
                 return await purge(copier, layout, drive, start, after_ms=purge_after_ms)
             return await drop_closed_parts(copier, drive, start)

@@ -211,6 +211,8 @@ class Healing:
                 copier = Copier(self._table, set_id, self._settings)
                 await copy_fences(copier, drive, self._peers(set_id, drive))
                 found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
+        if self._agreement.current.is_gc_paused:
+            return
         if any(fences for _, _, fences in found):
             recorded = await recorded_buckets(self._table)
             for copier, drive, fences in found:

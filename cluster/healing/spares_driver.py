@@ -73,7 +73,9 @@ def find_gone(
 ) -> set[DriveId]:
     """The drives whose places free drives may take now, as if they were dead. Pure."""
     retired = {position.drive for position in _retired_positions(layout)}
-    gone = set()
+    gone = {
+        position.drive for position in _retired_positions(layout) if position.recovery == "lost"
+    }
     for (drive, is_faulty), seconds in absences.items():
         limit = settings.replace_faulty_seconds if is_faulty else settings.replace_away_seconds
         if drive in retired:

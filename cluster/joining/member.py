@@ -9,7 +9,7 @@ import trio
 
 from cluster.config import Config
 from cluster.core import Core
-from cluster.errors import ConfigError
+from cluster.errors import ConfigError, UnavailableError
 from cluster.ids import NodeId
 from cluster.joining.address import peer_address
 from cluster.joining.desk import Applicant, ClusterSecrets, JoinDesk
@@ -21,7 +21,8 @@ from cluster.joining.peer_identity import (
     sign_for_itself,
 )
 from cluster.joining.uses import use_token
-from cluster.layout.document import Layout
+from cluster.layout.document import SYSTEM, Layout
+from cluster.recovery_advice import LAST_RESORT
 from cluster.runtime import Runtime
 from cluster.state_folder import StateFolder
 from cluster.topology.members import add_node
@@ -69,6 +70,8 @@ class ClusterMember:
             return (
                 core.layout
             )  # it asks again: the answer was lost, or the cluster was only just formed
+        if lost := core.describe_lost_quorum(SYSTEM):
+            raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
         await use_token(core.table, applicant.token, entry.node, self._runtime.wall_ms())
         return await core.agreement.propose(core.table, partial(add_node, node=entry))
 
@@ -106,6 +109,7 @@ async def open_member(
     async with open_peer_transport(
         identity.credentials, runtime, _listen_address(config, book.address_of(core.me)),
         address_of=book.address_of, is_member=book.is_member, search=book,
+        why_refused=book.why_refused,
         settings=TransportSettings(
             prefer=config.transport,  # type: ignore[arg-type]
             sockets=Path(config.peer_sockets) if config.peer_sockets else None,

@@ -35,6 +35,11 @@ SYSTEM_SIZES = (1, 3, 5, 7)
 # Instead of a set's id: the registers of the cluster itself. As `system_set`: `system` names the drives that hold them.
 SYSTEM = -1
 _SET_ID = attrgetter("set_id")
+# What the members tell a node that a forced recovery has shut out. It must fit into the answer to a greeting.
+EXCLUDED = (
+    "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It can "
+    "only join again as a new node, with empty drives and a new state directory"
+)
 
 
 class LayoutError(ClusterError):
@@ -67,6 +72,9 @@ class Position(_Document, frozen=True):
     learner: DriveRef | None = None
     previous: DriveRef | None = None
     vote_since: int = 1  # the epoch in which the position began to vote, or ceased to
+    # After a forced recovery, until the position votes again (ADR 21). "lost": its drive was given up. "refilling": its
+    # drive counts in quorums, but may lack any row. `previous` is then only a source of shards.
+    recovery: Literal["", "lost", "refilling"] = ""
 
     @property
     def ref(self) -> DriveRef:
@@ -102,6 +110,16 @@ class ErasureSet(_Document, frozen=True):
     code: Code | None = None  # None: that of the first pool. Read it by Layout.code_of
     # False: the set holds nothing, and can be removed. Nothing is stored there before a layout says True.
     is_used: bool = True
+
+    @property
+    def lost(self) -> int:
+        """The number of positions whose drives a forced recovery has given up, and that have no new one yet."""
+        return sum(position.recovery == "lost" for position in self.positions)
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the set has the reduced quorums that follow a forced recovery."""
+        return any(position.recovery for position in self.positions)
 
 
 class Machines(dict[NodeId, str]):
@@ -140,6 +158,17 @@ class LayoutChange(_Document, frozen=True):
     text: str
 
 
+class Recovery(_Document, frozen=True):
+    """What remains in force after the last forced recovery (ADR 21)."""
+
+    epoch: int  # of the forced layout
+    floor_ms: int  # hybrid time; drives refuse all ballots up to it
+    excluded: tuple[
+        NodeId, ...
+    ]  # by this recovery or an earlier one; they never become members again
+    gc_paused: bool = True
+
+
 class Layout(_Document, frozen=True):
     """The whole layout. It is stored in a register of the system set, and as a copy on every drive."""
 
@@ -164,11 +193,30 @@ class Layout(_Document, frozen=True):
     history: tuple[LayoutChange, ...] = ()  # the last changes, oldest first
     last_removed_set: int = 0  # the highest id of a set that was removed: ids are never used again
     auto_grow: bool = True  # free drives form sets without a command
+    recovery: Recovery | None = None
+    # `system` is whatever survived of the system drives. Any row may be on only one of them, so reads ask all.
+    system_forced: bool = False
 
     @property
     def n(self) -> int:
         """Drives in a set of the first pool. Other pools may have another number: see code_of."""
         return self.k + self.m
+
+    @property
+    def excluded(self) -> tuple[NodeId, ...]:
+        """The nodes that a forced recovery has shut out. They stay in `nodes` until they are removed."""
+        return self.recovery.excluded if self.recovery is not None else ()
+
+    @property
+    def members(self) -> list[NodeId]:
+        """The nodes that may talk to each other."""
+        excluded = self.excluded
+        return [entry.node for entry in self.nodes if entry.node not in excluded]
+
+    @property
+    def is_gc_paused(self) -> bool:
+        """Whether no garbage of any kind may be removed."""
+        return self.recovery is not None and self.recovery.gc_paused
 
     @property
     def machines(self) -> Machines:
@@ -324,6 +372,7 @@ def _check_sets(layout: Layout) -> None:
             _check(1 <= position.since <= layout.epoch, f"{where}: since epoch {position.since}")
             voting = position.vote_since
             _check(1 <= voting <= layout.epoch, f"{where}: vote since epoch {voting}")
+            _check(not (position.recovery and position.voting), f"{where}: votes, and recovers")
             refs = [s for s in (position.ref, position.learner, position.previous) if s]
             taken.update(ref.drive for ref in refs)
     _check(all(len(drive) == DRIVE_ID_BYTES for drive in taken), "a drive id is not 16 bytes long")
@@ -342,7 +391,8 @@ def _check_pools(layout: Layout) -> None:
 
 def _check_system(layout: Layout) -> None:
     if layout.system_set == SYSTEM:
-        _check(len(layout.system) in SYSTEM_SIZES, f"{len(layout.system)} system drives")
+        is_allowed = len(layout.system) in SYSTEM_SIZES or (layout.system_forced and layout.system)
+        _check(bool(is_allowed), f"{len(layout.system)} system drives")
     else:
         _check(layout.find_set(layout.system_set) is not None, f"system set {layout.system_set}")
         _check(not layout.system, "the system set is both a set and a list of drives")

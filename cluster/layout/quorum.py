@@ -70,31 +70,31 @@ def fewest_shards(k: int, n: int) -> int:
     return min(durable_shards(k, n), Quorum(n).accept)
 
 
-def adaptive_data_shards(k: int, m: int, live: int) -> int | None:
+def adaptive_data_shards(k: int, m: int, live: int, lost: int = 0) -> int | None:
     """The number k' of data shards for a PUT when only `live` drives can take shards; None: refuse the PUT (503).
 
     With fewer than k+1 live drives the object is coded with k' = live - 1 of the same n. So k'+1 shards are durable,
-    and one more loss is survived (the adaptive rule).
+    and one more loss is survived (the adaptive rule). `lost`: positions that a forced recovery has given up.
     """
     n = k + m
     if live >= durable_shards(k, n):
         return k
-    if m > 0 and live >= max(2, Quorum(n).accept):
+    if m > 0 and live >= max(2, min(Quorum(n).accept, n - lost)):
         return live - 1
     return None
 
 
-def data_shards(k: int, m: int, *, live: int, full: int) -> int | None:
+def data_shards(k: int, m: int, *, live: int, full: int, lost: int = 0) -> int | None:
     """The number of data shards for a PUT when `live` drives take shards and `full` others are out of space.
 
     A drive that is away gets its shard when it returns, but a full one may never get it. So each full drive costs one
     data shard, and the other drives hold m parity shards: the body survives the loss of as many drives and machines as
     any other. None: the set cannot store it.
     """
-    adaptive = adaptive_data_shards(k, m, live)
+    adaptive = adaptive_data_shards(k, m, live, lost)
     return None if adaptive is None or full >= k else min(adaptive, k - full)
 
 
-def needed_shards(body_k: int, k: int, n: int) -> int:
+def needed_shards(body_k: int, k: int, n: int, lost: int = 0) -> int:
     """How many shards of a body with `body_k` data shards must be durable in a set whose code has k of n."""
-    return max(durable_shards(body_k, n), fewest_shards(k, n))
+    return max(durable_shards(body_k, n), min(fewest_shards(k, n), n - lost))

@@ -3,14 +3,18 @@
 While the system set changes from drives O to drives N, an accept quorum needs a majority of both (Raft's joint
 consensus, Ongaro 2014, section 4.3). This takes two epochs: reads ask O in the first, while N still learns, and N in
 the second. So the reads of each epoch meet the accepts of both.
+
+After a forced recovery a set has c < n drives, or f drives that are refilling. An accept then needs min(c, Qw) of them,
+so a chosen value is missing on fewer than Qr drives that are not refilling. A read needs min(c, Qr + f): all drives,
+or Qr that are not refilling. With c = n and f = 0 these are the usual quorums (ADR 21).
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
 from cluster.ids import DriveId
-from cluster.layout.document import SYSTEM, DriveRef, Layout
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 
 
@@ -24,21 +28,37 @@ class Voters(msgspec.Struct, frozen=True):
         """The bitmap of these drives, as the groups of the electorate use it; unknown drives are left out."""
         return sum(1 << i for i, ref in enumerate(self.refs) if ref.drive in drives)
 
+    def members_of(self, group: Group) -> list[DriveRef]:
+        """The drives of one group of the electorate."""
+        return [ref for i, ref in enumerate(self.refs) if group.members >> i & 1]
+
 
 def voters_of(layout: Layout, set_id: int) -> Voters:
     """The voters of a set, or of the system registers (SYSTEM). Raises KeyError for an unknown set."""
     if set_id == SYSTEM:
         return _system_voters(layout)
     positions = layout.erasure_set(set_id).positions
+    if layout.erasure_set(set_id).is_recovering:
+        return Voters(tuple(position.ref for position in positions), _reduced_electorate(positions))
     voters = sum(1 << i for i, position in enumerate(positions) if position.voting)
     quorum = Quorum(len(positions))
     electorate = Electorate(Group(voters, quorum.read), (Group(voters, quorum.accept),))
     return Voters(tuple(position.ref for position in positions), electorate)
 
 
+def _reduced_electorate(positions: Sequence[Position]) -> Electorate:
+    members = sum(1 << i for i, position in enumerate(positions) if position.recovery != "lost")
+    refilling = sum(position.recovery == "refilling" for position in positions)
+    count, quorum = max(1, members.bit_count()), Quorum(len(positions))  # no quorum is ever empty
+    read, accept = min(count, quorum.read + refilling), min(count, quorum.accept)
+    return Electorate(Group(members, read), (Group(members, accept),))
+
+
 def _system_voters(layout: Layout) -> Voters:
     if layout.system_set == SYSTEM:
         refs, electorate = layout.system, all_vote(len(layout.system))
+        if layout.system_forced:
+            electorate = Electorate(Group(electorate.read.members, len(refs)), electorate.accept)
     else:
         present = voters_of(layout, layout.system_set)
         refs, electorate = present.refs, present.electorate

@@ -8,7 +8,7 @@ be trusted: the peer proves who it is by its certificate.
 from collections.abc import Callable, Sequence
 
 from cluster.ids import NodeId
-from cluster.layout.document import Layout
+from cluster.layout.document import EXCLUDED, Layout
 from cluster.membership.messages import NodeAddress
 
 
@@ -24,8 +24,12 @@ class AddressBook:
         self._reported: dict[NodeId, dict[NodeId, str]] = {}  # by each peer, about the others
 
     def is_member(self, node: NodeId) -> bool:
-        """Whether the layout names the node."""
-        return self._in_layout(node) is not None
+        """Whether the layout names the node, and no forced recovery has excluded it."""
+        return self._in_layout(node) is not None and node not in self._layout().excluded
+
+    def why_refused(self, node: NodeId) -> str:
+        """What a node that is not a member is told; empty: nothing special."""
+        return EXCLUDED if node in self._layout().excluded else ""
 
     def address_of(self, node: NodeId) -> str | None:
         """Returns the address to dial first. Empty: over a unix socket alone; None: the node is not a member."""

@@ -177,7 +177,7 @@ class Membership:
         layout = self._layouts.current
         if layout.epoch == self._epoch:
             return
-        nodes = [node.node for node in layout.nodes]
+        nodes = layout.members
         now = trio.current_time()
         self._publish(self.detector.set_members(now, nodes))
         if self._epoch:  # at the start the pings stay spread

@@ -117,8 +117,8 @@ def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
     before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
     same = sum(1 << p for p in range(len(now)) if before[p].drive == now[p].drive)
     staged = part.staged & same
-    code = layout.code_of(part.set_id)
-    if staged.bit_count() < needed_shards(part.k, code.k, code.n):
+    code, lost = layout.code_of(part.set_id), begun.erasure_set(part.set_id).lost
+    if staged.bit_count() < needed_shards(part.k, code.k, code.n, lost):
         raise UnavailableError("drives were replaced while the body was stored on them")
     return replace(part, staged=staged)
 

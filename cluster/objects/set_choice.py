@@ -29,6 +29,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     k: int  # data shards of this body
     avoid: int  # positions that get no shard
     full: int  # those of them that are out of space, so that no repair will bring them one
+    lost: int = 0  # the number of positions that a forced recovery has given up
 
 
 class SetChoice:
@@ -123,10 +124,13 @@ class SetChoice:
             refusing = meter.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
             self._has_heeded, full = self._has_heeded or bool(refusing), full | refusing
         avoid |= full
-        k = data_shards(code.k, code.m, live=code.n - avoid.bit_count(), full=full.bit_count())
+        live, lost = code.n - avoid.bit_count(), self._layout.erasure_set(set_id).lost
+        k = data_shards(code.k, code.m, live=live, full=full.bit_count(), lost=lost)
         if k is None or (failed is not None and k >= failed.k):
             return None
-        return Target(set_id=set_id, drives=drives, code=code, k=k, avoid=avoid, full=full)
+        return Target(
+            set_id=set_id, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost
+        )
 
     def _free(self, set_id: int) -> int | None:
         """The bytes of objects that a set can still take; None: unknown."""

@@ -146,7 +146,8 @@ class Staging:
 
     @property
     def _needed(self) -> int:
-        return needed_shards(self._header.k, self._target.code.k, self._target.code.n)
+        target = self._target
+        return needed_shards(self._header.k, target.code.k, target.code.n, target.lost)
 
     @property
     def _can_succeed(self) -> bool:

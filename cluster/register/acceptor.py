@@ -118,6 +118,7 @@ class Acceptor:
         self._promise_floor = BALLOT_ZERO  # the highest promise that `_promises` had no room for
         self._corrupt: OrderedDict[RowKey, Ballot] = OrderedDict()  # row -> see corrupt_bound
         self.voting = True  # False: the drive is rebuilding: it accepts states, but gives no votes
+        self.is_gc_paused = False  # by the layout, after a forced recovery
 
     @property
     def fenced(self) -> Ballot:

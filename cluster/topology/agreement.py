@@ -158,7 +158,14 @@ class LayoutAgreement:
         if found is None:
             return None
         await self.adopt(found[0])
-        if decode_layout(found[0]).epoch < epoch:
+        stored, recovery = decode_layout(found[0]).epoch, self.current.recovery
+        if recovery is not None and stored < recovery.epoch:
+            # A forced layout is in force before it is in the register: the first node that can, puts it there.
+            with suppress(PreconditionError):
+                expect = (HeadIs(stamp=found[1].stamp),)
+                await table.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
+            return await self._read(table)
+        if stored < epoch:
             # The register must hold at least the layout under whose epoch it was read.
             raise LayoutConflictError(
                 f"the layout's register is behind epoch {epoch} of this node's drives"

@@ -16,6 +16,9 @@ A drive that takes over a position goes through three layouts:
 
 For 2 and 3 only drives count that *voted* then: a coordinator of an old epoch needs no answer of a rebuilding drive, so
 a rebuilding drive's epoch proves nothing.
+
+A drive that takes over a position after a forced recovery is refilling instead: it counts in the quorums at once, and
+each read asks one drive more until it is activated (cluster.layout.votes). It needs only condition 1.
 """
 
 from collections.abc import Collection, Mapping
@@ -122,11 +125,22 @@ def _check_replacement(
     if new != position_at(layout, place).learner:
         refuse_used(layout, new)
     _refuse_crowded(layout, place, new, force=force)
+    if position_at(layout, place).recovery:
+        return  # the forced recovery has accepted what the loss of this position means
+    if layout.erasure_set(place.set_id).is_recovering:
+        raise ChangeInFlightError(
+            f"set {place.set_id} still has reduced quorums after a forced recovery: first replace the drives that were "
+            "lost then, and wait until the new ones vote. If the set has lost its quorum again, the last resort is "
+            "`storectl cluster recover`"
+        )
     # The layout itself lies in the system set: without its accept quorum the new drive could never be given its vote.
     code = layout.code_of(place.set_id)
     quorum, is_system = Quorum(code.n), place.set_id == layout.system_set
     needed = quorum.accept if is_system else quorum.read
-    instead = "wait until a rebuilding drive votes, or put a drive of this set back first"
+    instead = (
+        "wait until a rebuilding drive votes, or put a drive of this set back first. If they are lost for good, the "
+        "last resort is `storectl cluster recover`"
+    )
     _require_voters(place, sum(p.voting for p in others), needed, instead)
     complete = sum(p.data_complete for p in others)
     if complete < code.k and not accept_data_loss:
@@ -138,6 +152,11 @@ def _check_replacement(
 
 def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
     epoch = layout.epoch + 1
+    if old.recovery:
+        return Position(
+            drive=new.drive, node=new.node, voting=False, data_complete=False, since=epoch,
+            previous=old.previous, vote_since=old.vote_since, recovery="refilling",
+        )  # fmt: skip
     return Position(
         drive=new.drive,
         node=new.node,
@@ -197,6 +216,10 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
     old = position_at(layout, place)
     if old.voting:
         raise WrongStepError(f"{place} votes already: only its data may be incomplete")
+    if old.recovery:
+        _require_refilled(layout, place, evidence)
+        voting = replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
+        return _with_position(layout, place, voting)
     quorum = Quorum(layout.code_of(place.set_id).n)
     sources = {p.drive for p in _others(layout, place) if p.voting}
     if old.previous is not None:
@@ -226,6 +249,35 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
             f"{quorum.accept} must: bring their nodes back, or vouch that the old drive is gone"
         )
     return _with_position(layout, place, replace(old, voting=True, vote_since=layout.epoch + 1))
+
+
+def refill_sources(layout: Layout, place: PositionRef) -> tuple[list[DriveRef], int]:
+    """The drives from which a refilling drive copies rows, and of how many it needs all rows.
+
+    These are Qr drives that vote. Where there are fewer, any row may be on only one drive, so it needs all drives.
+    """
+    others = _others(layout, place)
+    voters, needed = [p.ref for p in others if p.voting], Quorum(len(others) + 1).read
+    if len(voters) >= needed:
+        return voters, needed
+    everyone = [p.ref for p in others if p.recovery != "lost"]
+    return everyone, len(everyone)
+
+
+def _require_refilled(layout: Layout, place: PositionRef, evidence: Evidence) -> None:
+    position = position_at(layout, place)
+    if position.recovery == "lost":
+        raise WrongStepError(f"the drive at {place} is lost: replace it")
+    sources, needed = refill_sources(layout, place)
+    synced = sum(
+        ref.drive in evidence.synced.get(position.drive, ())
+        and evidence.epochs.get(ref.drive, 0) >= position.since
+        for ref in sources
+    )
+    if position.drive not in evidence.synced or synced < needed:
+        raise NotSyncedError(
+            f"{place} has the rows of {synced} other drives, and needs those of {needed}: wait for its sync"
+        )
 
 
 def complete_data(layout: Layout, place: PositionRef) -> Layout:

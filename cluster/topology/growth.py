@@ -112,12 +112,17 @@ def set_auto_grow(layout: Layout, *, is_on: bool) -> Layout:
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:
     """Finds a size at which the system set survives the loss of more machines than now; None: there is none.
 
-    `down`: drives that do not answer, and so cannot be chosen.
+    `down`: drives that do not answer, and so cannot be chosen. After a forced recovery, any regular system set is better
+    than the forced one, and three drives are better than one, even on one machine.
     """
-    best, found = _machines_to_lose(layout, layout.system_drives), None
-    for size in _SYSTEM_SIZES:
+
+    def rate(system: Sequence[DriveRef]) -> tuple[int, bool]:
+        return _machines_to_lose(layout, system), layout.recovery is None or len(system) > 1
+
+    best, found = (-1, False) if layout.system_forced else rate(layout.system_drives), None
+    for size in (1, *_SYSTEM_SIZES):
         with suppress(NotInLayoutError):
-            survives = _machines_to_lose(layout, choose_system_drives(layout, size, down))
+            survives = rate(choose_system_drives(layout, size, down))
             if survives > best:
                 best, found = survives, size
     return found

@@ -30,7 +30,20 @@ def add_to_history(old: Layout, new: Layout, at_ms: int) -> Layout:
 
 def describe_change(old: Layout, new: Layout) -> str:
     """Describes all differences between two layouts of one cluster, also if there were others in between."""
-    return "; ".join((*_of_nodes(old, new), *_of_sets(old, new), *_of_the_system_set(old, new)))
+    return "; ".join(
+        text
+        for describe in (_of_recovery, _of_nodes, _of_sets, _of_the_system_set)
+        for text in describe(old, new)
+    )
+
+
+def _of_recovery(old: Layout, new: Layout) -> Iterator[str]:
+    if new.recovery is not None and new.recovery.epoch > old.epoch:
+        yield "forced recovery"
+        names = node_names(new.nodes)
+        yield from (f"node {names[n]} was excluded" for n in new.excluded if n not in old.excluded)
+    elif old.is_gc_paused and not new.is_gc_paused:
+        yield "garbage collection was resumed"
 
 
 def _of_nodes(old: Layout, new: Layout) -> Iterator[str]:
@@ -82,6 +95,8 @@ def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
 def _of_a_position(old: Position, new: Position, node: str) -> str:
     if new.drive != old.drive:
         return f"went to drive {new.drive.hex()[:8]} of node {node}"
+    if new.recovery == "lost" and old.recovery != "lost":
+        return "has lost its drive"
     if new.learner != old.learner:
         return "is about to move" if new.learner is not None else "does not move any more"
     if new.voting != old.voting:

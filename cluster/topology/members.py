@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.erasure.profile import Profile
 from cluster.ids import DriveId, NodeId
-from cluster.layout.document import Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
+from cluster.layout.document import EXCLUDED, Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
 from cluster.layout.names import name_of
 from cluster.topology.changes import PositionRef, next_epoch, refuse_in_flight, refuse_used
 from cluster.topology.formation import divide_by_worker, form_pool
@@ -33,6 +33,8 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
 
 def add_node(layout: Layout, node: NodeEntry) -> Layout:
     """Adds a node without drives. Raises DriveInUseError for an id that is taken."""
+    if node.node in layout.excluded:
+        raise DriveInUseError(EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
         raise DriveInUseError(f"node {node.node} is a member already: remove it first")
     return next_epoch(layout, nodes=(*layout.nodes, node))

@@ -79,7 +79,7 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     """
     _refuse_another_change(layout)
     new = choose_system_drives(layout, size, avoid)
-    if set(new) == set(layout.system_drives):
+    if set(new) == set(layout.system_drives) and not layout.system_forced:
         raise WrongStepError("the system set is like that already: nothing is to be done")
     epoch = layout.epoch + 1
     hosts = [one.set_id for one in layout.sets if any(p.ref in new for p in one.positions)]
@@ -113,7 +113,7 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
     if not layout.system_next:
         raise WrongStepError("the system set is not changing: begin that first")
     old = layout.system_drives
-    quorum = Quorum(len(old))
+    needed = len(old) if layout.system_forced else Quorum(len(old)).read
     known = {ref.drive for ref in old}
     for ref in layout.system_next:
         copied = {
@@ -122,10 +122,10 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
             if evidence.epochs.get(drive, 0) >= layout.system_since
         }
         held = copied | known.intersection([ref.drive])
-        if len(held) < quorum.read:
+        if len(held) < needed:
             raise NotSyncedError(
                 f"drive {ref.drive.hex()} has the system registers of {len(held)} drives, and needs those of "
-                f"{quorum.read}: wait for its sync, or cancel the change"
+                f"{needed}: wait for its sync, or cancel the change"
             )
     _require_epoch(old, layout.system_since, evidence)
     epoch = layout.epoch + 1
@@ -136,6 +136,7 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
         system=layout.system_next,
         system_next=(),
         system_previous=old,
+        system_forced=False,
         system_since=epoch,
     )
 

@@ -14,6 +14,7 @@ import msgspec
 from cluster.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, Machines
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
+from cluster.layout.votes import voters_of
 
 
 class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,22 +84,27 @@ class _Needs:
 def _needs_of_a_set(layout: Layout, erasure_set: ErasureSet, down: Collection[DriveId]) -> _Needs:
     up = [p for p in erasure_set.positions if p.drive not in down]
     everyone = [p.ref for p in up]
-    voters = [p.ref for p in up if p.voting]
     complete = [p.ref for p in up if p.data_complete]
     code = layout.code_of(erasure_set.set_id)
-    quorum = Quorum(code.n)
-    accept = Threshold(voters, quorum.accept)
+    voters = voters_of(layout, erasure_set.set_id)
+    read, accept = (
+        _threshold(voters.members_of(group), group.needed, down)
+        for group in (voters.electorate.read, *voters.electorate.accept)
+    )
+    fewest = fewest_live_for_a_put(code.k, code.m, erasure_set.lost)
     return _Needs(
-        reads=[Threshold(voters, quorum.read), Threshold(complete, code.k)],
-        writes=[accept, Threshold(everyone, fewest_live_for_a_put(code.k, code.m))],
+        reads=[read, Threshold(complete, code.k)],
+        writes=[accept, Threshold(everyone, fewest)],
         full=[accept, Threshold(everyone, durable_shards(code.k, code.n))],
     )
 
 
-def fewest_live_for_a_put(k: int, m: int) -> int:
+def fewest_live_for_a_put(k: int, m: int, lost: int = 0) -> int:
     """The fewest live drives with which the adaptive rule still accepts a PUT."""
     n = k + m
-    return min(live for live in range(1, n + 1) if adaptive_data_shards(k, m, live) is not None)
+    return min(
+        live for live in range(1, n + 1) if adaptive_data_shards(k, m, live, lost) is not None
+    )
 
 
 def _needs_of_the_system_set(layout: Layout, down: Collection[DriveId]) -> _Needs:
@@ -108,7 +114,9 @@ def _needs_of_the_system_set(layout: Layout, down: Collection[DriveId]) -> _Need
     reads: list[Threshold] = []
     if layout.system_set == SYSTEM:
         quorum = Quorum(len(layout.system))
-        reads.append(_threshold(layout.system, quorum.read, down))
+        reads.append(
+            _threshold(layout.system, voters_of(layout, SYSTEM).electorate.read.needed, down)
+        )
         accepts.append(_threshold(layout.system, quorum.accept, down))
     return _Needs(reads=reads, writes=accepts, full=list(accepts))
 

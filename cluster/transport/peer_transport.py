@@ -82,6 +82,7 @@ class PeerTransport:
         *,
         address_of: Callable[[NodeId], str | None],
         is_member: Callable[[NodeId], bool],
+        why_refused: Callable[[NodeId], str],
         settings: TransportSettings,
         search: AddressSearch | None = None,
     ) -> None:
@@ -97,7 +98,7 @@ class PeerTransport:
         )
         self._reception = Reception(
             keyring, self._background, is_member=is_member, on_stream=self._streams_of,
-            keep=self._keep_accepted,
+            keep=self._keep_accepted, why_refused=why_refused,
         )  # fmt: skip
         self.address = (
             ""  # where peers reach this node, with the real port; empty: over unix sockets alone
@@ -286,6 +287,7 @@ async def open_peer_transport(
     *,
     address_of: Callable[[NodeId], str | None],
     is_member: Callable[[NodeId], bool],
+    why_refused: Callable[[NodeId], str] = lambda _: "",
     settings: TransportSettings | None = None,
     search: AddressSearch | None = None,
 ) -> AsyncIterator[PeerTransport]:
@@ -294,6 +296,7 @@ async def open_peer_transport(
     `address_of` gives "" for a member that is reached over a unix socket alone, as this node is without `listen`. It
     and `is_member` are called again and again: addresses change, and a removed node is refused within a second.
     `search` names further addresses for peers that do not answer; None: no others are tried.
+    `why_refused` may give a reason that a caller who is not a member is told.
     """
     settings = settings if settings is not None else TransportSettings()
     keyring = Keyring(credentials, runtime.wall_ms, settings.engine)
@@ -305,6 +308,7 @@ async def open_peer_transport(
             transport = PeerTransport(
                 keyring, nursery, runtime.emit, address_of=address_of, is_member=is_member, settings=settings,
                 search=search,
+                why_refused=why_refused,
             )  # fmt: skip
             if sockets.network is not None:
                 transport.address = join_address(*sockets.network.udp[0].address)

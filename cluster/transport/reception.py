@@ -42,12 +42,14 @@ class Reception:
         background: Background,
         *,
         is_member: Callable[[NodeId], bool],
+        why_refused: Callable[[NodeId], str],
         on_stream: Callable[[NodeId], OnStream],
         keep: Keep,
     ) -> None:
         """`keep` runs a connection until it ends; `on_stream` returns the function that gets a peer's streams."""
         self._keyring, self._background = keyring, background
         self._is_member, self._on_stream, self._keep = is_member, on_stream, keep
+        self._why_refused = why_refused
         self._greetings = self._joining = 0
         self._of_address: Counter[str] = Counter()
         self.join_handler: JoinHandler | None = None  # None: nobody may join here
@@ -171,7 +173,8 @@ class Reception:
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
         if not self._is_member(caller.node):
-            raise GreetingError(f"node {caller.node} is not in the layout")
+            why = self._why_refused(caller.node)
+            raise GreetingError(why or f"node {caller.node} is not in the layout")
 
 
 def join_address(host: str, port: int) -> str:

@@ -6,7 +6,7 @@ Worlds: see docs/simulation.md.
 import sys
 
 from tests.access import revocation
-from tests.sim import away_world, changing, cluster, growing, single_node, versions
+from tests.sim import away_world, changing, cluster, growing, recovering, single_node, versions
 from tests.sim.run import simulate
 
 
@@ -19,6 +19,7 @@ def main():
         "changing": changing.scenario,
         "growing": growing.scenario,
         "self-growing": growing.self_growing_scenario,
+        "recovering": recovering.scenario,
         "access": revocation.revocations,
         "away": away_world.scenario,
         "versions": versions.scenario,

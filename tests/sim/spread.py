@@ -41,6 +41,7 @@ class Plan:
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     limits: Limits = attrs.field(factory=Limits)
     grace_ms: int = 5_000
+    grow_after_seconds: float = math.inf
 
 
 class Spread:
@@ -123,7 +124,7 @@ class Life:
         self.died = trio.Event()
         self._scope = trio.CancelScope()
         rng, plan = world.rng, world.plan
-        healing = attrs.evolve(plan.healing, grow_after_seconds=math.inf)
+        healing = attrs.evolve(plan.healing, grow_after_seconds=plan.grow_after_seconds)
         self.runtime = SimRuntime(Random(rng.getrandbits(64)), offset_ms=rng.randint(-500, 500))
         self._transport = world.network.transport(node)
         own = {drive.drive_id: Face(drive, self.died) for drive in world.drives_on(node)}

@@ -17,6 +17,7 @@ from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
 from cluster.drives.remote.ping_pace import PingPace
 from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.layout.document import EXCLUDED
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
 from cluster.runtime import Runtime
 from cluster.supervision import run_together
@@ -58,6 +59,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
+    on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
     name_of: Callable[[NodeId], str] = str  # what messages call a node
 
 
@@ -174,6 +176,8 @@ class RemoteNode:
             self._called.set()
 
     def _set_reachable(self, *, is_up: bool, reason: str, is_refused: bool = False) -> None:
+        if EXCLUDED in reason:
+            self._me.on_excluded()
         is_new = reason != self.reason
         self.reason = reason
         if is_up is not self.is_up or (is_refused and is_new):

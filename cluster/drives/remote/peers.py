@@ -49,7 +49,7 @@ class Peers:
         self._scopes.clear()
         async with trio.open_nursery() as nursery:
             while True:
-                wanted = {entry.node for entry in self._layout().nodes} - {self._me}
+                wanted = set(self._layout().members) - {self._me}
                 for node in wanted - self._scopes.keys():
                     self._scopes[node] = trio.CancelScope()
                     nursery.start_soon(self._run_client, self.node(node), self._scopes[node])

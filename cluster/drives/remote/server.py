@@ -15,6 +15,7 @@ from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_drive_request
 from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.layout.document import EXCLUDED
 from cluster.membership.messages import HeartbeatError
 from cluster.runtime import Runtime
 from cluster.supervision import run_together
@@ -72,6 +73,7 @@ class DriveServer:
         clock: HybridClock,
         runtime: Runtime,
         is_member: Callable[[NodeId], bool] = lambda _: True,
+        is_excluded: Callable[[NodeId], bool] = lambda _: False,
         on_newer: Callable[[NodeId], None] = lambda _: None,
         on_ping: Callable[[NodeId], None] = lambda _: None,
         on_gossip: OnGossip | None = None,
@@ -83,7 +85,7 @@ class DriveServer:
         `invalidate` gets the names of changed system documents.
         """
         self._is_member, self._on_newer, self._on_gossip = is_member, on_newer, on_gossip
-        self._on_ping = on_ping
+        self._on_ping, self._is_excluded = on_ping, is_excluded
         self.invalidate = invalidate
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
@@ -155,6 +157,10 @@ class DriveServer:
 
     def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
         """Why a call is not served; None: it is."""
+        if self._is_excluded(
+            peer
+        ):  # first, so that neither its clock nor its layout has any effect
+            return CallRefused(Refusal.STRANGER, EXCLUDED)
         header, now = message.header, self._runtime.wall_ms()
         refused = refuse_header(header, cluster=self._cluster, wall_ms=now)
         if header.cluster == self._cluster:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from cluster.clock import floor_at
 from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.ids import DriveId
@@ -59,6 +60,9 @@ def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
         layout = decode_layout(data)
     except LayoutError:
         return False  # until its node sends the layout again
+    acceptor.is_gc_paused = layout.is_gc_paused
+    if layout.recovery is not None:  # the promises of the lost drives are unknown
+        acceptor.boot_floor = max(acceptor.boot_floor, floor_at(layout.recovery.floor_ms))
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
             refs = (position.ref, position.learner, position.previous)
@@ -66,7 +70,8 @@ def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
                 acceptor.set_id, acceptor.position = erasure_set.set_id, number
                 # The drive that had the place before is asked for its rows by the one that takes them over.
                 is_former = position.previous is not None and position.previous.drive == drive
-                acceptor.voting = is_former or (position.drive == drive and position.voting)
+                counts = position.voting or position.recovery == "refilling"
+                acceptor.voting = is_former or (position.drive == drive and counts)
                 return True
     return False
 

@@ -95,6 +95,11 @@ class Registers:
         """See HostedDrive."""
         return self.rows.hints.is_empty and not self.rows.missing and not self.rows.undecided
 
+    @property
+    def is_gc_paused(self) -> bool:
+        """Whether the drive's layout forbids the removal of garbage."""
+        return self._acceptor.is_gc_paused
+
     def handle(self, request: Request, reply: ReplyTo) -> None:
         """Decide one message and answer it, now or when what the answer shows is durable."""
         if self._commits.is_full or self._reads.is_full:
@@ -124,7 +129,7 @@ class Registers:
         True: there may be more to drop. Raises DriveError.
         """
         self.rows.chosen_flags.write()
-        is_more = await self._deleted_buckets.sweep()
+        is_more = not self.is_gc_paused and await self._deleted_buckets.sweep()
         await self._comparison.find_undecided()
         return is_more
 

@@ -136,6 +136,8 @@ class ShardRows:
         raises.
         """
         is_more = await self._registers.sweep()
+        if self._registers.is_gc_paused:
+            return None
         now = self._now_ms() + early_ms
         found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
         if found:

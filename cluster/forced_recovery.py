@@ -1,0 +1,69 @@
+"""Carries out a forced recovery on a surviving node: finds the survivors, and puts the forced layout in force.
+
+There is one step that changes anything: the node adopts the forced layout. From there it spreads like any other
+layout, and the first node that reads the layout's register stores it there. So an interrupted recovery has either not
+begun, or finishes by itself.
+"""
+
+import trio
+
+from cluster.core import Core, ask_status
+from cluster.drives.drive import ANSWERING, DriveStatus
+from cluster.errors import ConfigError, UnavailableError
+from cluster.ids import DriveId
+from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
+from cluster.topology.forced_recovery import ForcedRecovery, Survivors, plan_recovery
+
+_STORE_SECONDS = 20.0  # for the survivors to adopt the forced layout, and to store it
+_RETRY_SECONDS = 0.2
+
+
+async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, DriveStatus]]:
+    """Asks all drives for their status, and plans the recovery. Changes nothing.
+
+    Raises ConfigError on a node that was excluded, and what `plan_recovery` raises.
+    """
+    if core.excluded.is_set():
+        raise ConfigError(EXCLUDED)
+    layout, statuses = core.layout, dict[DriveId, DriveStatus]()
+
+    async def ask(ref: DriveRef) -> None:
+        statuses[ref.drive] = await ask_status(core.layout_drives.drive(ref))
+
+    async with trio.open_nursery() as nursery:
+        for ref in layout.all_drives():
+            nursery.start_soon(ask, ref)
+    nodes = frozenset(n for n in layout.members if n == core.me or core.peers.node(n).is_up)
+    reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
+    survivors = Survivors(
+        nodes=nodes, drives=frozenset(d for d in reachable if statuses[d].state in ANSWERING)
+    )
+    # The clock has merged those of all survivors, and these are past all ballots on their drives.
+    return plan_recovery(layout, survivors, core.clock.tick().hlc), statuses
+
+
+async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
+    """Puts the forced layout in force, and waits until the survivors have stored it.
+
+    Raises UnavailableError if that takes too long; the recovery then goes on by itself.
+    """
+    await core.agreement.adopt(encode_layout(planned.layout))
+    await finish_recovery(core)
+
+
+async def finish_recovery(core: Core) -> None:
+    """Waits until the layout's register holds the forced layout, or a later one. Raises UnavailableError."""
+    problem = "the drives do not answer"
+    with trio.move_on_after(_STORE_SECONDS):
+        while True:
+            try:
+                await core.agreement.refresh(core.table)
+            except UnavailableError as error:
+                problem = str(error)
+                await trio.sleep(_RETRY_SECONDS)
+            else:
+                return
+    raise UnavailableError(
+        f"the forced layout is in force on this node, but the survivors have not stored it yet ({problem}). "
+        "Run `storectl cluster recover` again"
+    )

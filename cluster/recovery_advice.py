@@ -1,0 +1,61 @@
+"""Words what operators are told before and after a forced recovery, in errors, the log and the status. Pure."""
+
+import msgspec
+
+from cluster.layout.document import Layout
+from cluster.layout.names import group_workers, node_names
+from cluster.topology.tolerance import tolerates
+
+LAST_RESORT = (
+    "Bring the missing nodes or drives back (`storectl drive readmit --all` takes in drives whose disks work again). "
+    "If they are lost for good, the last resort is a forced recovery: `storectl cluster recover`"
+)
+
+
+class TwoNodeCluster(msgspec.Struct, frozen=True):
+    """Event: a node has started in a cluster that cannot take writes without either of its two machines."""
+
+    warning: str
+
+
+def list_recovery_warnings(layout: Layout, lost_quorum: str) -> list[str]:
+    """The warnings of the status. `lost_quorum` describes a set that has lost its quorum, if there is one."""
+    first = f"{lost_quorum}. {LAST_RESORT}" if lost_quorum else warn_of_two_machines(layout)
+    return [text for text in (first, *list_remaining_steps(layout)) if text]
+
+
+def warn_of_two_machines(layout: Layout) -> str:
+    """The warning for a cluster that stops taking writes when one of its two machines is down; empty for others."""
+    machines = layout.machines
+    if len({machines[node] for node in layout.members}) != 2 or tolerates(layout).write_nodes > 0:
+        return ""
+    return (
+        "the cluster has only two nodes, and writes need a majority of the drives: while one node is down, the other "
+        "cannot take writes or replace it. If a node is lost for good, only a forced recovery (`storectl cluster "
+        "recover`) helps. Use three or more nodes to avoid this"
+    )
+
+
+def list_remaining_steps(layout: Layout) -> list[str]:
+    """What the operator still has to do after a forced recovery, in that order."""
+    names, excluded = node_names(layout.nodes), layout.excluded
+    lost = [p for one in layout.sets for p in one.positions if p.recovery == "lost"]
+    used = {ref.node for ref in layout.all_drives()}
+    steps = []
+    if count := sum(position.node not in excluded for position in lost):
+        steps.append(
+            f"{count} {'position has' if count == 1 else 'positions have'} no drive since a forced recovery: put in "
+            "empty disks, and run `storectl drive replace` on their nodes"
+        )
+    for workers in group_workers([entry for entry in layout.nodes if entry.node in excluded]):
+        name = names[workers[0].node]
+        todo = f"run `storectl node remove {name}`"
+        if any(entry.node in used for entry in workers):
+            todo = f"let a new node join, run `storectl node retire {name}`, and then {todo}"
+        steps.append(f"node {name} was excluded by a forced recovery: {todo}")
+    if layout.is_gc_paused:
+        steps.append(
+            "garbage collection is paused since a forced recovery, so deletions free no space: when you have checked "
+            "the data, run `storectl cluster resume-gc`"
+        )
+    return steps

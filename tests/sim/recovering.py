@@ -1,0 +1,242 @@
+"""A cluster loses its quorum for good, an operator forces a recovery, and new drives restore the redundancy."""
+
+import itertools
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.erasure.profile import Profile
+from cluster.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.forced_recovery import force_recovery, prepare_recovery
+from cluster.healing.settings import span_of
+from cluster.healing.undecodable import Survey
+from cluster.ids import NodeId
+from cluster.layout.document import DriveRef, NodeEntry
+from cluster.layout.quorum import Quorum
+from cluster.register.keys import object_key
+from cluster.topology.changes import PositionRef, begin_replacement
+from cluster.topology.forced_recovery import Risk
+from cluster.topology.members import add_node
+from cluster.topology.system_changes import begin_system_change
+from tests.objects.local_store import read_all
+from tests.sim.checkers import ViolationError
+from tests.sim.content import content, put_request, value_of
+from tests.sim.spread import Plan, Spread
+
+KEYS = [b"key%d" % number for number in range(8)]
+SIZES = (100, 100, 20_000)
+NEW_NODE = NodeId(99)
+
+
+class Recovering(Spread):
+    """`possible` has the values that a read of each key may return; None stands for a deletion."""
+
+    def __init__(self, rng, nursery, plan, say):
+        self.new_drives = []
+        super().__init__(rng, nursery, attrs.evolve(plan, grow_after_seconds=2.0), say)
+        self.possible = {key: {None} for key in KEYS}
+        self.written = {key: set() for key in KEYS}  # at any time
+        self.undecodable = set()
+        self._numbers = itertools.count()
+
+    def drives_on(self, node):
+        return self.new_drives if node == NEW_NODE else super().drives_on(node)
+
+    @property
+    def living(self):
+        return [life for life in self.lives.values() if not life.died.is_set()]
+
+    @property
+    def core(self):
+        """That of the node at which the operator works."""
+        return self.living[0].core
+
+    async def open(self):
+        await self.settle()
+        core = self.core
+        await core.table.write_document(b"layout", core.agreement.encoded)
+        self.bucket = await core.store.create_bucket("bucket", "root", b"")
+
+    async def propose(self, change):
+        with trio.fail_after(60):
+            while True:
+                with suppress(UnavailableError):
+                    return await self.core.agreement.propose(self.core.table, change)
+                await trio.sleep(0.5)
+
+    # -- clients
+
+    async def write(self, key, *, sizes=SIZES, life=None):
+        """Puts or deletes a key. Returns whether that was acknowledged."""
+        store = (life or self.rng.choice(self.living)).store
+        value = None if self.rng.random() < 0.2 else (next(self._numbers), self.rng.choice(sizes))
+        self.possible[key].add(value)
+        self.written[key].add(value)
+        with suppress(UnavailableError):
+            if value is None:
+                await store.delete(self.bucket, key)
+            else:
+                await store.put(self.bucket, key, put_request(value, self.rng))
+            self.possible[key] = {value}
+            self.undecodable.discard(key)
+            return True
+        return False
+
+    async def check(self, key, life=None):
+        """Reads a key. Raises ViolationError, and UnavailableError unless the key was listed as undecodable."""
+        store = (life or self.rng.choice(self.living)).store
+        try:
+            value = value_of((await store.get(self.bucket, key)).version.validator)
+        except NotFoundError:
+            value = None
+        if value not in self.possible[key]:
+            raise ViolationError(f"{key} was undone: it is {value}, not {self.possible[key]}")
+        self.possible[key] = {value}
+        try:
+            data = value and await read_all(store, self.bucket, key)
+        except ClusterError:
+            if key not in self.undecodable:
+                raise
+        else:
+            assert data == (value and content(value))
+            assert key not in self.undecodable
+
+    async def check_all(self):
+        for key, life in itertools.product(KEYS, self.living):
+            await self.check(key, life)
+
+    async def keep_using(self):
+        while True:
+            key = self.rng.choice(KEYS[2:])  # the first ones are never written again
+            with suppress(UnavailableError):
+                await self.rng.choice([self.write, self.check])(key)
+            await trio.sleep(self.rng.choice([0.01, 0.3]))
+
+    # -- the operator
+
+    async def recover(self):
+        """Forces the recovery, and believes what it says. Returns the worst risk."""
+        core = self.core
+        planned, _ = await prepare_recovery(core)
+        survey = Survey(core.table, core.layout, core.layout_drives, planned.survivors.drives)
+        assert list((await survey.bucket_names()).values()) == ["bucket"]
+        for one in core.layout.sets:
+            found, following = await survey.check_page(one.set_id, span_of(one.set_id)[0])
+            assert following is None
+            self.undecodable |= {object_key(lost.owner) for lost in found}
+        await force_recovery(core, planned)
+        return max(planned.risks.values(), key=list(Risk).index)
+
+    async def replace_lost_drives(self):
+        """A new node joins, and its drives take all lost positions. Waits until the layout is whole."""
+        places = [
+            PositionRef(one.set_id, number)
+            for one in self.core.layout.sets
+            for number, position in enumerate(one.positions)
+            if position.recovery == "lost"
+        ]
+        self.new_drives = [self._drive(4 + place.set_id, place.position) for place in places]
+        self.layout = await self.propose(partial(add_node, node=NodeEntry(NEW_NODE, "new")))
+        self.start(NEW_NODE)
+        for place, drive in zip(places, self.new_drives, strict=True):
+            new = DriveRef(drive.drive_id, NEW_NODE)
+            await self.propose(partial(begin_replacement, place=place, new=new, force=True))
+            await trio.sleep(self.rng.choice([0, 0, 0.1, 3]))
+        with trio.fail_after(120):
+            while not _is_whole(self.core.layout):
+                await trio.sleep(0.5)
+
+
+def _is_whole(layout):
+    positions = [position for one in layout.sets for position in one.positions]
+    is_moving = layout.system_forced or layout.system_next or layout.system_previous
+    return not is_moving and all(p.voting and p.data_complete for p in positions)
+
+
+@attrs.frozen
+class Disaster:
+    """These nodes and drives of set 0 are lost for good."""
+
+    plan: Plan
+    nodes: tuple[int, ...] = ()
+    positions: tuple[int, ...] = ()
+    system_moves: bool = False  # to one drive of a lost node, at the moment of the loss
+    risk: Risk = Risk.NONE
+
+
+DISASTERS = {
+    "one of two nodes": Disaster(Plan(profile=Profile(3, 3), nodes=2), nodes=(2,)),
+    "three of six drives": Disaster(Plan(nodes=1), positions=(3, 4, 5)),
+    "three of six nodes, two sets": Disaster(Plan(nodes=6, sets=2), nodes=(4, 5, 6)),
+    "one side of a mirror": Disaster(Plan(profile=Profile(1, 1), nodes=2), nodes=(2,)),
+    "two of three nodes": Disaster(Plan(), nodes=(2, 3), risk=Risk.WRITES),
+    "the next system drive": Disaster(Plan(), nodes=(3,), system_moves=True),
+}
+
+
+async def strike(world, disaster):
+    """The last writes miss as many survivors as a quorum allows, and then the loss follows at once."""
+    rng, n = world.rng, disaster.plan.profile.n
+    for key in KEYS:
+        assert await world.write(key)
+    await trio.sleep(1)
+    behind = [drive for drives in world.bare for drive in drives[: Quorum(n).read - 1]]
+    for drive in behind:
+        drive.faults.hung = True
+    for key in rng.sample(KEYS, 6):
+        await world.write(key, sizes=(100,))
+    if disaster.system_moves:
+        others = [
+            d.drive_id for d in world.bare[0] if world.node_of(d.drive_id) not in disaster.nodes
+        ]
+        await world.propose(partial(begin_system_change, size=1, avoid=others))
+    for node in disaster.nodes:
+        world.crash(node)
+    for position in disaster.positions:
+        world.bare[0][position].fail("dead")
+    await trio.sleep(2)
+    for drive in behind:
+        drive.faults.hung = False
+
+
+async def scenario(rng, trace, disaster=None):
+    """One seed: whatever the recovery promises holds, through it and through the refilling of the set."""
+    disaster = disaster or DISASTERS[rng.choice(sorted(DISASTERS))]
+    async with trio.open_nursery() as nursery:
+        world = Recovering(rng, nursery, disaster.plan, trace.say)
+        await world.open()
+        await strike(world, disaster)
+        assert world.core.describe_lost_quorum()
+        risk = await world.recover()
+        if risk is Risk.WRITES:
+            world.possible = {key: {None, *world.written[key]} for key in KEYS}
+        assert risk is disaster.risk or disaster.system_moves
+        await world.check_all()
+        assert await world.write(
+            KEYS[-1], sizes=(100,) if disaster.plan.profile.n == 2 else (20_000,)
+        )
+        if rng.random() < 0.5:
+            restarted = rng.choice(world.living).node
+            world.crash(restarted)
+            world.start(restarted)
+            await trio.sleep(2)
+        async with trio.open_nursery() as clients:
+            clients.start_soon(world.keep_using)
+            await world.replace_lost_drives()
+            await trio.sleep(3)
+            clients.cancel_scope.cancel()
+        await trio.sleep(10)
+        await world.check_all()
+        # The redundancy is back: as many of the survivors may die as a write quorum allows.
+        for drives in world.bare:
+            for drive in drives[: Quorum(len(drives)).read - 1]:
+                if (
+                    DriveRef(drive.drive_id, world.node_of(drive.drive_id))
+                    not in world.core.layout.system
+                ):
+                    drive.fail("dead")
+        await trio.sleep(2)
+        await world.check_all()
+        nursery.cancel_scope.cancel()

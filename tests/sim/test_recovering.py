@@ -1,0 +1,170 @@
+"""Forced recovery: what it promises, the old members that come back, and the pause of garbage collection."""
+
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from cluster import forced_recovery
+from cluster.erasure.profile import Profile
+from cluster.healing.settings import HealingSettings
+from cluster.layout import votes
+from cluster.layout.document import encode_layout
+from cluster.layout.quorum import Electorate, Group
+from cluster.register.age_rule import Limits
+from cluster.topology.forced_recovery import resume_gc
+from cluster.topology.members import change_node
+from tests.sim.checkers import ViolationError
+from tests.sim.content import put_request
+from tests.sim.recovering import DISASTERS, KEYS, Recovering, scenario
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation, sweep
+from tests.sim.spread import Plan
+
+pytestmark = pytest.mark.sim
+
+
+@pytest.mark.parametrize("name", DISASTERS)
+def test_what_a_recovery_promises_holds(name):
+    simulate(partial(scenario, disaster=DISASTERS[name]), seed=1)
+
+
+@pytest.mark.long
+def test_what_a_recovery_promises_holds_with_many_seeds():
+    sweep(scenario, range(200), "recovering")
+
+
+def test_a_majority_of_the_survivors_is_no_read_quorum(monkeypatch):
+    usual = votes._reduced_electorate
+
+    def majorities(positions):
+        members = usual(positions).read.members
+        majority = Group(members, members.bit_count() // 2 + 1)
+        return Electorate(majority, (majority,))
+
+    monkeypatch.setattr(votes, "_reduced_electorate", majorities)
+    disaster = DISASTERS["one of two nodes"]
+    find_violation(partial(scenario, disaster=disaster), range(5), "was undone")
+
+
+@asynccontextmanager
+async def filled_world(rng, trace, plan):
+    async with trio.open_nursery() as nursery:
+        world = Recovering(rng, nursery, plan, trace.say)
+        await world.open()
+        for key in KEYS:
+            assert await world.write(key, sizes=(100,))
+        await trio.sleep(1)
+        yield world
+        nursery.cancel_scope.cancel()
+
+
+async def old_members_return(rng, trace):
+    """Two of three nodes were only cut off. They keep their quorum, write, change the layout, and come back."""
+    async with filled_world(rng, trace, Plan()) as world:
+        survivor, *old = world.living
+        world.cut_off(survivor.node)
+        await trio.sleep(3)
+        await world.recover()
+        forced = survivor.core.layout
+        for number, key in enumerate(KEYS):
+            assert await world.write(key, sizes=(100,), life=survivor)
+            await old[0].store.put(world.bucket, key, put_request((1000 + number, 100), rng))
+        for name in "abc":
+            change = partial(change_node, node=old[0].node, name=name)
+            await old[0].core.agreement.propose(old[0].core.table, change)
+        world.network.heal()
+        for _ in range(2):
+            await trio.sleep(10)
+            if survivor.core.layout != forced:
+                raise ViolationError("the old members have changed the layout")
+            for key in KEYS:
+                await world.check(key, survivor)
+            world.crash(survivor.node)
+            survivor = world.start(survivor.node)
+        assert all(life.core.excluded.is_set() for life in old)
+        assert not survivor.core.excluded.is_set()
+
+
+def test_old_members_that_return_change_nothing(monkeypatch):
+    simulate(old_members_return, seed=1)
+    usual = forced_recovery.plan_recovery
+
+    def next_epoch_and_no_exclusion(layout, survivors, now_ms):
+        planned, epoch = usual(layout, survivors, now_ms), layout.epoch + 1
+        positions = tuple(replace(p, vote_since=1) for p in planned.layout.sets[0].positions)
+        forced = replace(
+            planned.layout, epoch=epoch, sets=(replace(layout.sets[0], positions=positions),),
+            recovery=replace(planned.layout.recovery, epoch=epoch, excluded=()),
+        )  # fmt: skip
+        return replace(planned, layout=forced)
+
+    monkeypatch.setattr(forced_recovery, "plan_recovery", next_epoch_and_no_exclusion)
+    find_violation(old_members_return, [1], "the old members have changed the layout")
+
+
+async def interrupted(rng, trace):
+    """The operator's node dies when it has just stored the forced layout on its drives."""
+    async with filled_world(rng, trace, Plan(nodes=6)) as world:
+        for node in (4, 5, 6):
+            world.crash(node)
+        await trio.sleep(3)
+        planned, _ = await forced_recovery.prepare_recovery(world.core)
+        world.cut_off(1)
+        await world.core.agreement.adopt(encode_layout(planned.layout))
+        world.crash(1)
+        world.network.heal()
+        world.start(1)
+        await trio.sleep(40)
+        stored, _ = await world.core.table.read_document(b"layout")
+        assert stored == encode_layout(planned.layout)
+        await world.check_all()
+        assert await world.write(KEYS[0])
+
+
+def test_an_interrupted_recovery_finishes_by_itself():
+    simulate(interrupted, seed=1)
+
+
+async def garbage_waits(rng, trace):
+    """Replaced and orphaned shards, tombstones, and the rows and fence of a deleted bucket all stay."""
+    limits = Limits(op_ttl_ms=5_000, max_put_ms=5_000)
+    healing = HealingSettings(
+        limits=limits, purge_margin_ms=1_000, cleanup_seconds=1.0, gone_buckets_seconds=5.0,
+        reference_later_ms=5_000,
+    )  # fmt: skip
+    plan = Plan(profile=Profile(3, 3), nodes=2, limits=limits, healing=healing)
+    async with filled_world(rng, trace, plan) as world:
+        store, drive = world.core.store, world.bare[0][0]
+        world.crash(2)
+        await trio.sleep(3)
+        await world.recover()
+        await world.replace_lost_drives()
+
+        async def collect():
+            for _ in range(30):
+                await trio.sleep(2)
+                for one in (*world.drives_on(1), *world.new_drives):
+                    await one.collect()
+            index = drive.disk.index
+            return len(drive.disk.shards), index.count("head"), len(index.control().dead)
+
+        doomed = await store.create_bucket("doomed", "root", b"")
+        for bucket in (world.bucket, doomed):
+            await store.put(bucket, b"garbage", put_request((1000, 20_000), rng))
+            await store.delete(bucket, b"garbage")
+        await store.delete_bucket(doomed)
+        rows = drive.disk.index.count("head")
+        world.crash(1)
+        world.start(1)
+        assert await collect() == (2, rows, 1)
+        await world.propose(resume_gc)
+        shards, rows_left, dead = await collect()
+        assert (shards, dead) == (0, 0)
+        assert rows_left <= rows - 2
+
+
+def test_no_garbage_is_collected_until_the_operator_resumes_it():
+    simulate(garbage_waits, seed=1)
