@@ -146,7 +146,7 @@ class Recovering(Spread):
             await trio.sleep(self.rng.choice([0, 0, 0.1, 3]))
         with trio.fail_after(120):
             while not _is_whole(self.core.layout):
-                await trio.sleep(0.5)
+                await self.core.agreement.wait_changed()
 
 
 def _is_whole(layout):
@@ -169,11 +169,22 @@ class Disaster:
 DISASTERS = {
     "one of two nodes": Disaster(Plan(profile=Profile(3, 3), nodes=2), nodes=(2,)),
     "three of six drives": Disaster(Plan(nodes=1), positions=(3, 4, 5)),
-    "three of six nodes, two sets": Disaster(Plan(nodes=6, sets=2), nodes=(4, 5, 6)),
+    "two of four nodes, two sets": Disaster(
+        Plan(profile=Profile(2, 2), nodes=4, sets=2), nodes=(3, 4)
+    ),
     "one side of a mirror": Disaster(Plan(profile=Profile(1, 1), nodes=2), nodes=(2,)),
     "two of three nodes": Disaster(Plan(), nodes=(2, 3), risk=Risk.WRITES),
     "the next system drive": Disaster(Plan(), nodes=(3,), system_moves=True),
 }
+
+
+def _survivors(world, disaster, drives):
+    return [
+        drive
+        for position, drive in enumerate(drives)
+        if position not in disaster.positions
+        and world.node_of(drive.drive_id) not in disaster.nodes
+    ]
 
 
 async def strike(world, disaster):
@@ -182,7 +193,11 @@ async def strike(world, disaster):
     for key in KEYS:
         assert await world.write(key)
     await trio.sleep(1)
-    behind = [drive for drives in world.bare for drive in drives[: Quorum(n).read - 1]]
+    behind = [
+        drive
+        for drives in world.bare
+        for drive in _survivors(world, disaster, drives)[: Quorum(n).read - 1]
+    ]
     for drive in behind:
         drive.faults.hung = True
     for key in rng.sample(KEYS, 6):
@@ -227,11 +242,11 @@ async def scenario(rng, trace, disaster=None):
             await world.replace_lost_drives()
             await trio.sleep(3)
             clients.cancel_scope.cancel()
-        await trio.sleep(10)
+        await trio.sleep(5)
         await world.check_all()
         # The redundancy is back: as many of the survivors may die as a write quorum allows.
         for drives in world.bare:
-            for drive in drives[: Quorum(len(drives)).read - 1]:
+            for drive in _survivors(world, disaster, drives)[: Quorum(len(drives)).read - 1]:
                 if (
                     DriveRef(drive.drive_id, world.node_of(drive.drive_id))
                     not in world.core.layout.system

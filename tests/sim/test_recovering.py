@@ -107,8 +107,8 @@ def test_old_members_that_return_change_nothing(monkeypatch):
 
 async def interrupted(rng, trace):
     """The operator's node dies when it has just stored the forced layout on its drives."""
-    async with filled_world(rng, trace, Plan(nodes=6)) as world:
-        for node in (4, 5, 6):
+    async with filled_world(rng, trace, Plan(profile=Profile(2, 2), nodes=4)) as world:
+        for node in (3, 4):
             world.crash(node)
         await trio.sleep(3)
         planned, _ = await forced_recovery.prepare_recovery(world.core)
@@ -149,14 +149,15 @@ async def garbage_waits(rng, trace):
                 for one in (*world.drives_on(1), *world.new_drives):
                     await one.collect()
             index = drive.disk.index
-            return len(drive.disk.shards), index.count("head"), len(index.control().dead)
+            return len(drive.disk.shards), len(index.rows), len(index.control().dead)
 
         doomed = await store.create_bucket("doomed", "root", b"")
         for bucket in (world.bucket, doomed):
             await store.put(bucket, b"garbage", put_request((1000, 20_000), rng))
             await store.delete(bucket, b"garbage")
         await store.delete_bucket(doomed)
-        rows = drive.disk.index.count("head")
+        await trio.sleep(1)
+        rows = len(drive.disk.index.rows)
         world.crash(1)
         world.start(1)
         assert await collect() == (2, rows, 1)
