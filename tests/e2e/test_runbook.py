@@ -12,7 +12,7 @@ import pytest
 from cli import exits
 from tests.e2e.client import Client
 from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, running_cluster
-from tests.e2e.node import NodeProcess, lose_folder
+from tests.e2e.node import NodeProcess, lose_folder, running_node
 from tests.e2e.runbook import TESTED, Runbook, entry, read_entries
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -21,6 +21,8 @@ BACK_UP = "Before anything happens: make the backup"
 NEW_MACHINES = "The machines are lost, and the drives are not"
 SALVAGE = "The store cannot be started: copy the objects out"
 NEW_DISKS = "All disks of one node were replaced"
+LOST_NODE = "One of two nodes is lost for good"
+LOST_DRIVES = "More drives are lost than the code has parity"
 
 ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
 OBJECTS = {
@@ -123,3 +125,84 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
         assert f"storectl node retire {former}" in third.log.read_text()
         cluster.nodes[1].kill()  # from now on every read needs the new disks
         verify(cluster.client(2))
+
+
+def put(cluster: ClusterOfProcesses, number: int, path: str, body: bytes) -> int:
+    with contextlib.closing(cluster.client(number)) as client:
+        return client.ask("PUT", path, body)[0]
+
+
+def warnings_of(node: NodeProcess) -> str:
+    return "\n".join(json.loads(node.storectl("cluster", "status", "--json").stdout)["warnings"])
+
+
+@entry(LOST_NODE)
+def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
+    with running_cluster(tmp_path, nodes=2, drives=3, erasure="3+3") as cluster:
+        first, second = cluster.nodes
+        fill(cluster)
+        first.wait_logged("TwoNodeCluster")
+        assert "only two nodes" in warnings_of(first)
+        assert first.storectl("cluster", "recover", "--dry-run").returncode == exits.CONFIG
+        (name,) = (row["name"] for row in ask(first, "node", "list") if not row["is_asked"])
+        second.kill()
+        first.wait_logged("is_up=False")
+        assert "storectl cluster recover" in warnings_of(first)
+        assert "storectl cluster recover" in first.storectl("node", "retire", name).stderr
+        assert first.storectl("cluster", "recover").returncode == exits.USAGE  # nobody confirms
+
+        cluster.nodes.append(NodeProcess(tmp_path / "node2", 3, first.access_key, first.secret_key))
+        for number in (1, 2, 3):
+            cluster.nodes[2].drive(number).mkdir(parents=True)
+        runbook = Runbook(cluster, tmp_path / "usb", names={"store2": name})
+        dry_run, recover, *replace, resume = read_entries()[LOST_NODE]
+        assert "No acknowledged write or deletion is undone" in runbook.run_command(dry_run)
+        assert put(cluster, 0, "/data/new", bytes(100_000)) == 503
+        assert f"storectl node retire {name}" in runbook.run_command(recover)
+        assert "already" in runbook.run_command(recover)
+        assert put(cluster, 0, "/data/new", bytes(100_000)) == 200
+        for command in replace:
+            runbook.run_command(command)
+
+        first.kill()
+        second.start()  # the exclusion outlasts a restart, and the removal of the node
+        first.start()
+        second.wait_logged("was excluded by a forced recovery")
+        with contextlib.closing(cluster.client(1)) as client:
+            assert client.ask("GET", "/data/plain100")[0] == 503
+        cluster.wait_ready(0, 2)
+        assert "storectl cluster resume-gc" in warnings_of(first)
+        runbook.run_command(resume)
+        assert "resume-gc" not in warnings_of(first)
+        first.kill()  # from now on every read needs the new node's drives
+        verify(cluster.client(2))
+
+
+@entry(LOST_DRIVES)
+def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
+    with running_node(tmp_path, arguments=("--workers=2",)) as node:
+        cluster = ClusterOfProcesses([node], [])
+        fill(cluster)
+        node.kill()
+        for number in (1, 3, 5):
+            lose_folder(node.drive(number))
+            node.drive(number).mkdir()
+        node.start()
+        refusal = node.storectl("drive", "replace", "--yes")
+        assert "storectl cluster recover" in refusal.stderr
+
+        Runbook(cluster, tmp_path / "usb").run(LOST_DRIVES)
+        report = json.loads((tmp_path / "usb/recovery.json").read_text())
+        lost = {f"/{row['bucket']}/{row['key']}" for row in report["undecodable"]}
+        assert lost == {path for path, (body, _) in OBJECTS.items() if len(body) > 4096}
+        assert {one["may_undo"] for one in report["sets"]} == {"none"}
+        assert all(row["is_complete"] for row in ask(node, "drive", "list"))
+        with contextlib.closing(cluster.client(0)) as client:
+            for path in lost:
+                assert client.ask("GET", path)[0] == 503
+                assert client.ask("PUT", path, OBJECTS[path][0])[0] == 200
+        for path in lost:
+            node.wait_for_shards(path)
+        for number in (2, 4):
+            lose_folder(node.drive(number))
+        verify(cluster.client(0))

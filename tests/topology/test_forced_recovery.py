@@ -1,0 +1,166 @@
+"""The forced layout: when it is refused, what it admits to risk, and that its quorums find what survived."""
+
+from itertools import combinations
+
+import pytest
+from hypothesis import given, strategies as st
+from msgspec.structs import replace
+
+from cluster.ids import NodeId
+from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
+from cluster.layout.votes import voters_of
+from cluster.topology.changes import (
+    Evidence,
+    PositionRef,
+    activate,
+    begin_move,
+    begin_replacement,
+    refill_sources,
+    switch_move,
+)
+from cluster.topology.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
+from cluster.topology.growth import find_system_size
+from cluster.topology.members import add_node
+from cluster.topology.refusals import LayoutRefusedError, NotSyncedError
+from cluster.topology.system_changes import begin_system_change
+from tests.topology.layouts import drive_ref, make_layout
+
+NOW_MS = 1_800_000_000_000
+
+
+def without(layout, *, nodes=(), drives=(), rolled_back=()):
+    """The survivors when these nodes, and the drives at these (set, position), are gone."""
+
+    def at(places):
+        return frozenset(layout.sets[s].positions[p].drive for s, p in places)
+
+    left = {ref.drive for ref in layout.all_drives() if ref.node not in nodes} - at(drives)
+    return Survivors(
+        nodes=frozenset(layout.members) - set(nodes), drives=frozenset(left), rolled_back=at(rolled_back)
+    )  # fmt: skip
+
+
+def force(layout, **losses):
+    return plan_recovery(layout, without(layout, **losses), NOW_MS)
+
+
+def half(set_id):
+    return [(set_id, position) for position in range(3)]
+
+
+ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=3)
+WORKERS = replace(
+    ONE, nodes=tuple(replace(e, machine="m", worker=i) for i, e in enumerate(ONE.nodes))
+)
+
+
+@pytest.mark.parametrize(
+    ("layout", "losses", "why"),
+    [
+        (ONE, {}, "every set has its write quorum"),
+        (ONE, {"nodes": [3]}, "every set has its write quorum"),
+        (TWO_SETS, {"drives": half(1)}, "without force"),
+        (TWO_SETS, {"drives": half(0)}, "no drive of the system set is left.*salvage"),
+        (WORKERS, {"nodes": [2, 3]}, "other workers of its node do"),
+    ],
+)
+def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, why):
+    with pytest.raises(LayoutRefusedError, match=why):
+        force(layout, **losses)
+
+
+@pytest.mark.parametrize(
+    ("layout", "losses", "risks"),
+    [
+        (ONE, {"drives": half(0)}, [Risk.NONE, Risk.NONE]),
+        (ONE, {"nodes": [2, 3]}, [Risk.WRITES, Risk.WRITES]),
+        (ONE, {"rolled_back": half(0)}, [Risk.DELETIONS, Risk.DELETIONS]),
+        (ONE, {"rolled_back": half(0), "drives": [(0, 3)]}, [Risk.WRITES, Risk.WRITES]),
+        (TWO_SETS, {"nodes": [4, 5, 6]}, [Risk.NONE, Risk.NONE, Risk.NONE]),
+        (TWO_SETS, {"drives": [*half(1), (1, 3)]}, [Risk.NONE, Risk.NONE, Risk.WRITES]),
+        (TWO_SETS, {"nodes": [1, 2]}, [Risk.WRITES, Risk.NONE, Risk.NONE]),
+    ],
+)
+def test_the_risk_follows_from_the_read_quorum(layout, losses, risks):
+    planned, survivors = force(layout, **losses), without(layout, **losses)
+    assert list(planned.risks.values()) == risks
+    assert decode_layout(encode_layout(planned.layout)) == planned.layout
+    for set_id in planned.risks:
+        voters = voters_of(planned.layout, set_id)
+        assert voters.electorate.have_accepted(voters.bitmap(survivors.drives))
+        assert voters.electorate.read.is_met(voters.bitmap(survivors.drives))
+
+
+def test_excluded_nodes_stay_so_and_later_recoveries_have_higher_epochs():
+    first = force(TWO_SETS, nodes=[4, 5, 6]).layout
+    assert first.is_gc_paused
+    assert "forced recovery; node 4 was excluded" in first.history[-1].text
+    second = force(resume_gc(first), nodes=[3, 4, 5, 6]).layout
+    assert (second.members, second.is_gc_paused) == ([1, 2], True)
+    assert second.epoch > first.epoch + 1000 > NOW_MS
+    with pytest.raises(LayoutRefusedError, match="excluded"):
+        add_node(second, NodeEntry(NodeId(4), "again"))
+
+
+def test_a_forced_system_set_is_read_in_full_and_becomes_a_regular_one():
+    layout = begin_system_change(make_layout(6, 1, 4, 2, system=3), 5)
+    forced = force(layout, nodes=[1, 2, 6]).layout
+    assert [ref.node for ref in forced.system] == [3, 4, 5]
+    assert voters_of(forced, SYSTEM).electorate.read.needed == 3
+    assert begin_system_change(forced, find_system_size(forced)).system_next == forced.system
+
+
+def test_a_position_that_was_moving_keeps_the_drive_that_has_its_shards():
+    place, new = PositionRef(0, 0), drive_ref(1, 7)
+    moving = switch_move(begin_move(ONE, place, new), place)
+    forced = force(moving, drives=half(0)).layout
+    refilling = begin_replacement(forced, place, drive_ref(1, 8))
+    old = ONE.sets[0].positions[0].ref
+    assert refilling.sets[0].positions[0].previous == old
+    assert old not in refill_sources(refilling, place)[0]
+
+
+def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
+    forced = force(ONE, drives=half(0)).layout
+    with pytest.raises(LayoutRefusedError, match="reduced quorums"):
+        begin_replacement(forced, PositionRef(0, 5), drive_ref(3, 7))
+
+
+def quorums(voters, group):
+    drives = [ref.drive for ref in voters.members_of(group)]
+    return [set(some) for some in combinations(drives, group.needed)]
+
+
+@given(st.data(), st.sampled_from([(1, 1), (2, 1), (2, 2), (3, 2), (4, 2), (4, 4)]))
+def test_every_read_finds_every_value_that_has_survived(data, code):
+    """A value is the set of the drives that hold it. Values are written in every epoch, to the fewest drives."""
+    layout, n = make_layout(1, sum(code), *code), sum(code)
+    places = st.lists(st.integers(0, n - 1), min_size=(n + 1) // 2, max_size=n - 1, unique=True)
+    lost = data.draw(places)
+    survivors = without(layout, drives=[(0, position) for position in lost])
+    values = [
+        some & survivors.drives
+        for some in quorums(voters_of(layout, 0), voters_of(layout, 0).electorate.accept[0])
+    ]
+    planned = plan_recovery(layout, survivors, NOW_MS)
+    assert all(values) == (planned.risks[0] is Risk.NONE)
+    layout, values, copied = planned.layout, [set(value) for value in values if value], {}
+    for position in data.draw(st.permutations(lost * 2)):
+        place, new = PositionRef(0, position), drive_ref(1, 100 + position)
+        if new.drive in copied:
+            evidence = Evidence(
+                epochs=dict.fromkeys(copied[new.drive], layout.epoch), synced=copied
+            )
+            try:
+                layout = activate(layout, place, evidence)
+            except NotSyncedError:  # other drives have come since it copied
+                continue
+        else:
+            layout = begin_replacement(layout, place, new)
+            sources, needed = refill_sources(layout, place)
+            chosen = data.draw(st.permutations(sources))[:needed]
+            copied[new.drive] = {ref.drive for ref in chosen}
+            values = [v | {new.drive} if v & copied[new.drive] else v for v in values]
+        voters = voters_of(layout, 0)
+        values += quorums(voters, voters.electorate.accept[0])
+        assert all(v & read for read in quorums(voters, voters.electorate.read) for v in values)
