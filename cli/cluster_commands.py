@@ -64,7 +64,7 @@ def _judge(status: dict[str, Any]) -> int:
 for _command in (
     *backup_commands.COMMANDS,
     recovery_commands.recover,
-    recovery_commands.resume_gc,
+    recovery_commands.resume_collection,
     sealing_key_commands.replace_key,
 ):
     cluster_group.add_command(_command)

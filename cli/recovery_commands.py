@@ -70,7 +70,7 @@ def recover(*, dry_run: bool, is_confirmed: bool, state: Path | None, as_json: b
 @click.command("resume-gc")
 @STATE
 @JSON
-def resume_gc(*, state: Path | None, as_json: bool) -> None:
+def resume_collection(*, state: Path | None, as_json: bool) -> None:
     """Resume garbage collection on all nodes after `cluster recover`.
 
     Data that no object refers to is then removed for good. Check the store first: after a recovery that
