@@ -34,7 +34,7 @@ async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) 
     Raises ConfigError if no drive can be expected to open without an operator.
     """
     reported = ""
-    while not slots.find_open_roots():
+    while all(drive.layout is None for drive in slots.drives):
         causes = _explain_wait([one for one in slots.drives if isinstance(one, AbsentDrive)])
         if causes != reported:
             report(reported := causes)

@@ -35,9 +35,9 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
             nursery.start_soon(ask, ref)
     nodes = frozenset(n for n in layout.members if n == core.me or core.peers.node(n).is_up)
     reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
-    survivors = Survivors(
-        nodes=nodes, drives=frozenset(d for d in reachable if statuses[d].state in ANSWERING)
-    )
+    rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)
+    answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}
+    survivors = Survivors(nodes=nodes, drives=rolled_back | answering, rolled_back=rolled_back)
     # The clock has merged those of all survivors, and these are past all ballots on their drives.
     return plan_recovery(layout, survivors, core.clock.tick().hlc), statuses
 

@@ -55,6 +55,9 @@ class IndexRenewal:
         planned = await plan_replacement(self._node, drive.hex(), path)
         if not planned.renews_index:
             return  # another disk is mounted there: the operator decides what becomes of it
+        members = self._node.table.members_of(planned.place.set_id)
+        if members.electorate.read.is_lost(members.unable()) or self._node.layout.takes_back(drive):
+            return  # its index may have the last copy of some rows, which a forced recovery needs
         new = await replace(self._node, planned)
         self._renewed[path] = trio.current_time()
         self._emit(IndexRenewed(path, new.drive))

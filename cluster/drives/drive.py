@@ -90,6 +90,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     heal_debt: int | None  # shards known to be missing or bad; None: the drive cannot say
     holds_hints: bool = False  # other drives missed rows, and may lack shards unknown to them
     scrub: ScrubStatus | None = None  # None: unknown
+    is_quarantined: bool = False  # it was rolled back, and a forced recovery can take it back
 
 
 class CommitWatermark(NamedTuple):

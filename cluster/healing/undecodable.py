@@ -22,7 +22,6 @@ from cluster.metadata.table import Table
 from cluster.objects.bucket_records import BucketRecord, bucket_name
 from cluster.register.anti_entropy import FindLacking, Lacking, ShardDebt, Sync, SyncPage, SyncRow
 from cluster.register.keys import is_part, owner_row
-from cluster.register.messages import NotVoting
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
 
 
@@ -105,7 +104,7 @@ class Survey:
     async def _find_held(
         self, holders: Sequence[tuple[int, Drive]], data: Sequence[DataId]
     ) -> set[tuple[int, DataId]]:
-        request = FindLacking(data=data, epoch=self._layout.epoch)
+        request = FindLacking(data=data, epoch=self._layout.epoch, is_survey=True)
         replies = await self._copier(SYSTEM).ask_each([(drive, request) for _, drive in holders])
         held = set[tuple[int, DataId]]()
         for (position, drive), reply in zip(holders, replies, strict=True):
@@ -115,18 +114,19 @@ class Survey:
         return held
 
     async def _read_page(self, set_id: int, start: RowKey) -> tuple[list[SyncRow], RowKey | None]:
-        """The newest copy of each of the next rows. A drive that is rebuilding shows none."""
+        """The newest copy of each of the next rows."""
         refs = [r for r in voters_of(self._layout, set_id).refs if r.drive in self._survivors]
         drives = [self._drives.drive(ref) for ref in refs]
         request = Sync(
             start=start, stop=span_of(set_id)[1], limit=self._settings.rows,
-            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch,
+            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True,
         )  # fmt: skip
         replies = await self._copier(set_id).ask_each([(drive, request) for drive in drives])
+        pages = []
         for drive, reply in zip(drives, replies, strict=True):
-            if not isinstance(reply, SyncPage | NotVoting):
+            if not isinstance(reply, SyncPage):
                 raise _silent(drive)
-        pages = [reply for reply in replies if isinstance(reply, SyncPage)]
+            pages.append(reply)
         end = min((page.next for page in pages if page.next is not None), default=None)
         copies = [row for page in pages for row in page.rows if end is None or row.row < end]
         copies.sort(key=lambda row: (row.row, row.ballot or b""))

@@ -218,6 +218,14 @@ class Layout(_Document, frozen=True):
         """Whether no garbage of any kind may be removed."""
         return self.recovery is not None and self.recovery.gc_paused
 
+    def takes_back(self, drive: DriveId) -> bool:
+        """Whether the last forced recovery has made the drive refill with the rows that it has, even outdated ones."""
+        return self.recovery is not None and any(
+            (p.drive, p.recovery, p.since) == (drive, "refilling", self.recovery.epoch)
+            for one in self.sets
+            for p in one.positions
+        )
+
     @property
     def machines(self) -> Machines:
         """Which nodes are lost together. Made anew at every call."""

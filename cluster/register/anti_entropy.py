@@ -69,6 +69,7 @@ class Sync(msgspec.Struct, frozen=True, kw_only=True):
     max_bytes: int
     epoch: int
     fences: bool = False  # all fences, too
+    is_survey: bool = False  # for a forced recovery: a drive without a vote answers, too
 
 
 class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,6 +173,7 @@ class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
 
     data: Sequence[DataId]
     epoch: int
+    is_survey: bool = False  # as in Sync
 
 
 class DropDebts(msgspec.Struct, frozen=True, kw_only=True):

@@ -144,8 +144,6 @@ def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
         not erasure_set.is_recovering
         and _can_read(layout, set_id, survivors)
         and all(ref.node in survivors.nodes for ref in refs)
-        # A replacement discards a rolled-back drive, and its shards may be needed.
-        and not any(ref.drive in survivors.rolled_back for ref in refs)
     )
 
 

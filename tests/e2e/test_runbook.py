@@ -23,6 +23,7 @@ SALVAGE = "The store cannot be started: copy the objects out"
 NEW_DISKS = "All disks of one node were replaced"
 LOST_NODE = "One of two nodes is lost for good"
 LOST_DRIVES = "More drives are lost than the code has parity"
+SNAPSHOT = "Drives were restored from a snapshot"
 
 ENCRYPTED = {"x-amz-server-side-encryption": "AES256"}
 OBJECTS = {
@@ -206,3 +207,42 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         for number in (2, 4):
             lose_folder(node.drive(number))
         verify(cluster.client(0))
+
+
+@entry(SNAPSHOT)
+def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path):
+    with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
+        fill(cluster)
+        for node in cluster.nodes:  # the second snapshot has an object that the first lacks
+            node.kill()
+            shutil.copytree(node.drive(1), node.root / "snapshot")
+            node.start()
+            cluster.wait_ready()
+            assert put(cluster, 0, f"/data/after-{node.root.name}", b"x") == 200
+        # Each node pings its peer after its start, and so hears of commits that that one's snapshot lacks.
+        for node in cluster.nodes:
+            node.kill()
+            lose_folder(node.drive(1))
+            (node.root / "snapshot").rename(node.drive(1))
+            node.start()
+            node.wait_logged("commits were forgotten")
+        first = cluster.nodes[0]
+        first.kill()
+        first.start()  # it has no drive but the one that was rolled back
+        refusal = first.storectl("drive", "readmit", "--all")
+        assert refusal.returncode
+        assert "storectl cluster recover" in refusal.stdout + refusal.stderr
+
+        said = Runbook(cluster, tmp_path / "usb").run(SNAPSHOT)[0]
+        assert (said.count("is taken back"), "writes and deletions MAY BE UNDONE" in said) == (
+            2,
+            True,
+        )
+        first.kill()
+        first.start()  # its peer still remembers the commits that were lost
+        cluster.wait_ready()
+        verify(cluster.client(0))
+        with contextlib.closing(cluster.client(0)) as client:
+            assert client.ask("GET", "/data/after-node0")[0] == 200
+            assert client.ask("GET", "/data/after-node1")[0] == 404
+        assert put(cluster, 0, "/data/new", bytes(100_000)) == 200

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from cluster.clock import BALLOT_ZERO
 from cluster.drives.drive import CommitWatermark, DriveError, DriveState, DriveStatus, Stage
+from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import DataId, DriveId
 from cluster.register.messages import NotVoting, ReplyTo, Request
@@ -16,7 +17,7 @@ class AbsentDrive:
     """See cluster.drives.drive.Drive. An absent drive never votes, and never says that a shard does not exist."""
 
     cost = math.inf
-    layout = None
+    layout: LayoutCopy | None = None
     reference_checks = None
     watermark = None
     is_in_sync = False

@@ -43,7 +43,12 @@ from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shard_reads import ShardReads
 from cluster.drives.local.stage import LocalStage
 from cluster.drives.local.upkeep import Upkeep
-from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote, take_place
+from cluster.drives.rows.layout_copy import (
+    LayoutCopy,
+    restart_commits_at,
+    state_by_vote,
+    take_place,
+)
 from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
@@ -231,6 +236,12 @@ class LocalDrive:
         """See HostedDrive."""
         self._registers.drop_caches()
 
+    @property
+    def is_taken_back(self) -> bool:
+        """Whether a forced recovery has accepted the drive's rollback: it serves again from its next opening on."""
+        restart = restart_commits_at(self.layout.data, self.drive_id)
+        return restart > self.folder.durable or (restart > 0 and not self.folder.rollback)
+
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
         lost = self._commits.find_rollback(watermark)
@@ -406,10 +417,12 @@ async def open_local_drive(
     brake: Brake | None = None,
     acknowledged: int = 0,
     check_index: bool = False,
+    quarantine: bool = False,
 ) -> AsyncIterator[LocalDrive]:
     """Run the drive while the block runs. Raises ConfigError where another process holds it, OSError, apsw.Error.
 
-    See DriveFolder for `acknowledged` and `check_index`. A drive that was rolled back is FAULTY from the start.
+    See DriveFolder for `acknowledged` and `check_index`. A drive that was rolled back is FAULTY from the start,
+    except in `quarantine`: then it answers requests, and does no background work.
     """
     settings, files, threads = settings or DriveSettings(), files or FileOps(), FileThreads(brake)
     folder = await _open_folder(
@@ -426,6 +439,9 @@ async def open_local_drive(
         folder.release()
         raise
     try:
+        if quarantine:
+            yield drive
+            return
         if folder.rollback:
             drive.health.fail(folder.rollback)
         else:

@@ -18,6 +18,7 @@ from cluster.drives.local.folder_guard import DriveLock, FolderGuard
 from cluster.drives.local.format import SYSTEM_ENTRIES
 from cluster.drives.local.shard_files import skip_empty_folders
 from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.drives.rows.layout_copy import restart_commits_at
 from cluster.ids import DriveId
 
 RECONCILED = "reconciled"  # the control value with the next folder of shards to reconcile
@@ -68,6 +69,9 @@ class DriveFolder:
             self.was_clean = self.writer.value("clean") == b"1"
             self.last_body = self.writer.last_body()
             self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
+            if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
+                self.writer.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
+                self.durable = restart
             if check_index and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
             # Why the drive must stay out of service: an earlier start found that it was rolled back. Empty: it was not.

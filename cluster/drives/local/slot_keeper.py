@@ -7,7 +7,7 @@ true, and the other drives know what it has missed. Each opening checks that (se
     hung             opened when all its calls have returned
     I/O error        opened when that succeeds, after its whole index was read from the medium
     corruption       as after an I/O error, but only at a restart or on request
-    rollback         never opened again
+    rollback         kept in quarantine, until it is replaced or a forced recovery takes it back
 """
 
 import errno
@@ -32,6 +32,7 @@ from cluster.drives.local.flap_damping import FlapDamping
 from cluster.drives.local.folder import NO_ROOM
 from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.local.format import heal_copies, store_fault
+from cluster.drives.local.quarantine import QuarantinedDrive
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.start_plan import Plan, Slot, find_drive
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
@@ -91,6 +92,10 @@ class SlotOwner(Protocol):
         """The other drives that can store that this one was rolled back."""
         ...
 
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """Remove the mark of a rollback from the lists that the drives of the node store."""
+        ...
+
 
 class SlotKeeper:
     """The life of one drive in a running node. `known` is set once it is open, or cannot be opened."""
@@ -115,20 +120,17 @@ class SlotKeeper:
         return self.mark.kind if self.mark is not None else None
 
     async def run(self) -> None:
-        """Run until the drive is found rolled back. Raises ConfigError, but only before `known` is set."""
+        """Run until cancelled. Raises ConfigError, but only before `known` is set."""
         try:
             while True:
                 if self._slot.state is DriveState.ACTIVE:
                     await self._attempt()
                 self.show()
-                if not self.known.is_set():
-                    self._report_not_opened()
-                    self.known.set()
-                self._end_attempt()
                 if self.fault is FaultKind.ROLLBACK:
-                    await self._store_rollback()
-                    return
-                await self._wait_for_next_attempt()
+                    await self._wait_until_taken_back()
+                else:
+                    self._stay_out()
+                    await self._wait_for_next_attempt()
         finally:
             self.brake.set(0.0)
 
@@ -139,6 +141,13 @@ class SlotKeeper:
         if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
             self._requested.set()
             await self._attempted.wait()
+
+    def _stay_out(self) -> None:
+        """Tell those who wait for the drive that it was not opened."""
+        if not self.known.is_set():
+            self._report_not_opened()
+            self.known.set()
+        self._end_attempt()
 
     def _end_attempt(self) -> None:
         if self._is_serving or not self._requested.is_set() or self.fault is FaultKind.ROLLBACK:
@@ -250,6 +259,43 @@ class SlotKeeper:
         self.show()
         stored = None if kind is FaultKind.ROLLBACK else self.mark
         await self._owner.marks.put(self.drive_id, stored, self._emit)
+
+    # -- rolled back
+
+    async def _wait_until_taken_back(self) -> None:
+        """Keep the drive in quarantine whenever it can be opened, until a forced recovery takes it back."""
+        owner, cleared = self._owner, replace(self._slot.member, faulty="")
+        await self._store_rollback()
+        while True:
+            slot = await self._offload(
+                partial(find_drive, replace(self._slot, member=cleared), owner.plan)
+            )
+            with suppress(*OPENING_ERRORS, ConfigError):  # then it is merely out
+                if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
+                    break
+            self.show()
+            self._stay_out()
+            await trio.sleep(owner.search_seconds)
+        self._slot, self.mark, self._acknowledged = slot, None, 0
+
+    async def _quarantine(self, slot: Slot) -> bool:
+        """Show the drive to a forced recovery. True: one has taken it back; False: its disk has failed or gone."""
+        owner = self._owner
+        async with open_local_drive(
+            slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
+            files=owner.files, brake=self.brake, quarantine=True,
+        ) as drive:  # fmt: skip
+            owner.publish(QuarantinedDrive(drive, await self.describe().status()))
+            self._stay_out()
+            while drive.state in ANSWERING and not drive.is_taken_back:
+                await trio.sleep(owner.search_seconds)
+                await drive.upkeep.guard_folder()
+            is_taken_back = drive.is_taken_back
+            if is_taken_back:
+                await owner.forget_rollback(self.drive_id)
+            self.show()
+        await drive.wait_closed()
+        return is_taken_back
 
     async def _store_rollback(self) -> None:
         """Write the rollback into another drive, in case this one loses its own record of it, too."""

@@ -20,6 +20,7 @@ from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.drive_list import drop_from_list, take_in_folder
 from cluster.drives.local.fault_marks import FaultKind, FaultMarks
 from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import store_fault
 from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.slot_keeper import DriveNotOpened, SlotKeeper, describe_absent
@@ -95,6 +96,19 @@ class DriveSlots:
     def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
         """See SlotOwner."""
         return [one for one in self.drives if isinstance(one, LocalDrive) and one.drive_id != drive]
+
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """See SlotOwner."""
+        async with self._list_lock:  # drives that are taken back together change the same files
+            roots = [one.root for one in self.drives if one.layout is not None]
+            await self._offload(partial(store_fault, roots, drive, "", self.files))
+            slots = (
+                replace(slot, member=replace(slot.member, faulty=""), state=DriveState.ACTIVE)
+                if slot.member.drive == drive
+                else slot
+                for slot in self.plan.slots
+            )
+            self.plan = replace(self.plan, slots=tuple(slots))
 
     def find_damaged(self) -> list[DriveId]:
         """The drives that can only return as replacements: their indexes are corrupt, or lack commits."""

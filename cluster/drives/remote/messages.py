@@ -282,6 +282,7 @@ class Status(Wire, frozen=True, tag=6):
     heal_debt: Uint63 | None
     holds_hints: bool
     scrub: ScrubStatus | None
+    is_quarantined: bool
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -293,7 +294,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     return DriveStatus(
         drive=drive, path=status.path, set_id=status.set_id, position=status.position, state=status.state,
         reason=status.reason, usage=usage, heal_debt=status.heal_debt, holds_hints=status.holds_hints,
-        scrub=status.scrub,
+        scrub=status.scrub, is_quarantined=status.is_quarantined,
     )  # fmt: skip
 
 
@@ -303,7 +304,7 @@ def pack_status(status: DriveStatus) -> Status:
     return Status(
         status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
         None if usage is None else (usage.total, usage.free, usage.room), status.heal_debt,
-        status.holds_hints, status.scrub,
+        status.holds_hints, status.scrub, status.is_quarantined,
     )  # fmt: skip
 
 

@@ -117,7 +117,8 @@ class RowComparison:
             self._pages.show(request, reply)
 
     def _refuse(self, request: AntiEntropyRequest) -> Reply | None:
-        is_vote = isinstance(request, GetBallots | Purge | Sync)
+        is_source = isinstance(request, Sync) and not request.is_survey
+        is_vote = is_source or isinstance(request, GetBallots | Purge)
         check = self._acceptor.check_vote if is_vote else self._acceptor.check_epoch
         return check(request.epoch)
 

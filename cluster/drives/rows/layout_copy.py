@@ -76,6 +76,19 @@ def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
     return False
 
 
+def restart_commits_at(data: bytes, drive: DriveId) -> int:
+    """The commit number with which a drive goes on if a kept layout takes it back after a rollback; 0: it does not.
+
+    The number is the time of the recovery in microseconds. No drive commits that often, so it is above every watermark
+    that a peer may still remember.
+    """
+    try:
+        layout = decode_layout(data)
+    except LayoutError:
+        return 0
+    return layout.recovery.floor_ms * 1000 if layout.recovery and layout.takes_back(drive) else 0
+
+
 def state_by_vote(state: DriveState, reason: str, *, voting: bool) -> tuple[DriveState, str]:
     """Adapt a drive's state to its vote: it is REBUILDING without one. A drive that is out of service stays out."""
     if not voting and state in VOTING:
