@@ -62,7 +62,7 @@ class FaultMark(msgspec.Struct, frozen=True):
 
     def explain(self, latest: str = "") -> str:
         """The cause and the way out, for operators. `latest`: why the last attempt to return failed."""
-        attempt = f" (now: {latest})" if latest and latest != self.reason else ""
+        attempt = f" (now: {latest})" if latest and not latest.startswith(self.reason) else ""
         return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
 
 

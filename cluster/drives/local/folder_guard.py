@@ -1,5 +1,6 @@
 """Locks an open drive's folder, and notices when another folder or none is at its path (I15)."""
 
+import errno
 import fcntl
 import os
 from pathlib import Path
@@ -51,6 +52,8 @@ class FolderGuard:
         except OSError as error:
             if is_shortage(error):
                 raise
+            if error.errno == errno.EIO:
+                return DriveState.FAULTY, f"{self._root} cannot be read ({error.strerror})"
             return DriveState.MISSING, f"{self._root} is gone: mount the drive"
         if (stat.st_dev, stat.st_ino) != self._identity:
             return (
@@ -58,6 +61,8 @@ class FolderGuard:
                 f"{self._root} is another folder than before: was the drive unmounted?",
             )
         found = inspect_folder(self._root)
+        if found.has_io_error:
+            return DriveState.FAULTY, f"{self._root} {found.detail}"
         if found.format is None:
             return (
                 DriveState.MISSING,

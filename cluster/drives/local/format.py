@@ -1,6 +1,7 @@
 """Reads and writes the identity of a drive: format.json, in three copies."""
 
 import enum
+import errno
 import json
 import stat
 from collections.abc import Sequence
@@ -89,6 +90,7 @@ class FoundFolder(msgspec.Struct, frozen=True, kw_only=True):
     content: FolderContent
     format: Format | None = None
     detail: str = ""
+    has_io_error: bool = False  # DAMAGED because the disk fails, whatever it holds
 
 
 def encode_format(form: Format) -> bytes:
@@ -163,7 +165,7 @@ def inspect_folder(path: Path) -> FoundFolder:
     if not stat.S_ISDIR(mode):
         return FoundFolder(path=path, content=FolderContent.FOREIGN, detail="is not a folder")
     copies = [path / name for name in COPIES]
-    problems = []
+    problems, io_errors = [], []
     for copy in copies:
         try:
             return FoundFolder(
@@ -175,6 +177,10 @@ def inspect_folder(path: Path) -> FoundFolder:
             if isinstance(error, OSError) and is_shortage(error):
                 raise
             problems.append(f"{copy.name}: {error}")
+            if isinstance(error, OSError) and error.errno == errno.EIO:
+                io_errors.append(error)
+    if io_errors:
+        return describe_unreadable(path, io_errors[0])
     if problems:
         return FoundFolder(path=path, content=FolderContent.DAMAGED, detail="; ".join(problems))
     strangers = sorted(
@@ -187,6 +193,14 @@ def inspect_folder(path: Path) -> FoundFolder:
             path=path, content=FolderContent.FOREIGN, detail=f"holds {strangers[0]!r}"
         )
     return FoundFolder(path=path, content=FolderContent.EMPTY)
+
+
+def describe_unreadable(path: Path, error: OSError) -> FoundFolder:
+    """A folder that could not be inspected."""
+    return FoundFolder(
+        path=path, content=FolderContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
+        has_io_error=error.errno == errno.EIO,
+    )  # fmt: skip
 
 
 def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileOps) -> bool:

@@ -23,6 +23,7 @@ from cluster.drives.local.format import (
     Format,
     FoundFolder,
     NodeDrive,
+    describe_unreadable,
     inspect_folder,
     write_format,
 )
@@ -82,9 +83,7 @@ def inspect_folders(paths: Sequence[Path]) -> list[FoundFolder]:
         try:
             return inspect_folder(path)
         except OSError as error:
-            return FoundFolder(
-                path=path, content=FolderContent.DAMAGED, detail=f"cannot be read: {error}"
-            )
+            return describe_unreadable(path, error)
 
     answers = call_for_folders(work, paths)
     return [
@@ -347,6 +346,8 @@ def _make_slot(
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
     if found.detail == NO_ANSWER:
         return unusable(DriveState.HUNG, f"{found.path} {NO_ANSWER}: it returns when it does")
+    if found.has_io_error:
+        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again")
     if found.content in {FolderContent.FOREIGN, FolderContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
         return unusable(DriveState.WRONG, reason)
