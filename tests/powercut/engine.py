@@ -74,9 +74,9 @@ def header_of(number):
     )
 
 
-async def workload(drive, log):
+async def workload(drive, log, numbers=range(1, 13)):
     """Registers with inline bodies, small shards and large ones; each acknowledgement is written into the log."""
-    for number in range(1, 13):
+    for number in numbers:
         row = object_row(BUCKET, b"key-%d" % (number % 5))
         ballot = Ballot(1_800_000_000_000 + number * 400, 0, 1)
         body = body_of(number, 3000)
@@ -173,13 +173,7 @@ def mutate(mutant):
         assert mutant is None, mutant
 
 
-def main(folder, mutant=None):
-    mutate(mutant)
-    scratch = Path(folder)
-    root, base = scratch / "drive", scratch / "base"
-    log = Log()
-    log.root = str(root)
-    vfs = RecordingVFS(log)  # unregistered when it is collected
+def format_drive(root):
     plan = plan_drives(
         [drive_format.inspect_folder(root)],
         code=None,
@@ -188,7 +182,17 @@ def main(folder, mutant=None):
     )
     format_drives(plan, FileOps())
     mark_formed(plan, FileOps())
-    form = drive_format.inspect_folder(root).format
+    return drive_format.inspect_folder(root).format
+
+
+def main(folder, mutant=None):
+    mutate(mutant)
+    scratch = Path(folder)
+    root, base = scratch / "drive", scratch / "base"
+    log = Log()
+    log.root = str(root)
+    vfs = RecordingVFS(log)  # unregistered when it is collected
+    form = format_drive(root)
     shutil.copytree(root, base)
 
     async def record():

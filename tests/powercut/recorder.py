@@ -3,9 +3,10 @@
 SIGKILL proves nothing about fsync: the page cache survives it. Here the index runs on a VFS that records below the
 checksum VFS, and shard files go through a recording FileOps. A state after a cut holds what was synced, and any part of
 what was not: none of it, all of it, or a random subset torn at 512 bytes. A new file whose folder was not synced may be
-missing altogether.
+missing altogether. A sync can be made to fail: then the real file stands for the page cache, and the log for the disk.
 """
 
+import errno
 import os
 import shutil
 from pathlib import Path
@@ -21,12 +22,22 @@ SECTOR = 512
 
 @attrs.frozen
 class Io:
-    """One entry of the log: write, truncate, sync, create, sync-dir, unlink, or ack (a promise to a client)."""
+    """One entry of the log: write, truncate, sync, failed-sync, create, sync-dir, unlink, or ack (a promise to a client)."""
 
     kind: str
     path: str = ""
     offset: int = 0
     data: bytes = b""
+    fault: "SyncFault | None" = None
+
+
+@attrs.frozen
+class SyncFault:
+    """Fails the syncs of files whose names end so. `landed`: the share of its writes that reach the disk."""
+
+    suffix: str
+    landed: float = 0.0
+    forgets: bool = False  # the disk also loses what the sync before had made durable
 
 
 class Log:
@@ -35,6 +46,16 @@ class Log:
     def __init__(self):
         self.entries: list[Io] = []
         self.root = ""
+        self.fault: SyncFault | None = None
+
+    def sync(self, path):
+        """Record a sync. Returns whether it succeeds."""
+        fault = self.fault
+        if fault is None or not path.endswith(fault.suffix):
+            self.add("sync", path)
+            return True
+        self.entries.append(Io("failed-sync", path, fault=fault))
+        return False
 
     def add(self, kind, path="", offset=0, data=b""):
         if not path or path.startswith(self.root):
@@ -60,7 +81,19 @@ class RecordingFiles(FileOps):
         return count
 
     def sync_file(self, fd):
-        self.log.add("sync", self.paths[fd])
+        if not self.log.sync(self.paths[fd]):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    def evict(self, path):
+        """Make the real file what the disk holds."""
+        if any(io.path == str(path) for io in self.log.entries):  # not the log's second name
+            self.log.add("sync", str(path))
+        history = [io for io in self.log.entries if io.path == str(path)]
+        if any(io.kind == "failed-sync" for io in history):
+            file = _File()
+            for io in history:
+                file.record(io)
+            path.write_bytes(file.durable)
 
     def sync_directory(self, path):
         self.log.add("sync-dir", str(path))
@@ -106,7 +139,8 @@ class RecordingFile(apsw.VFSFile):
         self.log.add("truncate", self.path, size)
 
     def xSync(self, flags):  # noqa: N802
-        self.log.add("sync", self.path)
+        if not self.log.sync(self.path):
+            raise apsw.IOError("disk I/O error")
 
 
 @attrs.define
@@ -117,6 +151,22 @@ class _File:
     pending: list = attrs.field(factory=list)
     entry_durable: bool = False
     replaced: "_File | None" = None  # what the name means until the folder is synced
+    before_sync: bytes = b""  # what was durable before the last sync
+
+    def record(self, io: Io):
+        """Follow a write, a truncation or a sync."""
+        if io.kind in {"write", "truncate"}:
+            self.pending.append(io)
+        elif io.kind in {"sync", "failed-sync"}:
+            landed, self.pending = self.pending, []
+            if io.fault is None:
+                self.before_sync = bytes(self.durable) if landed else self.before_sync
+            else:
+                landed = landed[: int(len(landed) * io.fault.landed)]
+                if io.fault.forgets:
+                    self.durable = bytearray(self.before_sync)
+            for entry in landed:
+                self.apply(entry)
 
     def apply(self, io: Io, rng: Random | None = None):
         if io.kind == "truncate":
@@ -148,15 +198,13 @@ def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: R
 
     for io in log.entries[:cut]:
         match io.kind:
-            case "write" | "truncate":
-                file_of(io.path).pending.append(io)
+            case "write" | "truncate" | "failed-sync":
+                file_of(io.path).record(io)
             case "create":
                 files[io.path] = _File()
             case "sync":
                 file = file_of(io.path)
-                for entry in file.pending:
-                    file.apply(entry)
-                file.pending = []
+                file.record(io)
                 if ".db" in io.path:
                     file.entry_durable = (
                         True  # SQLite syncs the folder of a file that it has created

@@ -1,17 +1,19 @@
 """A power cut between any two I/Os loses nothing that was acknowledged, and the missing sync of each mutant is caught."""
 
+import re
 import subprocess
 import sys
 
 import pytest
 
+from tests.powercut import failed_sync
 from tests.powercut.engine import MUTANTS
 
 pytestmark = pytest.mark.slow
 
 
-def cut(tmp_path, *mutant):
-    command = [sys.executable, "-m", "tests.powercut.engine", str(tmp_path), *mutant]
+def cut(tmp_path, *mutant, module="engine"):
+    command = [sys.executable, "-m", f"tests.powercut.{module}", str(tmp_path), *mutant]
     return subprocess.run(command, capture_output=True, text=True, timeout=400, check=False)
 
 
@@ -26,3 +28,18 @@ def test_an_engine_without_a_sync_is_caught(tmp_path, mutant):
     done = cut(tmp_path, mutant)
     assert done.returncode == 1, done.stdout + done.stderr
     assert "cut " in done.stdout, done.stderr
+
+
+def test_a_drive_that_returns_after_a_failed_sync_keeps_what_it_acknowledges(tmp_path):
+    done = cut(tmp_path, module="failed_sync")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert " 0 broken" in done.stdout
+
+
+@pytest.mark.parametrize("mutant", failed_sync.MUTANTS)
+def test_a_drive_that_returns_unverified_is_caught(tmp_path, mutant):
+    done = cut(tmp_path, mutant, module="failed_sync")
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert re.search(r"AssertionError\(.(row|shard|promise) ", done.stdout), (
+        done.stdout + done.stderr
+    )

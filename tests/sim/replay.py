@@ -6,7 +6,16 @@ Worlds: see docs/simulation.md.
 import sys
 
 from tests.access import revocation
-from tests.sim import away_world, changing, cluster, growing, recovering, single_node, versions
+from tests.sim import (
+    away_world,
+    changing,
+    cluster,
+    growing,
+    recovering,
+    returning,
+    single_node,
+    versions,
+)
 from tests.sim.run import simulate
 
 
@@ -21,6 +30,7 @@ def main():
         "self-growing": growing.self_growing_scenario,
         "recovering": recovering.scenario,
         "access": revocation.revocations,
+        "returning": returning.scenario,
         "away": away_world.scenario,
         "versions": versions.scenario,
         "versions-cluster": versions.cluster_scenario,

@@ -26,7 +26,12 @@ from cluster.drives.drive import (
     ShardMissingError,
     Stage,
 )
-from cluster.drives.index.group_commit import COMMIT_SEQ, GroupCommit, OnCommitted
+from cluster.drives.index.group_commit import (
+    COMMIT_SEQ,
+    GroupCommit,
+    OnCommitted,
+    describe_rollback,
+)
 from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.drives.index.rows import Batch, ShardRow
 from cluster.drives.memory.disk_image import DiskImage, StoredShard
@@ -90,11 +95,16 @@ class MemoryDrive:
         self.disk = DiskImage()
         self.faults = Faults()
         self._state, self.reason = DriveState.ACTIVE, ""
+        self._failed_batch: Batch | None = (
+            None  # its fsync failed, and it may be on the disk or not
+        )
+        self._rollback = ""
         self._starts = 0  # callbacks of an earlier start do nothing
         self._start()
 
     def _start(self) -> None:
         self._starts += 1
+        self._failed_batch = None
         index = self.disk.index
         self._commits = GroupCommit(
             partial(self._begin_commit, self._starts),
@@ -147,7 +157,7 @@ class MemoryDrive:
         if start != self._starts:
             return
         if self.faults.fsync_fails or self.hits_eio():
-            error = "fsync failed"
+            error, self._failed_batch = "fsync failed", batch
         else:
             self.disk.index.apply(batch)
             error, batch.is_written = "", True
@@ -205,8 +215,20 @@ class MemoryDrive:
         reads.fail("the drive restarted")
 
     def fail(self, reason: str) -> None:
-        """Take the drive out of service for good."""
+        """Take the drive out of service, until `reopen`."""
         self._commits.fail(reason)
+
+    def reopen(self) -> None:
+        """Open a drive again that has failed, as SlotKeeper does. It stays out if it has lost acknowledged commits."""
+        acknowledged, failed = self._commits.durable, self._failed_batch
+        if failed is not None and self._runtime.rng.random() < 0.5:
+            self.disk.index.apply(failed)
+        self._state, self.reason = DriveState.ACTIVE, ""
+        self._restart()
+        found = self._commits.durable
+        self._rollback = self._rollback or describe_rollback(acknowledged=acknowledged, found=found)
+        if self._rollback:
+            self.fail(self._rollback)
 
     def vanish(self) -> None:
         """Remove the drive with all its data."""
@@ -254,6 +276,7 @@ class MemoryDrive:
         """See HostedDrive."""
         lost = self._commits.find_rollback(watermark)
         if lost and self._state in ANSWERING:
+            self._rollback = lost
             self.fail(lost)
 
     def submit(self, request: Request, reply: ReplyTo) -> None:

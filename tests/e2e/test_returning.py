@@ -1,0 +1,107 @@
+"""A store whose disks all stall or fail for a while returns to service, and `drive readmit` needs no running node."""
+
+import shutil
+
+import pytest
+
+from cli import exits
+from cli.admin_client import read_from_node
+from cli.chaos.faults import pretend
+from cli.disks import workers_of
+from tests.e2e.node import NO_RESERVE, running_node
+from tests.e2e.test_growing import refused, said, wait_for
+from tests.e2e.test_replacing import client_of
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+BODY = bytes(range(256)) * 400
+
+
+def write(node, key):
+    """Returns the status of a PUT."""
+    with client_of(node) as client:
+        client.ask("PUT", "/kept")
+        return client.ask("PUT", f"/kept/{key}", BODY)[0]
+
+
+def check(node, key):
+    with client_of(node) as client:
+        assert client.ask("GET", f"/kept/{key}")[::2] == (200, BODY)
+
+
+def states(node):
+    return [row["state"] for row in read_from_node(node.state, "/drives")]
+
+
+def break_disks(node, fault, *numbers):
+    """Pretend a fault on the drives of all workers on these disks."""
+    for row in read_from_node(node.state, "/drives"):
+        for worker in workers_of(node.state):
+            if row["path"] in {worker.part_of(str(node.drive(number))) for number in numbers}:
+                pretend(worker.state, row["drive"], fault)
+
+
+def fail_disks(node, *numbers):
+    """Let writes fail until a drive on each of these disks is out."""
+    break_disks(node, "errors", *numbers)
+    wait_for(lambda: write(node, "meanwhile") and states(node).count("faulty") >= len(numbers))
+
+
+def outcomes(node, *named):
+    return {row["outcome"] for row in said(node, "drive", "readmit", *named)}
+
+
+def test_a_node_of_two_workers_outlives_a_stall_and_errors_of_all_disks(tmp_path):
+    with running_node(tmp_path, drives=3, arguments=("--workers", "2")) as node:
+        assert write(node, "before") == 200
+        fail_disks(node, 1, 2, 3)
+        answer = node.storectl("drive", "readmit", "--all")
+        assert (answer.returncode, "stays out" in answer.stdout) == (exits.FAILED, True)
+        assert node.stop() == exits.OK
+        assert refused(node, "drive", "readmit")[0] == exits.USAGE
+        assert refused(node, "drive", "readmit", "/nowhere")[0] == exits.NOT_FOUND
+        assert "readmitted" in outcomes(node, "--all")
+        assert outcomes(node, str(node.drive(1))) == {"healthy"}
+
+        node.settings = NO_RESERVE | {"STORECTL_DRIVE_TIMEOUT_SECONDS": "2"}
+        node.start()
+        break_disks(node, "hang", 1, 2, 3)
+        assert write(node, "meanwhile") == 503
+        wait_for(lambda: "hung" in states(node))
+        break_disks(node, "none", 1, 2, 3)
+        wait_for(lambda: set(states(node)) == {"active"})
+        check(node, "before")
+        assert write(node, "after") == 200
+
+
+def test_a_faulty_drive_is_rebuilt_in_its_directory_only_while_the_others_can_fill_it(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        assert write(node, "before") == 200
+        fail_disks(node, 1, 2)
+        status, message = refused(node, "drive", "replace", str(node.drive(1)), "--yes")
+        assert (status, "storectl drive readmit" in message) == (exits.UNAVAILABLE, True)
+        break_disks(node, "none", 2)
+        wait_for(lambda: states(node).count("active") == 2)
+        said(node, "drive", "replace", str(node.drive(1)), "--yes")
+        assert states(node) == ["active"] * 3
+        check(node, "before")
+
+
+def test_a_store_of_one_drive_says_how_to_go_on_when_its_index_is_damaged(tmp_path):
+    with running_node(tmp_path, drives=1) as node:
+        assert write(node, "before") == 200
+        fail_disks(node, 1)
+        node.stop()
+        shutil.copytree(node.drive(1), tmp_path / "intact")
+        for file in node.drive(1).glob("meta.db*"):
+            file.write_bytes(b"no database" * 1000)
+        node.start(wait=False)
+        assert node.process.wait(120) == exits.CONFIG
+        node.process = None
+        assert "the index is damaged" in node.log.read_text()
+        assert "storectl salvage" in node.log.read_text()
+        assert refused(node, "drive", "readmit", "--all")[0] == exits.FAILED
+        shutil.rmtree(node.drive(1))
+        (tmp_path / "intact").rename(node.drive(1))
+        assert outcomes(node, "--all") == {"readmitted"}
+        node.start()
+        check(node, "before")
