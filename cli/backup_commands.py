@@ -76,13 +76,38 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
         print(f"{directory.path} has the secrets of {name} already: nothing was changed.")
 
 
+@click.command("new-authority")
+@click.argument("drive", type=click.Path(path_type=Path))
+@STATE
+def new_authority(drive: Path, state: Path | None) -> None:
+    """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
+
+    DRIVE is any drive of the cluster; it is only read. Run the command once, and copy the file that it writes into the
+    state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and
+    `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
+    """
+    from cli.machine import Machine  # noqa: PLC0415 - slow to load
+    from cluster.backup import create_authority  # noqa: PLC0415 - slow to load
+    from cluster.drives.local.start_plan import inspect_folders  # noqa: PLC0415 - slow to load
+
+    directory = _state_directory(state)
+    (found,) = inspect_folders([drive])
+    if found.format is None:
+        fail(f"{drive} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG)
+    with _exit_on_error():
+        path = create_authority(directory, found.format.cluster, int(Machine.now() * 1000))
+    print(f"{path} is the new certificate authority of cluster {found.format.cluster.hex()[:8]}.")
+    print("Copy it into the state directories of all other nodes, then start the nodes.")
+    print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")
+
+
 def _hidden_alias(command: click.Command) -> click.Command:
     alias = copy.copy(command)
     alias.name, alias.hidden = f"{command.name}-key", True
     return alias
 
 
-COMMANDS = (backup, restore, _hidden_alias(backup), _hidden_alias(restore))
+COMMANDS = (backup, restore, new_authority, _hidden_alias(backup), _hidden_alias(restore))
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":

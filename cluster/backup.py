@@ -88,6 +88,24 @@ def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
     return written
 
 
+def create_authority(state: StateFolder, cluster: ClusterId, now_ms: int) -> Path:
+    """Gives a cluster that has lost its certificate authority a new one, and returns the file written.
+
+    Raises ConfigError if the state directory has an authority, or belongs to another cluster, and OSError.
+    """
+    record, path = state.read_record(), state.path / AUTHORITY_FILE
+    if record is not None and record.cluster != cluster:
+        raise ConfigError(
+            f"the drive belongs to cluster {cluster.hex()[:8]}, and {state.path} to cluster "
+            f"{record.cluster.hex()[:8]}: name a new state directory by --state"
+        )
+    if path.exists():
+        raise ConfigError(f"{path} exists, and is not replaced: copy it to the nodes that lack it")
+    state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _write_authority(state, make_authority(cluster, now_ms))
+    return path
+
+
 def _write_authority(state: StateFolder, authority: Authority) -> None:
     path = state.path / AUTHORITY_FILE
     write_private(path, authority.certificate + authority.key)

@@ -298,7 +298,8 @@ class _Start(msgspec.Struct, frozen=True):
             node.core.clock.advance_past(drive.fenced)
         is_first = node.layout.nodes[0].node == node.plan.node
         await _agree_on_layout(node.core, node.plan, is_first=is_first)
-        await node.keyring.open(may_make=is_first)
+        has_peers = sum(not entry.worker for entry in node.layout.nodes) > 1
+        await node.keyring.open(may_make=is_first, has_peers=has_peers)
         if self.admission is not None and self.admission.uses:
             # Join tokens that were used before the cluster could store that.
             await add_uses(node.table, self.admission.uses)

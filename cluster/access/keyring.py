@@ -14,7 +14,7 @@ import trio
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.records import ROOT
-from cluster.errors import ConfigError, SealedError, UnavailableError
+from cluster.errors import ClusterError, ConfigError, SealedError, UnavailableError
 from cluster.key_shares import KeyShares
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
@@ -22,7 +22,7 @@ from cluster.runtime import Runtime
 from cluster.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
 from cluster.state_folder import KEY_BYTES, StateFolder
 
-HANDED_ON = b"sealing-key"  # a replaced one, sealed with the secret of the members
+HANDED_ON = b"sealing-key"  # for nodes that lack it, sealed with the secret of the members
 
 
 class SealingKeyMade(msgspec.Struct, frozen=True):
@@ -64,9 +64,10 @@ class ClusterKeys:
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
 
-    async def open(self, *, may_make: bool = True) -> None:
+    async def open(self, *, may_make: bool = True, has_peers: bool = False) -> None:
         """Reads the sealing key and the root key pair; makes them where the cluster has none.
 
+        `has_peers`: other state directories hold the key, too, and get it back from the cluster if they lose it.
         Raises SealedError where the sealing key is missing or wrong, ConfigError where the operator set another root
         key pair, and QuorumError.
         """
@@ -85,6 +86,9 @@ class ClusterKeys:
         self._vault.open(key)
         await self._save(pair)
         await self._share(key)
+        if has_peers:
+            with suppress(ClusterError):  # then another node does it, or the next start
+                await self._hand_on_unless_done(key)
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair, also in the state folder. Raises like Directory."""
@@ -160,21 +164,34 @@ class ClusterKeys:
             ) from error
 
     async def _find_keys(self) -> list[bytes]:
-        """Finds candidates for the sealing key: in shares on this node's drives, and where another node left a new one."""
+        """Finds candidates for the sealing key: in shares on this node's drives, and where another node left it."""
         found = await self._shares.candidates() if self._shares is not None else []
+        left, _ = await self._read_handed_on()
+        return found if left is None else [*found, left]
+
+    async def _read_handed_on(self) -> tuple[bytes | None, HeadIs]:
+        """Returns the key that another node has left, if this one can open it, and the state of its register."""
         secret = await self._runtime.offload(self._members_secret)
         left = await self._table.read_document(HANDED_ON) if secret is not None else None
+        unchanged = HeadIs(stamp=None if left is None else left[1].stamp)
         if secret is not None and left is not None:
             with suppress(SealedError):  # the cluster had another secret then
-                found.append(bytes.fromhex(unseal(left[0], secret).secret_key))
-        return found
+                return bytes.fromhex(unseal(left[0], secret).secret_key), unchanged
+        return None, unchanged
 
-    async def _hand_on(self, key: bytes) -> None:
-        """Leaves a new sealing key for the other nodes."""
+    async def _hand_on_unless_done(self, key: bytes) -> None:
+        """Never replaces a key that can be opened: another node may be replacing the sealing key right now."""
+        left, unchanged = await self._read_handed_on()
+        if left is None:
+            await self._hand_on(key, unchanged)
+
+    async def _hand_on(self, key: bytes, *expect: HeadIs) -> None:
+        """Leaves the sealing key for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
             pair = KeyPair(access_key=HANDED_ON.decode(), secret_key=key.hex())
-            await self._table.write_document(HANDED_ON, seal(pair, secret, self._runtime.rng))
+            sealed = seal(pair, secret, self._runtime.rng)
+            await self._table.write_document(HANDED_ON, sealed, expect=expect)
 
     async def _share(self, key: bytes) -> None:
         if self._shares is not None:

@@ -59,7 +59,9 @@ def read_admission(state: StateFolder) -> Admission | None:
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
-        raise ConfigError(f"{path} cannot be read: {error}") from error
+        raise ConfigError(
+            f"{path} cannot be read ({error}): remove it, and start the node with the options of its first start"
+        ) from error
 
 
 def forget_admission(state: StateFolder) -> None:

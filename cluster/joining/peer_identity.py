@@ -1,5 +1,6 @@
 """Reads and writes the files that prove who this node is, and that let it sign for others. Everything here blocks."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -33,29 +34,31 @@ class PeerIdentity(msgspec.Struct, frozen=True):
 
 
 def read_key(state: Path) -> bytes:
-    """Reads the node's private key, which the first call makes. It never changes: the layout knows the node by it."""
+    """Reads the node's private key. A missing or damaged key is replaced, and the node then tells the layout."""
     path = state / CERTIFICATE_KEY_FILE
-    if not path.exists():
-        write_private(path, make_key())
-    return read_private(path)
+    if path.exists():
+        with suppress(IdentityError):
+            key = read_private(path)
+            make_request(key)
+            return key
+    write_private(path, key := make_key())
+    return key
 
 
 def read_identity(state: Path) -> PeerIdentity | None:
-    """Reads the node's certificate. None: it has none yet. Raises ConfigError if the certificate cannot be used."""
-    if not (state / CERTIFICATE_FILE).exists():
+    """Reads the node's certificate. Raises ConfigError for a file that this user may not read.
+
+    Returns None if the certificate, its key or the authority is missing or damaged: see `recover_identity`.
+    """
+    files = state / CERTIFICATE_FILE, state / CERTIFICATE_KEY_FILE
+    authority = read_authority(state) if all(file.exists() for file in files) else None
+    if authority is None or not authority.is_intact:
         return None
-    authority = read_authority(state)
-    if authority is None:
-        raise ConfigError(f"{state / AUTHORITY_FILE} is missing. {_restore_advice(state)}")
+    certificate, key = map(read_private, files)
     try:
-        credentials = PeerCredentials(
-            read_private(state / CERTIFICATE_FILE),
-            read_private(state / CERTIFICATE_KEY_FILE),
-            (authority.certificate,),
-        )
-    except IdentityError as error:
-        raise ConfigError(f"the node's certificate in {state} cannot be used: {error}") from error
-    return PeerIdentity(authority, credentials)
+        return PeerIdentity(authority, PeerCredentials(certificate, key, (authority.certificate,)))
+    except IdentityError:
+        return None
 
 
 def read_authority(state: Path) -> Authority | None:
@@ -70,7 +73,8 @@ def write_identity(state: Path, authority: Authority, certificate: bytes) -> Pee
         write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
     write_private(state / CERTIFICATE_FILE, certificate)  # last: with it there is an identity
     identity = read_identity(state)
-    assert identity is not None
+    if identity is None:
+        raise ConfigError(f"the new certificate in {state} does not match its key or its authority")
     return identity
 
 
@@ -80,35 +84,31 @@ def make_identity(state: Path, cluster: ClusterId, node: NodeId, now_ms: int) ->
 
 
 def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: bool) -> PeerIdentity:
-    """Makes a certificate for a member that has none: its state directory is restored, or it has never had peers.
+    """Makes a certificate for a member that has none: it is damaged or lost, or the node has never had peers.
 
     `has_peers`: the cluster has nodes with other state directories, which would not accept a new authority.
-    Raises ConfigError if the authority is missing then, or if it belongs to another cluster.
+    Raises ConfigError if the authority is missing or damaged then, or if it belongs to another cluster.
     """
-    authority = read_authority(state)
-    if authority is None:
-        if has_peers:
-            raise ConfigError(
-                f"{state} has no certificate for this node: name the node's own state directory by --state. "
-                f"If that is lost, restore it. {_restore_advice(state)}"
-            )
-        return make_identity(state, name.cluster, name.node, now_ms)
-    try:
-        problem = "" if authority.is_of(name.cluster) else "belongs to another cluster"
-    except IdentityError:
-        problem = "is damaged"
-    if problem:
-        raise ConfigError(
-            f"{state / AUTHORITY_FILE} {problem}, and these drives belong to cluster {name.cluster.hex()[:8]}. Move "
-            f"{state} away. {_restore_advice(state)}"
+    authority, path = read_authority(state), state / AUTHORITY_FILE
+    if authority is not None and authority.is_intact:
+        if authority.is_of(name.cluster):
+            return sign_for_itself(state, authority, name, now_ms)
+        problem = (
+            f"{path} belongs to another cluster than these drives ({name.cluster.hex()[:8]}). "
+            f"Move {state} away."
         )
-    return sign_for_itself(state, authority, name, now_ms)
-
-
-def _restore_advice(state: Path) -> str:
-    return (
-        f"Run `storectl cluster restore FILE --state {state}`, where FILE is a backup that `storectl cluster backup` "
-        "has made, earlier or now, on any node of the cluster"
+    elif not has_peers:
+        return make_identity(state, name.cluster, name.node, now_ms)
+    elif authority is None:
+        problem = (
+            f"{path} is missing: name the node's own state directory by --state, or restore it."
+        )
+    else:
+        problem = f"{path} is damaged: remove it, and restore it."
+    raise ConfigError(
+        f"{problem} Run `storectl cluster restore FILE --state {state}`, where FILE is a backup that `storectl cluster "
+        "backup` has made, earlier or now, on any node of the cluster. If there is no backup, and no node has the file "
+        "any more, see `storectl cluster new-authority --help`"
     )
 
 

@@ -4,6 +4,7 @@ import shutil
 from collections.abc import Sequence
 from itertools import count
 from pathlib import Path
+from statistics import median_low
 
 from cluster.config import WORKER_PREFIX, Config, expand_drives
 from cluster.drives.local.folder_calls import call_for_folders
@@ -28,13 +29,14 @@ def disk_of(path: str) -> str:
 
 def count_workers(config: Config, state: Path) -> int:
     """Counts the workers of a store; 1 where there is none. Blocking."""
-    if (state / NODE_FILE).exists() or (state / CERTIFICATE_KEY_FILE).exists():
-        return next(
-            n for n in count(1) if not (worker_folder(state, n) / CERTIFICATE_KEY_FILE).exists()
-        )
-    # The state folder is new, or was lost. Then the drives know.
-    found = call_for_folders(_count_parts, expand_drives(config.drives))
-    return max(found.values(), default=1)
+    on_drives = list(call_for_folders(_count_parts, expand_drives(config.drives)).values()) or [1]
+    if not ((state / NODE_FILE).exists() or (state / CERTIFICATE_KEY_FILE).exists()):
+        return max(on_drives)  # the state folder is new, or was lost
+    known = next(
+        n for n in count(1) if not (worker_folder(state, n) / CERTIFICATE_KEY_FILE).exists()
+    )
+    # A part of it may be lost. Most drives must agree then, because one of them may belong to another store.
+    return max(known, median_low(on_drives))
 
 
 def is_new_store(config: Config, state: Path, *, bootstrap: bool) -> bool:

@@ -179,10 +179,11 @@ def _identify(
         first = recover_identity(folders[0].path, name, now_ms, has_peers=has_peers)
     identities = [first]
     for worker, folder in enumerate(folders[1:], 1):
-        identity = read_identity(folder.path)
-        if identity is None:
+        if not folder.key_path.is_symlink():
             folder.key_path.unlink(missing_ok=True)
             folder.key_path.symlink_to(Path("..") / KEY_FILE)  # all workers have one sealing key
+        identity = read_identity(folder.path)
+        if identity is None or identity.authority != first.authority:
             node = node_of(_fingerprint_of(folder))
             known = _find_name(folder, [worker_folder(path, worker) for path in paths])
             name = known or PeerName(first.name.cluster, node)

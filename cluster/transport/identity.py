@@ -58,6 +58,15 @@ class Authority:
         """Whether the authority was made for this cluster. Raises IdentityError for a malformed certificate."""
         return cluster.hex() in _load_certificate(self.certificate).subject.rfc4514_string()
 
+    @property
+    def is_intact(self) -> bool:
+        """Whether the certificate and the key can be read, and belong together."""
+        try:
+            public_key = _load_certificate(self.certificate).public_key()
+            return public_key == _load_key(self.key).public_key()
+        except IdentityError:
+            return False
+
 
 @attrs.frozen
 class PeerCredentials:

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 BACK_UP = "Before anything happens: make the backup"
 NEW_MACHINES = "The machines are lost, and the drives are not"
 SALVAGE = "The store cannot be started: copy the objects out"
+NO_BACKUP = "All state directories are lost, and there is no backup"
 NEW_DISKS = "All disks of one node were replaced"
 LOST_NODE = "One of two nodes is lost for good"
 LOST_DRIVES = "More drives are lost than the code has parity"
@@ -103,6 +104,32 @@ def test_the_backup_and_the_drives_restore_a_cluster_on_new_machines(tmp_path):
             verify(Client(node.endpoint, ann["access_key"], ann["secret_key"]))
         with contextlib.closing(cluster.client(2)) as client:
             assert client.ask("PUT", "/data/new", bytes(100_000))[0] == 200
+
+
+@entry(NO_BACKUP)
+def test_without_any_secret_the_cluster_returns_with_all_plain_objects(tmp_path):
+    with running_cluster(tmp_path) as cluster:
+        fill(cluster)
+        for node in cluster.nodes:
+            assert node.stop() == 0
+            shutil.rmtree(node.state)
+        assert "storectl cluster new-authority" in refused(cluster.nodes[1])
+        runbook = Runbook(cluster, tmp_path / "usb")
+        *starts, replace_key = read_entries()[NO_BACKUP]
+        for command in starts:
+            runbook.run_command(command)
+        for node in cluster.nodes:
+            node.wait_logged("storectl cluster replace-key")
+        runbook.run_command(replace_key)
+        cluster.wait_ready()
+        assert len({(node.state / "cluster.key").read_text() for node in cluster.nodes}) == 1
+        cluster.nodes[0].learn_keys()
+        with contextlib.closing(cluster.client(0)) as client:
+            for path, (body, headers) in OBJECTS.items():
+                status, _, answer = client.ask("GET", path)
+                assert status == 503 if headers else (status, answer) == (200, body)
+            assert client.ask("PUT", "/data/new", b"secret", headers=ENCRYPTED)[0] == 200
+            assert client.ask("GET", "/data/new")[2] == b"secret"
 
 
 @entry(NEW_DISKS)

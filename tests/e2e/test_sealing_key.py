@@ -10,7 +10,7 @@ import pytest
 from cli import exits
 from cli.admin_client import change_at_node
 from tests.e2e.client import Client
-from tests.e2e.cluster import READY_SECONDS, running_cluster
+from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node
 
 pytestmark = pytest.mark.e2e
@@ -182,18 +182,16 @@ def test_a_replacement_that_was_cut_off_is_finished_and_a_given_root_key_pair_st
         assert "secret lost" not in done(node, "key", "list")
 
 
-def test_all_nodes_of_a_cluster_get_the_new_key_from_the_one_that_replaced_it(tmp_path):
+def test_members_recover_their_own_keys_and_certificates_if_they_have_the_authority(tmp_path):
     with running_cluster(tmp_path) as cluster:
         cluster.wait_ready()
-        nodes = cluster.nodes
-        for node in nodes:
+        nodes, key = cluster.nodes, (cluster.nodes[0].state / "cluster.key").read_text()
+        for node, name in zip(nodes, ("node.pem", "node-key.pem", "authority.pem"), strict=True):
             node.stop()
             (node.state / "cluster.key").unlink()
-        for node in nodes:
+            (node.state / name).write_bytes((node.state / name).read_bytes()[:-100])
             node.start(wait=False)
-        deadline = time.monotonic() + READY_SECONDS
-        while nodes[1].storectl("cluster", "replace-key", "--yes").returncode != exits.OK:
-            assert time.monotonic() < deadline  # it has not come up, or finds too few drives
-            time.sleep(0.2)
-        cluster.wait_ready()
-        assert len({(node.state / "cluster.key").read_text() for node in nodes}) == 1
+        cluster.wait_ready(0, 1)
+        assert [(node.state / "cluster.key").read_text() for node in nodes[:2]] == [key, key]
+        assert nodes[2].process.wait(timeout=120) == exits.CONFIG
+        assert "authority.pem is damaged" in nodes[2].log.read_text()

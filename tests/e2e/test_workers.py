@@ -261,6 +261,19 @@ def test_a_lost_state_folder_is_made_anew_from_the_drives(tmp_path):
         check(node, "some")
 
 
+def test_lost_parts_of_the_state_folder_are_made_anew(tmp_path):
+    with running_node(tmp_path, arguments=TWO) as node:
+        fill(node, "some")
+        node.arguments = ()
+        for names in (("authority.pem", "worker1/cluster.key"), ("worker1/node-key.pem",)):
+            assert node.stop() == 0
+            for name in names:
+                (node.state / name).unlink()
+            node.start()
+            assert len(workers_of(node)) == 2
+            check(node, "some")
+
+
 def test_a_store_gets_further_workers_and_keeps_them(tmp_path):
     with running_node(tmp_path) as node:
         assert not workers_of(node)
