@@ -13,6 +13,7 @@ from xml.sax.saxutils import unescape
 
 import attrs
 
+from cli.chaos.messages import Reply, Request
 from cli.chaos.records import Records, body_of
 from cluster.secrets import KeyPair
 from s3.messages import Headers, RequestHead
@@ -36,20 +37,28 @@ class ClientConnection:
 
     def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
         """Status and body of an answer. Raises OSError, HTTPException."""
+        reply = self.send(Request(method, path, query, body))
+        return reply.status, reply.body
+
+    def send(self, request: Request) -> Reply:
+        """Sign a request and send it once. Raises OSError, HTTPException."""
+        method, path, query, body, headers = request
+        headers = {"host": self._host, **headers}
         head = RequestHead(
             method=method, path=quote(path).encode(), query=query.encode(),
-            headers=Headers([(b"host", self._host.encode())]), remote="",
+            headers=Headers((name.encode(), value.encode()) for name, value in headers.items()), remote="",
         )  # fmt: skip
         signed = sign_request(
             head, access_key=self._keys.access_key, secret=self._keys.secret_key, region="us-east-1",
             amz_date=datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ"), payload=UNSIGNED_PAYLOAD,
         )  # fmt: skip
-        headers = {name.decode(): value.decode() for name, value in signed}
+        headers |= {name.decode(): value.decode() for name, value in signed}
         try:
             target = quote(path) + (f"?{query}" if query else "")
             self._connection.request(method, target, body=body, headers=headers)
             answer = self._connection.getresponse()
-            return answer.status, answer.read()
+            received = {name.lower(): value for name, value in answer.getheaders()}
+            return Reply(answer.status, answer.read(), received)
         except (OSError, http.client.HTTPException):
             self._connection.close()
             raise

@@ -16,6 +16,7 @@ def describe(verdict: Verdict) -> dict[str, Any]:
         "operations": dict(verdict.felt.operations),
         "errors": dict(verdict.felt.errors),
         "longest_stall_seconds": round(verdict.felt.longest_seconds, 2),
+        "version_operations": dict(verdict.version_outcomes),
         "checked_keys": verdict.objects,
         "lost_or_wrong": [{"key": wrong.key, "found": wrong.found} for wrong in verdict.wrong],
         "faults": [
@@ -56,6 +57,10 @@ def show_verdict(verdict: Verdict) -> None:
     paragraph(f"errors that were left after retries: {felt.errors.total()}")
     for what, count in felt.errors.most_common():
         paragraph(f"  {count} × {what}")
+    outcomes = ", ".join(
+        f"{n} {outcome}" for outcome, n in sorted(verdict.version_outcomes.items())
+    )
+    paragraph(f"operations on versions, without retries, checked for linearizability: {outcomes}")
     paragraph(f"acknowledged objects lost or wrong: {len(verdict.wrong)} of {verdict.objects}")
     for wrong in verdict.wrong[:20]:
         paragraph(f"{wrong.key}: {wrong.found}", mark="  ", colour="red")

@@ -2,6 +2,7 @@
 
 import random
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -12,6 +13,8 @@ from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, Felt
 from cli.chaos.cluster import ChaosCluster
 from cli.chaos.records import Wrong
 from cli.chaos.scenarios import SCENARIOS
+from cli.chaos.versions.driver import VersionClients
+from cli.chaos.versions.model import Outcome
 from cli.local_cluster import start_cluster, stop_cluster
 
 CLIENTS = 4
@@ -39,6 +42,7 @@ class Verdict:
     faults: list[Fault] = attrs.field(factory=list)
     wrong: list[Wrong] = attrs.field(factory=list)
     objects: int = 0  # keys that were checked in the end
+    version_outcomes: Counter[Outcome] = attrs.field(factory=Counter)  # on keys of many versions
 
     @property
     def is_good(self) -> bool:
@@ -50,7 +54,7 @@ class ChaosRun:
     """One run on a cluster below `root`, a new folder. Call `run` once."""
 
     def __init__(self, root: Path, seed: int, say: Callable[[str], None]) -> None:
-        self._say = say
+        self._root, self._say = root, say
         self._rng = random.Random(seed)  # noqa: S311 - no secret
         self._cluster = ChaosCluster(root, self._rng)
         self._felt = Felt()  # during the present fault
@@ -62,7 +66,7 @@ class ChaosRun:
         verdict = self.verdict
         try:
             start_cluster(self._cluster.nodes)
-            with self._clients() as clients:
+            with self._clients() as clients, self._version_clients() as version_clients:
                 begun = time.monotonic()
                 time.sleep(_QUIET_SECONDS)
                 self._cluster.learn_usual()
@@ -77,6 +81,9 @@ class ChaosRun:
                 client.check_everything()
                 verdict.objects += len(client.records.keys)
                 verdict.wrong += client.records.wrong.values()
+            verdict.wrong += version_clients.verify(self._root)
+            verdict.objects += len(version_clients.workload.keys)
+            verdict.version_outcomes = version_clients.workload.count_outcomes()
         finally:
             stop_cluster(self._cluster.nodes)
         return verdict
@@ -100,6 +107,17 @@ class ChaosRun:
         finally:
             for client in clients:
                 client.end()
+
+    @contextmanager
+    def _version_clients(self) -> Iterator[VersionClients]:
+        """Let clients change the versions of shared keys while the block runs."""
+        endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
+        clients = VersionClients(endpoints, self._cluster.keys(), self.verdict.seed)
+        clients.start()
+        try:
+            yield clients
+        finally:
+            clients.end()
 
     def _break(self, kind: str) -> Fault:
         """Do one fault, end it, and wait until the store is whole."""

@@ -76,7 +76,7 @@ def test_the_verdict_names_what_is_lost(capsys):
     verdict.wrong.append(Wrong("0/1-0", "lost"))
     assert report.describe(verdict) | {"faults": []} == {
         "seed": 7, "seconds": 60.0, "good": False, "operations": {"put": 1, "get": 1},
-        "errors": {"get: status 503": 1}, "longest_stall_seconds": 2.5, "checked_keys": 9,
+        "errors": {"get: status 503": 1}, "longest_stall_seconds": 2.5, "version_operations": {}, "checked_keys": 9,
         "lost_or_wrong": [{"key": "0/1-0", "found": "lost"}], "faults": [],
     }  # fmt: skip
     json.dumps(report.describe(verdict))

@@ -19,5 +19,6 @@ def test_a_short_run_finds_a_whole_store_and_leaves_nothing_behind(tmp_path):
     verdict = json.loads(done.stdout)
     assert verdict["lost_or_wrong"] == []
     assert verdict["checked_keys"] > 0
+    assert verdict["version_operations"]["ok"] > verdict["version_operations"].get("failed", 0)
     assert {fault["fault"] for fault in verdict["faults"]} == {"corrupt drive"}
     assert list(tmp_path.iterdir()) == []

@@ -1,5 +1,7 @@
 """The store without a safeguard, which the checkers must notice."""
 
+import inspect
+import textwrap
 from contextlib import contextmanager
 
 from cluster.drives.rows.register_rows import RegisterRows
@@ -34,6 +36,15 @@ def replaced(owner, name, value):
         yield
     finally:
         setattr(owner, name, usual)
+
+
+def edited(function, old, new):
+    """For a while, `function` runs as if its source had the text `new` in place of `old`."""
+    source = textwrap.dedent(inspect.getsource(function))
+    assert source.count(old) == 1, f"{function.__name__} has changed: adapt its mutant"
+    namespace = dict(function.__globals__)
+    exec(source.replace(old, new), namespace)
+    return replaced(function, "__code__", lambda _: namespace[function.__name__].__code__)
 
 
 def _without_fence(usual):

@@ -14,6 +14,7 @@ from tests.sim import (
     recovering,
     returning,
     single_node,
+    version_requests,
     versions,
 )
 from tests.sim.run import simulate
@@ -36,6 +37,8 @@ def main():
         "versions-cluster": versions.cluster_scenario,
         "spill": versions.spill_scenario,
         "spill-cluster": versions.spill_cluster_scenario,
+        "requests": version_requests.scenario,
+        "requests-cluster": version_requests.cluster_scenario,
     }
     scenario = scenarios[sys.argv[2] if len(sys.argv) > 2 else ""]
 

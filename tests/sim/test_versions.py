@@ -1,24 +1,18 @@
 """The simulator over versioned buckets, and its checker: it explains what may happen, and nothing else."""
 
-import attrs
 import pytest
 from msgspec.structs import replace
 
+from cli.chaos.versions.model import Outcome, Put
 from cluster.clock import Ballot
 from cluster.objects import buckets
-from cluster.objects.model import NULL_VERSION, Version, Versioning
+from cluster.objects.model import Version, Versioning
 from cluster.register import mutations
 from cluster.register.proposer import Proposer
 from tests.sim.checkers import ViolationError
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, sweep
-from tests.sim.version_checker import (
-    MARKER,
-    ModeChange,
-    Observations,
-    VersionOp,
-    check_versions,
-)
+from tests.sim.version_checker import ModeChange, Observations, modes_of
 from tests.sim.versions import (
     cluster_scenario,
     scenario,
@@ -100,90 +94,15 @@ def test_a_change_of_mode_without_its_fence_is_caught(monkeypatch):
     find_violation(scenario, range(5000), "no order explains")  # one in some hundreds shows it
 
 
-# -- the checker
-
-ENABLED = [ModeChange(Versioning.ENABLED, -2.0, -1.0)]
-SUSPENDED = [*ENABLED, ModeChange(Versioning.SUSPENDED, -1.0, -0.5)]
-FIRST, SECOND, THIRD = b"1" * 16, b"2" * 16, b"3" * 16
+# -- modes and stamps
 
 
-def op(kind, start, end=None, **more):
-    outcome = more.pop("outcome", "ok" if end is not None else "unknown")
-    times = {"start": start} | ({} if end is None else {"end": end})
-    return VersionOp(kind=kind, key=b"k", outcome=outcome, **times, **more)
-
-
-def put(at, value, version_id):
-    return op("put", at, at + 1, value=value, version_id=version_id)
-
-
-def listed(at, *seen):
-    return op("list", at, at + 1, seen=list(seen))
-
-
-LEGAL = {
-    "newest first": [put(0, "a", FIRST), put(2, "b", SECOND), listed(4, (SECOND, "b"), (FIRST, "a"))],
-    "at once, either way": [
-        op("put", 0, 5, value="a", version_id=FIRST),
-        op("put", 0, 5, value="b", version_id=SECOND),
-        listed(6, (FIRST, "a"), (SECOND, "b")),
-    ],
-    "a marker hides and its removal shows": [
-        put(0, "a", FIRST),
-        op("delete", 2, 3, version_id=SECOND),
-        op("get", 4, 5, seen=MARKER),
-        op("get-version", 4, 5, version_id=FIRST, seen="a"),
-        op("remove", 6, 7, version_id=SECOND, seen=True),
-        op("get", 8, 9, seen="a"),
-    ],
-    "unknown may be there": [op("put", 0, value="a"), listed(2, (FIRST, "a"))],
-    "unknown may never be": [op("put", 0, value="a"), listed(2)],
-    "a lost marker": [op("delete", 0), listed(2, (THIRD, MARKER)), op("remove", 4, 5, version_id=THIRD, seen=True), listed(6)],
-}  # fmt: skip
-ILLEGAL = {
-    "order": [put(0, "a", FIRST), put(2, "b", SECOND), listed(4, (FIRST, "a"), (SECOND, "b"))],
-    "lost": [put(0, "a", FIRST), put(2, "b", SECOND), listed(4, (SECOND, "b"))],
-    "twice": [put(0, "a", FIRST), listed(4, (FIRST, "a"), (FIRST, "a"))],
-    "back again": [
-        put(0, "a", FIRST),
-        op("remove", 2, 3, version_id=FIRST, seen=True),
-        listed(4, (FIRST, "a")),
-    ],
-    "removed twice": [
-        put(0, "a", FIRST),
-        op("remove", 2, 3, version_id=FIRST, seen=True),
-        op("remove", 4, 5, version_id=FIRST, seen=True),
-    ],
-    "hidden": [put(0, "a", FIRST), op("get", 2, 3, seen=None)],
-    "no marker": [put(0, "a", FIRST), op("delete", 2, 3, version_id=SECOND), op("get", 4, 5, seen="a")],
-    "of the old mode": [put(0, "a", NULL_VERSION)],
-    "in place of a marker": [op("create", 0, 1, value="a", version_id=FIRST), op("create", 2, 3, value="b", version_id=SECOND)],
-}  # fmt: skip
-
-
-@pytest.mark.parametrize("history", LEGAL.values(), ids=LEGAL)
-def test_what_may_happen_is_explained(history):
-    observed = Observations({(b"k", "a"): (None, FIRST)})
-    check_versions([attrs.evolve(op) for op in history], ENABLED, observed)
-
-
-@pytest.mark.parametrize("history", ILLEGAL.values(), ids=ILLEGAL)
-def test_what_may_not_happen_is_not(history):
-    with pytest.raises(ViolationError, match="no order explains"):
-        check_versions([attrs.evolve(op) for op in history], ENABLED, Observations())
-
-
-def test_a_suspended_bucket_replaces_its_null_version_alone():
-    history = [
-        op("put", -1.9, -1.8, value="a", version_id=FIRST),
-        put(0, "b", NULL_VERSION),
-        put(2, "c", NULL_VERSION),
-        listed(4, (NULL_VERSION, "c"), (FIRST, "a")),
-    ]
-    check_versions(history, SUSPENDED, Observations())
-    wrong = [*history[:3], listed(4, (NULL_VERSION, "c"))]
-    with pytest.raises(ViolationError):
-        check_versions(wrong, SUSPENDED, Observations())
+def test_a_write_follows_no_mode_that_had_ended_before_it():
+    changes = [ModeChange(Versioning.ENABLED, 0, 1), ModeChange(Versioning.SUSPENDED, 4, 7)]
+    for start, end, modes in ((2, 3, changes[:1]), (5, 6, changes), (8, 9, changes[1:])):
+        put = Put(start=start, end=end, outcome=Outcome.OK, content="a")
+        assert modes_of(put, changes) == {change.mode for change in modes}
+    assert len(modes_of(Put(start=2, end=3, content="a"), changes)) == 2  # its outcome is unknown
 
 
 def test_a_version_keeps_its_stamp_and_its_name():
@@ -193,7 +112,7 @@ def test_a_version_keeps_its_stamp_and_its_name():
     )  # fmt: skip
     later = replace(version, stamp=Ballot(6, 0, 1), version_id=Ballot(6, 0, 1).pack())
     observed = Observations()
-    assert observed.note_all(b"k", [("a", version, True)]) == [(stamp.pack(), "a")]
+    assert observed.note_all(b"k", [("a", version, True)]) == [(stamp.pack().hex(), "a")]
     with pytest.raises(ViolationError, match="another version"):
         observed.note(b"k", "a", later)
     with pytest.raises(ViolationError, match="not its stamp"):

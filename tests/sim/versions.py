@@ -1,4 +1,4 @@
-"""Versioned buckets under faults: puts, markers, deletions by id, reads and listings, while the bucket's mode changes.
+"""Versioned buckets under faults: puts, markers, deletions by id, tags, reads and listings, while the bucket's mode changes.
 
 On one node with several coordinators, or through each of three nodes; with records as they are, or with so short ones
 that old versions move all the time. `python -m tests.sim.replay SEED versions` (or `versions-cluster`, `spill`,
@@ -6,10 +6,12 @@ that old versions move all the time. `python -m tests.sim.replay SEED versions` 
 """
 
 from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import count
 
 import trio
 
+from cli.chaos.versions.model import MARKER, Listing, Outcome, Put, Read, Remove, Update
 from cluster.errors import (
     ClusterError,
     DeleteMarkerError,
@@ -21,24 +23,21 @@ from cluster.errors import (
 from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionPlace
 from cluster.register import spill
 from cluster.register.messages import Learn
+from s3.versions import NULL, parse_version_id, version_text
+from tests.objects.local_store import read_range
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import LINKS, NODES, ClusterWorld
 from tests.sim.content import content, part_request, put_request, tag_of
 from tests.sim.network import LinkSettings
 from tests.sim.single_node import SingleNode
-from tests.sim.version_checker import (
-    MARKER,
-    ModeChange,
-    Observations,
-    VersionOp,
-    check_versions,
-)
+from tests.sim.version_checker import ModeChange, Observations, check_versions
 from tests.sim.world import persist
 
 SIZES = (0, 1, 100, 4096, 4097, 20_000, 70_000, 300_000)
 KEYS = (b"a", b"b/1", b"c")
 KINDS = {
     "put": 24, "create": 6, "upload": 5, "delete": 14, "remove": 16, "get": 12, "get-version": 12, "list": 16,
+    "tag": 5, "tag-version": 7,
 }  # fmt: skip
 WRITES = {"put", "create", "upload"}
 
@@ -63,10 +62,10 @@ class VersionClients:
     def __init__(self, rng, trace, habits):
         self.rng, self.trace, self.habits = rng, trace, habits
         self.numbers = count(1)
-        self.versions: list[VersionOp] = []
+        self.history = {key: [] for key in KEYS}
         self.observed = Observations()
         self.changes = [ModeChange(Versioning.UNVERSIONED, -1.0, -1.0)]
-        self.ids: dict[bytes, list[bytes]] = {key: [b""] for key in KEYS}  # that clients know
+        self.ids = {key: [NULL] for key in KEYS}  # that clients know
 
     async def administrator(self, any_store):
         """Changes the mode now and then: one at a time."""
@@ -107,49 +106,69 @@ class VersionClients:
     async def one(self, store, bucket, name):
         rng = self.rng
         kind, key = rng.choices(list(KINDS), list(KINDS.values()))[0], rng.choice(KEYS)
-        as_key = "put" if kind == "upload" else kind
-        op = VersionOp(kind=as_key, key=key, start=trio.current_time())
-        if kind in WRITES:
-            op.value = (next(self.numbers), rng.choice(SIZES))
-        if kind in {"remove", "get-version"}:
-            op.version_id = rng.choice(self.ids[key])
-        self.versions.append(op)
+        op = self.draw(kind, key)
+        self.history[key].append(op)
         try:
             with trio.move_on_after(rng.choice([0.01, 30, 30, 30, 30])):
-                await self.carry_out(kind, store, bucket, op)
-                op.outcome = "ok"
+                await self.carry_out(kind, store, bucket, key, op)
+                op.outcome = Outcome.OK
         except PreconditionError:
-            op.outcome = "refused"
+            op.outcome = Outcome.REFUSED
         except OutcomeUnknownError:
-            op.outcome = "unknown"
+            op.outcome = Outcome.UNKNOWN
         except ClusterError as error:
-            op.outcome = "failed"
+            op.outcome = Outcome.FAILED
             self.trace.say(name, type(error).__name__)
-        if op.outcome in {"ok", "refused"}:
-            op.end = trio.current_time()
-        self.trace.say(name, op.kind, op.key, op.value, op.version_id, op.seen, op.outcome)
+        op.end = trio.current_time()
+        self.trace.say(name, kind, key, op.outcome)
 
-    async def carry_out(self, kind, store, bucket, op):
+    def draw(self, kind, key):
+        """An operation that starts now."""
+        rng, start = self.rng, trio.current_time()
+        if kind in WRITES:
+            value = (next(self.numbers), rng.choice(SIZES))
+            return Put(start=start, content=value, if_absent=kind == "create")
+        version_id = rng.choice(self.ids[key])
         match kind:
-            case "put" | "create":
-                expect = (Absent(),) if kind == "create" else ()
-                made = await store.put(bucket, op.key, put_request(op.value, self.rng, expect))
-                op.version_id = self.note(op.key, op.value, made)
-            case "upload":
-                await self.upload(store, bucket, op)
             case "delete":
-                done = await store.delete(bucket, op.key)
-                if done is not None and done.delete_marker:
-                    op.version_id = self.note(op.key, MARKER, done)
+                return Put(start=start, content=MARKER)
             case "remove":
-                done = await store.delete(bucket, op.key, version_id=op.version_id)
-                op.seen = done is not None
-            case "get":
-                op.seen = await self.look(store, bucket, op.key)
-            case "get-version":
-                op.seen = await self.look(store, bucket, op.key, op.version_id)
+                return Remove(start=start, version_id=version_id)
+            case "tag" | "tag-version":
+                return Update(
+                    start=start, attribute="tags", value=str(next(self.numbers)), is_current=kind == "tag",
+                    version_ids=() if kind == "tag" else (version_id,),
+                )  # fmt: skip
+            case "get" | "get-version":
+                return Read(start=start, version_id=None if kind == "get" else version_id)
             case _:
-                op.seen = await self.listed(store, bucket, op.key)
+                return Listing(start=start)
+
+    async def carry_out(self, kind, store, bucket, key, op):
+        match op:
+            case Put() if kind == "upload":
+                await self.upload(store, bucket, key, op.content)
+            case Put() if kind == "delete":
+                done = await store.delete(bucket, key)
+                is_marker = done is not None and done.delete_marker
+                op.version_ids = (self.note(key, MARKER, done) if is_marker else NULL,)
+            case Put():
+                expect = (Absent(),) if op.if_absent else ()
+                made = await store.put(bucket, key, put_request(op.content, self.rng, expect))
+                op.version_ids = (self.note(key, op.content, made),)
+            case Remove():
+                done = await store.delete(bucket, key, version_id=parse_version_id(op.version_id))
+                op.has_found = done is not None
+            case Update():
+                target = None if op.is_current else parse_version_id(op.version_ids[0])
+                done = await store.change_attributes(
+                    bucket, key, target, lambda _: op.value.encode()
+                )
+                op.version_ids = (version_text(done.version_id),)
+            case Read():
+                op.found = await self.look(store, bucket, key, op.version_id)
+            case Listing():
+                op.entries = await self.listed(store, bucket, key)
 
     def note(self, key, value, version):
         version_id = self.observed.note(key, value, version)
@@ -157,28 +176,23 @@ class VersionClients:
             self.ids[key].append(version_id)
         return version_id
 
-    async def look(self, store, bucket, key, version_id=None):
-        """What a version holds: the value that its bytes are checked against, MARKER, or None."""
+    async def look(self, store, bucket, key, version_id):
+        """The id, content and tags of a version whose bytes are right; None: there is none."""
         try:
-            found = await store.get(bucket, key, version_id)
-        except DeleteMarkerError:
-            return MARKER
+            found = await store.get(bucket, key, version_id and parse_version_id(version_id))
+        except DeleteMarkerError as error:
+            return version_text(error.version_id), {"content": MARKER}
         except NotFoundError as error:
             if error.kind not in {"key", "version"}:
                 raise
             return None
-        value = value_of(found.version)
-        self.note(key, value, found.version)
-        reader = await found.open(0, found.version.size)
-        data = b""
-        try:
-            while (buffers := await reader.next()) is not None:
-                data += b"".join(buffers)
-        finally:
-            await reader.aclose()
-        if data != content(value):
+        version, value = found.version, value_of(found.version)
+        if await read_range(found, 0, version.size) != content(value):
             raise ViolationError(f"{key!r}: wrong bytes for {value}")
-        return value
+        return self.note(key, value, version), {
+            "content": value,
+            "tags": version.attributes.decode(),
+        }
 
     async def listed(self, store, bucket, key):
         """The versions of one key, on one page: its state at one moment."""
@@ -210,23 +224,21 @@ class VersionClients:
         if len(set(named)) != len(named):
             raise ViolationError(f"a version is listed twice: {named}")
 
-    async def upload(self, store, bucket, op):
+    async def upload(self, store, bucket, key, value):
         """A multipart upload of one part or two, completed once or twice."""
-        data, choices = content(op.value), []
-        upload = await store.create_upload(bucket, op.key, b"")
+        data, choices = content(value), []
+        upload = await store.create_upload(bucket, key, b"")
         bodies = (data[:100], data[100:]) if len(data) > 100 else (data,)
         for number, body in enumerate(bodies, 1):
-            part = await store.put_part(
-                bucket, op.key, upload, number, part_request(body, self.rng)
-            )
+            part = await store.put_part(bucket, key, upload, number, part_request(body, self.rng))
             choices.append(PartChoice(number=number, validator=part.validator))
-        seal = Seal(validator=tag_of(op.value), attributes=b"")
+        seal = Seal(validator=tag_of(value), attributes=b"")
         verdicts = []
 
         async def complete():
             try:
                 verdicts.append(
-                    await store.complete_upload(bucket, op.key, upload, choices, lambda _, __: seal)
+                    await store.complete_upload(bucket, key, upload, choices, lambda _, __: seal)
                 )
             except ClusterError as error:
                 verdicts.append(error)
@@ -243,19 +255,22 @@ class VersionClients:
         """What is left must be readable, and everything that was seen have one explanation."""
         bucket = await persist(lambda: store.get_bucket("sim"))
         for key in KEYS:
-            op = VersionOp(kind="list", key=key, start=trio.current_time())
-            with trio.fail_after(5):
-                op.seen = await persist(lambda key=key: self.listed(store, bucket, key))
-            op.end, op.outcome = trio.current_time(), "ok"
-            self.versions.append(op)
-            for version_id, value in op.seen:
-                with trio.fail_after(5):
-                    found = await persist(
-                        lambda key=key, name=version_id: self.look(store, bucket, key, name)
-                    )
-                if found != value:
-                    raise ViolationError(f"{key!r}: {version_id.hex()} is {found}, not {value}")
-        check_versions(self.versions, self.changes, self.observed)
+            listing = await self.record(
+                key, Listing, "entries", partial(self.listed, store, bucket, key)
+            )
+            for name, _ in listing.entries:
+                look = partial(self.look, store, bucket, key, name)
+                await self.record(key, partial(Read, version_id=name), "found", look)
+        check_versions(self.history, self.changes)
+
+    async def record(self, key, kind, field, read):
+        """Adds a read to the history that must succeed within seconds. Its result is the operation's `field`."""
+        start = trio.current_time()
+        with trio.fail_after(5):
+            result = {field: await persist(read)}
+        op = kind(start=start, end=trio.current_time(), outcome=Outcome.OK, **result)
+        self.history[key].append(op)
+        return op
 
 
 def value_of(version):

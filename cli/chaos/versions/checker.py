@@ -1,0 +1,164 @@
+"""Checks that the history of one key is linearizable (Herlihy and Wing, 1990). Pure.
+
+This is the search of Wing and Gong (1993) with the cache of Lowe ("Testing for linearizability", 2017). In general its
+time grows exponentially with the number of concurrent operations, and an operation of unknown outcome is concurrent
+with all later ones. These reductions keep histories of thousands of operations cheap, and lose no explanation:
+
+- An operation that changes nothing is placed as soon as it fits.
+- A version id is never used again. So a deletion by id must follow every operation that saw the version, and can be
+  placed as soon as it does. Batches of deletions then cause no branching.
+- A write of unknown outcome matters only where somebody saw what it wrote. Equal ones, such as delete markers, are
+  interchangeable, so they are placed in the order in which they started.
+"""
+
+import functools
+import math
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+
+import attrs
+
+from cli.chaos.versions.model import (
+    Listing,
+    Operation,
+    Outcome,
+    Put,
+    Read,
+    Remove,
+    State,
+    Update,
+)
+from s3.versions import NULL
+
+MAX_STATES = 200_000  # of one search: about a minute, and some hundred MB
+
+
+def find_violation(history: Iterable[Operation], max_states: int = MAX_STATES) -> str | None:
+    """Describe why no order of the operations explains what the clients were told; None: some order does.
+
+    The key must have been empty before, and the history must end with a complete listing: that is how the checker
+    learns the ids of versions whose responses were lost. A search that exceeds `max_states` counts as a violation.
+    """
+    search = _Search(_prepare(list(history)))
+    pending: list[tuple[int, State]] = [(0, ())]
+    visited: set[tuple[int, State]] = set()
+    furthest = 0
+    while pending:
+        done, state = search.advance(*pending.pop())
+        if search.is_complete(done):
+            return None
+        if (done, state) in visited:
+            continue
+        visited.add((done, state))
+        furthest = max(furthest, _first_missing(done))
+        if len(visited) > max_states:
+            return f"no order among {max_states} states explains {search.operations[furthest]}"
+        pending += reversed(list(search.branches(done, state)))
+    return f"no order explains {search.operations[furthest]}"
+
+
+def _prepare(history: Sequence[Operation]) -> list[Operation]:
+    """Leave out the operations that cannot matter, and tell writes of unknown outcome which versions they may have hit."""
+    seen: dict[tuple[str, Hashable], dict[str, None]] = defaultdict(dict)  # ordered sets of ids
+    has_content: dict[str, bool] = defaultdict(bool)  # whether any response showed it
+    for operation in history:
+        for version_id, fields in operation.sightings() if operation.is_definite else ():
+            has_content[version_id] |= "content" in fields
+            for field in fields.items():
+                seen[field][version_id] = None
+    claimed = {NULL, *(name for op in history if isinstance(op, Put) for name in op.version_ids)}
+    unidentified = [name for name, is_shown in has_content.items() if not is_shown]
+    prepared: list[Operation] = []
+    for op in history:
+        if op.outcome is Outcome.FAILED or (isinstance(op, Read | Listing) and not op.is_definite):
+            continue
+        if isinstance(op, Put) and not op.version_ids:
+            unclaimed = [
+                n for n in (*seen["content", op.content], *unidentified) if n not in claimed
+            ]
+            prepared.append(attrs.evolve(op, version_ids=[*unclaimed, NULL]))
+        elif isinstance(op, Update) and not op.is_definite and op.attribute in {"tags", "acl"}:
+            # Unlike a lock, these attributes have no effect on other operations.
+            ids = [n for n in seen[op.attribute, op.value] if op.is_current or n in op.version_ids]
+            prepared.append(attrs.evolve(op, version_ids=ids))
+        else:
+            prepared.append(op)
+    return prepared
+
+
+class _Search:
+    """The steps of a search. `done` is a bitmap of the operations that are placed, which are ordered by their ends."""
+
+    def __init__(self, operations: Sequence[Operation]) -> None:
+        self.operations = sorted(operations, key=lambda op: (_deadline(op), op.start))
+        self._definite = (1 << sum(op.is_definite for op in operations)) - 1
+        self._open_at = functools.cache(self._find_open)
+        witnesses: dict[str, int] = defaultdict(int)
+        self._reads = self._conditional = 0
+        for at, op in enumerate(self.operations):
+            if isinstance(op, Read | Listing) or op.outcome is Outcome.REFUSED:
+                self._reads |= 1 << at
+            if isinstance(op, Put) and op.if_absent:
+                self._conditional |= 1 << at
+            for version_id, _ in op.sightings() if op.is_definite else ():
+                witnesses[version_id] |= 1 << at
+        self._after = {  # for an operation, the bitmap of those that it must follow
+            at: witnesses[op.version_id] & ~(1 << at)
+            for at, op in enumerate(self.operations)
+            if isinstance(op, Remove) and op.version_id != NULL and not self._reads >> at & 1
+        }
+        self._removals = sum(1 << at for at in self._after)
+        equals: dict[Hashable, int] = defaultdict(int)
+        for at, op in enumerate(self.operations):
+            if isinstance(op, Put) and not op.is_definite:
+                kind = op.content, tuple(op.version_ids), op.if_absent, op.modes
+                self._after[at] = equals[kind]
+                equals[kind] |= 1 << at
+
+    def is_complete(self, done: int) -> bool:
+        """Whether all definite operations are placed."""
+        return done & self._definite == self._definite
+
+    def advance(self, done: int, state: State) -> tuple[int, State]:
+        """Place all operations for which a later position cannot be better."""
+        while not self.is_complete(done):
+            before = done
+            # A conditional write depends on the current version without showing which one that is.
+            eager = self._reads | (0 if self._conditional & ~done else self._removals)
+            for at in self._candidates(done):
+                if eager >> at & 1:
+                    after = next(self.operations[at].apply(state), None)
+                    if after is not None:
+                        done, state = done | 1 << at, after
+            if done == before:
+                break
+        return done, state
+
+    def branches(self, done: int, state: State) -> Iterator[tuple[int, State]]:
+        """Yield the results of each write that can come next, the most probable one first."""
+        for at in self._candidates(done):
+            op = self.operations[at]
+            for after in op.apply(state) if not self._reads >> at & 1 else ():
+                if op.is_definite or after != state:
+                    yield done | 1 << at, after
+
+    def _candidates(self, done: int) -> list[int]:
+        """The operations that no other missing operation has to precede."""
+        return [
+            at
+            for at in self._open_at(_first_missing(done))
+            if not done >> at & 1 and not self._after.get(at, 0) & ~done
+        ]
+
+    def _find_open(self, first: int) -> Sequence[int]:
+        """The operations from `first` on that started before it ended."""
+        operations, end = self.operations, self.operations[first].end
+        return [at for at in range(first, len(operations)) if operations[at].start <= end]
+
+
+def _deadline(operation: Operation) -> float:
+    return operation.end if operation.is_definite else math.inf
+
+
+def _first_missing(done: int) -> int:
+    return (~done & (done + 1)).bit_length() - 1

@@ -1,0 +1,219 @@
+"""The sequential specification of one key in a versioned bucket, as the S3 API Reference describes it. Pure.
+
+The state of a key is the list of its versions, newest first. An operation records what a client asked and what it was
+told. Its `apply` method says which states it can leave behind if it takes effect, alone, in a given state.
+"""
+
+import enum
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any, Literal, NamedTuple, TypeAlias
+
+import attrs
+
+from cluster.objects.model import Versioning
+from s3.versions import NULL
+
+MARKER = "marker"  # the content of a delete marker
+Attribute: TypeAlias = Literal["tags", "acl", "retention", "hold"]
+
+
+class Version(NamedTuple):
+    """One version. `content` stands for its bytes; `retention` is its end in GOVERNANCE mode, and never passes."""
+
+    version_id: str
+    content: Hashable
+    tags: str = ""
+    acl: str = "private"
+    retention: int = 0  # seconds since 1970; 0: none
+    hold: bool = False
+
+
+State: TypeAlias = tuple[Version, ...]
+Sighting: TypeAlias = tuple[str, Mapping[str, Hashable]]  # a version id, and some of its fields
+
+
+class Outcome(enum.StrEnum):
+    """What the client was told."""
+
+    OK = "ok"  # it took effect once, between the request and the response
+    REFUSED = "refused"  # a precondition or a lock refused it, at some moment in that interval
+    UNKNOWN = "unknown"  # it may take effect at any time after the request, or never
+    FAILED = "failed"  # it has no effect, and says nothing about the key
+
+
+@attrs.define(kw_only=True, eq=False)
+class Operation(ABC):
+    """`start` and `end` may be in any unit. `end` counts only if the outcome is OK or REFUSED."""
+
+    start: float
+    end: float = math.inf
+    outcome: Outcome = Outcome.UNKNOWN
+
+    @property
+    def is_definite(self) -> bool:
+        """Whether every explanation of the history must include this operation."""
+        return self.outcome in {Outcome.OK, Outcome.REFUSED}
+
+    @abstractmethod
+    def apply(self, state: State) -> Iterator[State]:
+        """Yield the possible next states; nothing if the operation cannot end as it did in this state."""
+
+    @abstractmethod
+    def sightings(self) -> Iterator[Sighting]:
+        """Yield the versions that existed when this definite operation took effect, or that it created."""
+
+
+@attrs.define(kw_only=True, eq=False)
+class Put(Operation):
+    """PutObject, CopyObject, CompleteMultipartUpload; or, with MARKER as content, DeleteObject without a version id."""
+
+    content: Hashable
+    version_ids: Sequence[
+        str
+    ] = ()  # the id that it got; if that is unknown, the checker adds candidates
+    if_absent: bool = False  # If-None-Match: *
+    modes: frozenset[Versioning] = frozenset({Versioning.ENABLED})  # that the bucket may have had
+
+    def apply(self, state: State) -> Iterator[State]:
+        """See Operation."""
+        is_refused = self.if_absent and bool(state) and state[0].content != MARKER
+        if is_refused or self.outcome is Outcome.REFUSED:
+            if is_refused and self.outcome is Outcome.REFUSED:
+                yield state
+            return
+        for version_id in self.version_ids:
+            new = Version(version_id, self.content)
+            if version_id != NULL:
+                if Versioning.ENABLED in self.modes and _find(state, version_id) is None:
+                    yield (new, *state)
+                continue
+            rest = _without(state, NULL)
+            if Versioning.SUSPENDED in self.modes:
+                yield (new, *rest)
+            if Versioning.UNVERSIONED in self.modes:
+                yield rest if self.content == MARKER else (new, *rest)
+
+    def sightings(self) -> Iterator[Sighting]:
+        """See Operation."""
+        if len(self.version_ids) == 1:
+            yield self.version_ids[0], {"content": self.content}
+
+
+@attrs.define(kw_only=True, eq=False)
+class Remove(Operation):
+    """DeleteObject with a version id, or one entry of DeleteObjects. It succeeds for a missing version, too."""
+
+    version_id: str
+    bypass: bool = False  # x-amz-bypass-governance-retention
+    has_found: bool = False  # the response shows that the version existed
+
+    def apply(self, state: State) -> Iterator[State]:
+        """See Operation."""
+        found = _find(state, self.version_id)
+        is_locked = found is not None and (found.hold or (found.retention > 0 and not self.bypass))
+        if self.outcome is Outcome.REFUSED:
+            if is_locked:
+                yield state
+        elif not is_locked and (found is not None or not self.has_found):
+            yield _without(state, self.version_id)
+
+    def sightings(self) -> Iterator[Sighting]:
+        """See Operation."""
+        if self.has_found or self.outcome is Outcome.REFUSED:
+            yield self.version_id, {}
+
+
+@attrs.define(kw_only=True, eq=False)
+class Update(Operation):
+    """Sets the tags, the ACL, the retention or the legal hold of a version. A request that finds none is a Read."""
+
+    attribute: Attribute
+    value: Any
+    version_ids: Sequence[
+        str
+    ]  # the version that it changed; the checker narrows this down if that is unknown
+    is_current: bool = False  # the request had no version id
+    bypass: bool = False  # it may shorten a retention
+
+    def apply(self, state: State) -> Iterator[State]:
+        """See Operation."""
+        for at, found in enumerate(state[:1] if self.is_current else state):
+            if found.version_id not in self.version_ids or found.content == MARKER:
+                continue
+            is_shorter = self.attribute == "retention" and self.value < found.retention
+            is_refused = is_shorter and not self.bypass
+            if is_refused == (self.outcome is Outcome.REFUSED):
+                changed = found if is_refused else found._replace(**{self.attribute: self.value})
+                yield (*state[:at], changed, *state[at + 1 :])
+
+    def sightings(self) -> Iterator[Sighting]:
+        """See Operation."""
+        return ((version_id, {}) for version_id in self.version_ids)
+
+
+@attrs.define(kw_only=True, eq=False)
+class Read(Operation):
+    """Any request that shows one version, or that it is missing: GET, HEAD, the source of a copy, tags, ACL, lock."""
+
+    version_id: str | None  # None: the current version
+    found: Sighting | None = None
+
+    def apply(self, state: State) -> Iterator[State]:
+        """See Operation."""
+        current = state[0] if state else None
+        version = current if self.version_id is None else _find(state, self.version_id)
+        if version is None if self.found is None else _matches(version, self.found):
+            yield state
+
+    def sightings(self) -> Iterator[Sighting]:
+        """See Operation."""
+        if self.found is not None:
+            yield self.found
+
+
+@attrs.define(kw_only=True, eq=False)
+class Listing(Operation):
+    """One page of ListObjectVersions. It must show the versions of the key as they were at one moment."""
+
+    entries: Sequence[tuple[str, Hashable]] = ()  # version id and content, newest first
+    after: str | None = None  # version-id-marker
+    is_truncated: bool = False
+
+    def apply(self, state: State) -> Iterator[State]:
+        """See Operation."""
+        versions = [(version.version_id, version.content) for version in state]
+        ids = [version.version_id for version in state]
+        if self.after is None:
+            first = 0
+        elif self.after in ids:
+            first = ids.index(self.after) + 1
+        elif self.entries and self.entries[0] in versions:
+            first = versions.index(
+                self.entries[0]
+            )  # ids are opaque, so a deleted one has no position
+        else:
+            first = len(versions)
+        stop = first + len(self.entries) if self.is_truncated else None
+        if versions[first:stop] == list(self.entries):
+            yield state
+
+    def sightings(self) -> Iterator[Sighting]:
+        """See Operation."""
+        return ((version_id, {"content": content}) for version_id, content in self.entries)
+
+
+def _find(state: State, version_id: str) -> Version | None:
+    return next((version for version in state if version.version_id == version_id), None)
+
+
+def _without(state: State, version_id: str) -> State:
+    return tuple(version for version in state if version.version_id != version_id)
+
+
+def _matches(version: Version | None, sighting: Sighting) -> bool:
+    version_id, fields = sighting
+    if version is None or version.version_id != version_id:
+        return False
+    return all(getattr(version, name) == value for name, value in fields.items())

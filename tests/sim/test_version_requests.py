@@ -1,0 +1,81 @@
+"""The version workload finds nothing in the store, and finds a planted bug in each operation that changes a version."""
+
+import pytest
+
+from cli.chaos.versions.model import Listing, Outcome, Put, Read, Remove
+from cluster.objects import attributes, multipart, spilled, spilled_listing
+from cluster.register import spill
+from s3.ops import acl, copying, delete_many, object_lock, tagging
+from tests.sim.mutants import edited
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation, see_all, sweep
+from tests.sim.version_requests import cluster_scenario, scenario
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+BATCHES = 2
+SHARE, CLUSTER_SHARE = 10, 40  # of the seeds of the other worlds
+UNEXPLAINED = "no order explains"
+
+# For each bug: the function, the right text, the wrong text, and what the checker says.
+COMMON_BUGS = {
+    "a batch reports locked versions as deleted": (delete_many._delete_one, "return error", "return None", UNEXPLAINED),
+    "tags go to the current version": (tagging._set_tags, "asked_version(request.query)", "None", UNEXPLAINED),
+    "an ACL is dropped": (acl.put_object_acl, "acl=acl", "acl=()", UNEXPLAINED),
+    "a retention is dropped": (object_lock.put_retention, "return new", "return lock", UNEXPLAINED),
+    "an upload ends twice": (multipart.complete_upload, "UploadOpen(upload_id=upload), ", "", "ended twice"),
+    "a copy takes the current version": (
+        copying._find_source, "source.key, source.version_id)", "source.key, None)", UNEXPLAINED,
+    ),
+}  # fmt: skip
+RARE_BUGS = {
+    "a deletion misses a version that has moved back": (
+        spilled.change_version, "continue  # it has just moved back", "return _no_such_version(state)  #", UNEXPLAINED,
+    ),
+    "a retention can be shortened": (object_lock.put_retention, "may_bypass=bypass", "may_bypass=True", UNEXPLAINED),
+    "a read misses a version that has moved back": (
+        spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
+    ),
+    "attributes change while their version moves": (spill.may_change, "stamp >= state.spilled.edge", "True", UNEXPLAINED),
+    "attributes overwrite each other": (
+        attributes.change_attributes, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
+    ),
+    "tags go to a version that is no longer current": (
+        attributes.change_attributes, "(unchanged, *is_current)", "(unchanged,)", UNEXPLAINED,
+    ),
+    "a deletion overtakes a lock": (object_lock.remove, "(*expect, unchanged)", "expect", UNEXPLAINED),
+    "a listing mixes two moments": (spilled_listing.read_versions, "spills == before", "True", UNEXPLAINED),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("batch", range(BATCHES))
+def test_seeds(request, batch):
+    seeds = request.config.getoption("--seeds")
+    sweep(scenario, range(batch, seeds // SHARE, BATCHES), "requests")
+    sweep(cluster_scenario, range(batch, seeds // CLUSTER_SHARE, BATCHES), "requests-cluster")
+
+
+def test_one_seed_is_one_run():
+    assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
+
+
+def test_every_kind_of_operation_succeeds():
+    def seen(world):
+        operations = [op for key in world.clients.workload.keys for op in key.operations]
+        return {(getattr(op, "attribute", type(op)), op.outcome) for op in operations}
+
+    kinds = (Put, Remove, Read, Listing, "tags", "acl", "retention", "hold")
+    wanted = {
+        *((kind, Outcome.OK) for kind in kinds),
+        (Remove, Outcome.REFUSED),
+        ("retention", Outcome.REFUSED),
+    }
+    see_all(scenario, range(50), wanted, seen, "requests")
+
+
+@pytest.mark.parametrize(
+    "name", [*COMMON_BUGS, *(pytest.param(name, marks=pytest.mark.long) for name in RARE_BUGS)]
+)
+def test_a_planted_bug_is_found(name):
+    function, right, wrong, said = (COMMON_BUGS | RARE_BUGS)[name]
+    with edited(function, right, wrong):
+        find_violation(scenario, range(2000), said)
