@@ -24,7 +24,7 @@ class AdminError(Exception):
 
 class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, folder: Path) -> None:
-        super().__init__("localhost", timeout=30)
+        super().__init__("localhost", timeout=90)
         self._folder = folder
 
     def connect(self) -> None:

@@ -26,7 +26,8 @@ _GROUPS = {
 }
 _NODE_COMMANDS = {
     "list": ("cli.node_commands", "node_list"),
-    "maintenance": ("cli.node_commands", "node_maintenance"),
+    "maintenance": ("cli.restart_commands", "node_maintenance"),
+    "ok-to-stop": ("cli.restart_commands", "node_ok_to_stop"),
     "remove": ("cli.node_commands", "node_remove"),
     "retire": ("cli.node_commands", "node_retire"),
     "start": ("cli.start_command", "node_start"),

@@ -1,6 +1,6 @@
 """Answers the admin calls about the nodes of the cluster."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -9,10 +9,12 @@ import msgspec
 from cli.access_calls import AdminCall, Arguments
 from cluster.admin import describe_nodes
 from cluster.errors import ConfigError
+from cluster.ids import NodeId
 from cluster.joining.tokens import MAX_USES
-from cluster.layout.names import find_node
+from cluster.layout.names import find_node, name_of
 from cluster.node import Node
 from cluster.retirement import keep_node, retire_node
+from cluster.stop_gate import Obstacle
 from cluster.topology.members import remove_node
 
 if TYPE_CHECKING:
@@ -88,8 +90,32 @@ async def _maintain(node: Node, arguments: Arguments) -> Any:
     wanted = arguments.get("maintenance")
     if wanted not in {"on", "off"}:
         raise ConfigError("maintenance is on or off")
-    node.in_maintenance = wanted == "on"
-    return {"node": node.core.me, "maintenance": wanted}
+    maintenance, obstacle = node.core.maintenance, None
+    if wanted == "on":
+        obstacle = await maintenance.enter(force=arguments.get("force") == "yes")
+    else:
+        await maintenance.leave()
+    state = {"maintenance": "on" if maintenance.is_on else "off"}
+    return _describe_stop(node, maintenance.workers, obstacle) | state
+
+
+async def _check_stop(node: Node, arguments: Arguments) -> Any:
+    name, nodes = arguments.get("node"), node.core.maintenance.workers
+    if name:
+        nodes = [entry.node for entry in find_node(node.layout, name)]
+    return _describe_stop(node, nodes, await node.core.stop_gate.check(nodes))
+
+
+def _describe_stop(
+    node: Node, nodes: Sequence[NodeId], obstacle: Obstacle | None
+) -> dict[str, Any]:
+    return {
+        "node": nodes[0],
+        "name": name_of(node.layout, nodes[0]),
+        "ok": obstacle is None,
+        "reason": obstacle.reason if obstacle is not None else "",
+        "is_permanent": obstacle is not None and obstacle.is_permanent,
+    }
 
 
 NODE_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
@@ -101,5 +127,6 @@ NODE_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
     ("GET", b"/node/retire"): _show_retirement,
     ("POST", b"/node/retire"): _retire,
     ("POST", b"/node/keep"): _keep,
+    ("GET", b"/node/ok-to-stop"): _check_stop,
     ("POST", b"/node/maintenance"): _maintain,
 }

@@ -7,7 +7,6 @@ import click
 
 from cli import exits, render_topology
 from cli.asking import ask, show, tell
-from cli.disks import workers_of
 from cli.drive_commands import NO_WAIT, YES, confirm
 from cli.drive_progress import follow
 from cli.exits import fail
@@ -101,13 +100,3 @@ def node_retire(
         )
     if as_json:
         show(left, lambda _: None, as_json=True)
-
-
-@click.command("maintenance")
-@click.argument("wanted", metavar="on|off", type=click.Choice(["on", "off"]))
-@STATE
-@JSON
-def node_maintenance(*, wanted: str, state: Path | None, as_json: bool) -> None:
-    """Send load balancers elsewhere before a restart: /-/ready says 503, and the node serves on. A restart ends it."""
-    done = [tell(one.state, "/node/maintenance", maintenance=wanted) for one in workers_of(state)]
-    show(done[0], lambda one: print(f"maintenance is {one['maintenance']}"), as_json=as_json)

@@ -6,7 +6,7 @@ from typing import Any
 
 from cli.table import paragraph, table
 
-_COLOURS = {"up": "green", "DOWN": "red"}
+_COLOURS = {"up": "green", "maintenance": "yellow", "DOWN": "red"}
 
 
 def nodes(rows: list[dict[str, Any]]) -> None:
@@ -15,7 +15,7 @@ def nodes(rows: list[dict[str, Any]]) -> None:
     cells = [
         (
             row["name"],
-            "up" if row["is_up"] else "DOWN",
+            "DOWN" if not row["is_up"] else "maintenance" if row["in_maintenance"] else "up",
             row["drives"] if row["is_up"] else "-",
             "this node" if row["is_asked"] else _connections(row["connected_over"]),
             _clock(row["clock_ahead_ms"]),

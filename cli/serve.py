@@ -106,6 +106,7 @@ class _Running:
         self._state = find_state_folder(config, expand_drives(config.drives))
         self._starting, self._adding = trio.CancelScope(), trio.CancelScope()
         self._servers: list[HttpServer] = []
+        self._is_stopping = trio.Event()
         self._certificate: Certificate | None = None
         self._front_end: _FrontEnd | None = None
         self._most_connections = config.max_connections  # that the limit of open files allows
@@ -147,6 +148,7 @@ class _Running:
             seconds = self._config.stop_seconds + _DRIVES_SECONDS
             self._stopping.enter_context(deadline(seconds, give_up))
             self._adding.cancel()
+            self._is_stopping.set()
             if not self._servers:
                 self._starting.cancel()
             for server in self._servers:
@@ -180,6 +182,7 @@ class _Running:
                 async with trio.open_nursery() as upkeep:
                     upkeep.start_soon(keep_all_running, services, log)
                     async with trio.open_nursery() as nursery:
+                        nursery.start_soon(self._drain, node)
                         await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
                         await process.admit_others(node.core, machine, may_add=False)
                         await process.wait_until_ready(node)
@@ -192,6 +195,11 @@ class _Running:
                 await process.wait_for_others()
         for name in (ENDPOINT_FILE, SOCKET):
             (self._state / name).unlink(missing_ok=True)
+
+    async def _drain(self, node: Node) -> None:
+        """After the signal, keeps the drives open for the uploads of other nodes that are in flight."""
+        await self._is_stopping.wait()
+        await node.core.maintenance.drain(self._config.stop_seconds)
 
     def _open_front_end(self, node: Node) -> _FrontEnd:
         self._most_connections = files_for_clients(len(node.drives))

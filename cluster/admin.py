@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 import msgspec
+import trio
 from msgspec.structs import astuple
 
 from cluster.drives.drive import (
@@ -112,6 +113,9 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> dict[str, Any]:
         "drives": len(node.drives if peer is None else peer.drives),
         "is_asked": is_asked,
         "is_up": peer is None or peer.is_up,
+        "in_maintenance": node.store.context.stop_notices.is_in_maintenance(
+            entry.node, trio.current_time()
+        ),
         "reason": "" if peer is None else peer.reason,
         "connected_over": _describe_links([link for link in links if link.peer == entry.node]),
         "clock_ahead_ms": peer.clock_ahead_ms if peer is not None and peer.is_up else None,

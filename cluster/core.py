@@ -35,6 +35,7 @@ from cluster.healing.upkeep_orders import UpkeepControl
 from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import name_of
+from cluster.maintenance import Maintenance
 from cluster.membership.detector import DetectorSettings
 from cluster.membership.service import Membership
 from cluster.metadata.commit import TableSettings
@@ -43,6 +44,7 @@ from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.runtime import Runtime
 from cluster.secrets import Vault
+from cluster.stop_gate import StopGate
 from cluster.supervision import Background, keep_all_running
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.history import LayoutAdopted, describe_change
@@ -155,6 +157,10 @@ class Core:
         self.full_sets = FullSets(
             me, self.store, lambda: self.layout, settings.healing, self.upkeep.switch
         )
+        self.stop_gate = StopGate(
+            self.store.context, self.peers, self.layout_drives, own, settings.healing
+        )
+        self.maintenance = Maintenance(self.store.context, self.stop_gate)
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
             table=self.table, vault=self.vault, nursery=background, settings=settings.access
@@ -167,7 +173,7 @@ class Core:
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
             clock=self.clock, runtime=runtime, is_member=self._is_member, on_newer=self._fetch_layout,
             is_excluded=lambda peer: peer in self.layout.excluded,
-            on_ping=lambda peer: self.peers.node(peer).ping_if_down(),
+            on_ping=self._hear_ping, on_stop=self.stop_gate.answer,
             on_gossip=self.membership.answer, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
 
@@ -265,6 +271,7 @@ class Core:
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
+                "maintenance": self.maintenance.run,
                 "full sets": self.full_sets.run,
                 "orders for upkeep": self.upkeep.run,
                 "spread of layouts": self._spread_layouts,
@@ -278,6 +285,12 @@ class Core:
         while True:
             await self.agreement.wait_changed()
             self.membership.wake()
+
+    def _hear_ping(self, peer: NodeId) -> None:
+        if not self.is_up(peer):
+            # It is back from the stop that it has announced. If not, it repeats the announcement.
+            self.store.context.stop_notices.drop(peer)
+        self.peers.node(peer).ping_if_down()
 
     def _is_member(self, node: NodeId) -> bool:
         layout = self.layout

@@ -1,10 +1,18 @@
-"""Judges from memory whether the cluster serves reads and writes, as one node sees it. It asks no drive or peer."""
+"""Judges whether the cluster serves reads and writes, as one node sees it.
+
+Anyone may ask. So the answers come from memory, except that of `can_stop`, which is cached.
+"""
+
+import math
+
+import trio
 
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM
 from cluster.node import Node
 
 _FAULTS_SHOWN = 4
+_YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # for how long an answer of the stop gate is given again
 
 
 class NodeHealth:
@@ -12,6 +20,8 @@ class NodeHealth:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._asking = trio.Lock()
+        self._can_stop, self._known_until = False, -math.inf
 
     async def ready(self) -> tuple[bool, str]:
         """See Health."""
@@ -26,6 +36,18 @@ class NodeHealth:
         """See Health."""
         why = self._node.describe_absence() or self._describe_unreadable_set()
         return not why, why or "all sets can be read"
+
+    async def can_stop(self) -> tuple[bool, str]:
+        """See Health. Callers that come during a check share its result."""
+        core = self._node.core
+        async with self._asking:
+            if trio.current_time() >= self._known_until:
+                self._can_stop = await core.stop_gate.check(core.maintenance.workers) is None
+                seconds = _YES_SECONDS if self._can_stop else _NO_SECONDS
+                self._known_until = trio.current_time() + seconds
+        if self._can_stop:
+            return True, "this node can be stopped"
+        return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"
 
     def describe_faults(self) -> str:
         """See Health."""

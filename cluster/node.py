@@ -94,7 +94,6 @@ class Node:
         self.member = member  # None: no other node can reach this one
         self.table, self.store = core.table, core.store
         self.waits: NodeWaits | None = None
-        self.in_maintenance = False  # it serves, and asks load balancers to go elsewhere
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
 
@@ -170,7 +169,7 @@ class Node:
     async def ready(self) -> tuple[bool, str]:
         """Whether every set has its write quorum, and one line about what is missing. The line is public."""
         lost = self.describe_absence() or self.core.describe_lost_quorum()
-        if self.in_maintenance and not lost:
+        if self.core.maintenance.is_on and not lost:
             return (
                 False,
                 "in maintenance: requests are served, and new ones should go to other nodes",

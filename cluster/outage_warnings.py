@@ -2,25 +2,33 @@
 
 from collections.abc import Sequence
 
+import trio
+
 from cluster.core import Core
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.names import group_workers, node_names
 
 
 def list_outage_warnings(core: Core, drives: Sequence[DriveStatus]) -> list[str]:
-    """One line for each node that is down, then one for each drive of the other nodes that is not active."""
+    """One line for each node that is down or in maintenance, and for each other drive that is not active."""
     layout, warnings = core.layout, []
-    names = node_names(layout.nodes)
+    names, notices = node_names(layout.nodes), core.store.context.stop_notices
     for workers in group_workers([one for one in layout.nodes if one.node not in layout.excluded]):
         down = [core.peers.node(entry.node) for entry in workers if not core.is_up(entry.node)]
-        if len(down) < len(workers):
+        name = names[workers[0].node]
+        if not down and notices.is_in_maintenance(workers[0].node, trio.current_time()):
+            warnings.append(
+                f"node {name} is in maintenance, so new objects do without its drives: restart it, or run "
+                "`storectl node maintenance off` there"
+            )
+        elif len(down) < len(workers):
             warnings += [
                 f"{peer.reason}; its node restarts a worker that has died" for peer in down
             ]
         else:
             warnings.append(
                 f"{down[0].reason}. Check that it runs and can be reached: its drives then return to service by "
-                f"themselves. Only if it is gone for good, run `storectl node retire {names[workers[0].node]}`"
+                f"themselves. Only if it is gone for good, run `storectl node retire {name}`"
             )
     hosts = {ref.drive: ref.node for ref in layout.all_drives()}
     may_be_dead = False

@@ -4,6 +4,7 @@ They need no signature. So each answer is cheap or cached, and names no node, pa
 """
 
 from typing import Protocol
+from urllib.parse import parse_qsl
 
 from s3.errors import S3Error
 from s3.messages import RequestHead, Response
@@ -26,13 +27,21 @@ class Health(Protocol):
         """Whether every erasure set has enough drives for reads, as this node sees it."""
         ...
 
+    async def can_stop(self) -> tuple[bool, str]:
+        """Whether all objects would stay readable and writable without this node. It may take some seconds."""
+        ...
+
     def describe_faults(self) -> str:
         """Why nodes and drives are out of service now; empty: none is. For the log, not for clients."""
         ...
 
 
 async def answer_health(health: Health, head: RequestHead) -> Response:
-    """Answers with 200, or with 503 if the check fails. Raises S3Error MethodNotAllowed."""
+    """Answers with 200, or with 503 if the check fails. Raises S3Error MethodNotAllowed.
+
+    With `?maintenance=true` a check that has passed gives 412 if the node cannot stop, as MinIO's
+    /minio/health/cluster does.
+    """
     if head.method not in {"GET", "HEAD"}:
         raise S3Error("MethodNotAllowed", headers=((b"Allow", b"GET, HEAD"),))
     if head.path == b"/-/live":
@@ -44,7 +53,14 @@ async def answer_health(health: Health, head: RequestHead) -> Response:
     }
     if head.path not in checks:
         return _answer(404, "not found")
+    query = dict(parse_qsl(head.query.decode("latin-1"), keep_blank_values=True))
+    maintenance = query.get("maintenance", "false")
+    if maintenance not in {"true", "false"}:
+        return _answer(400, "maintenance must be true or false")
     has_passed, why = await checks[head.path]()
+    if has_passed and maintenance == "true":
+        can_stop, why = await health.can_stop()
+        return _answer(200 if can_stop else 412, why)
     return _answer(200 if has_passed else 503, why)
 
 

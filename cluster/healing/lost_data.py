@@ -4,15 +4,15 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.drives.drive import Drive
+from cluster.drives.drive import ANSWERING, Drive
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.references import read_parts
 from cluster.healing.repair import LackingBody, rank_bodies
 from cluster.healing.settings import healing_ref
 from cluster.ids import DataId, RowKey
-from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDebts, ShardDebt
+from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDebts
 
-_BEFORE_ALL = DataId(bytes(16))
+BEFORE_ALL = DataId(bytes(16))
 
 
 class LostData(msgspec.Struct, frozen=True):
@@ -30,7 +30,7 @@ async def find_lost_data(
 
     It may be cancelled at any time. Raises ClusterError.
     """
-    after: DataId | None = _BEFORE_ALL
+    after: DataId | None = BEFORE_ALL
 
     async def check(body: LackingBody) -> bool:
         ref = healing_ref(
@@ -44,24 +44,27 @@ async def find_lost_data(
         return True
 
     while after is not None and len(lost) < limit:
-        debts, after = await _read_page(copier, drives, after)
-        request = FindLacking(data=list(debts), epoch=copier.epoch)
-        replies = await copier.ask_each([(drive, request) for drive in drives]) if debts else []
-        answers = {
-            position: reply.data if isinstance(reply, Lacking) else None
-            for position, reply in enumerate(replies)
-        }
-        few = [body for body in rank_bodies(debts, answers, ()) if body.good < k]
+        few, after, _ = await read_short_bodies(copier, drives, k, after)
         await for_each(few, copier.settings.at_once, check)
 
 
-async def _read_page(
-    copier: Copier, drives: Sequence[Drive], after: DataId
-) -> tuple[dict[DataId, ShardDebt], DataId | None]:
-    """The next bodies that any of the drives owes, and where to go on."""
+async def read_short_bodies(
+    copier: Copier, drives: Sequence[Drive], k: int, after: DataId
+) -> tuple[list[LackingBody], DataId | None, bool]:
+    """Reads a page of the drives' repair queues, and returns the bodies of which they hold fewer than k shards.
+
+    Also returns where to go on (None: this was the last page), and whether all drives in service have answered.
+    """
     request = ListDebts(after=after, limit=copier.settings.rows, epoch=copier.epoch)
-    answers = await copier.ask_each([(drive, request) for drive in drives])
-    pages = [answer for answer in answers if isinstance(answer, DebtPage)]
+    asked = [(drive, request) for drive in drives if drive.state in ANSWERING]
+    pages = [page for page in await copier.ask_each(asked) if isinstance(page, DebtPage)]
     end = min((page.next for page in pages if page.next is not None), default=None)
-    found = {debt.data_id: debt for page in pages for debt in page.debts}
-    return {d: debt for d, debt in found.items() if end is None or d <= end}, end
+    debts = {d.data_id: d for page in pages for d in page.debts if end is None or d.data_id <= end}
+    question = FindLacking(data=list(debts), epoch=copier.epoch)
+    replies = await copier.ask_each([(drive, question) for drive in drives]) if debts else []
+    answers = {
+        position: reply.data if isinstance(reply, Lacking) else None
+        for position, reply in enumerate(replies)
+    }
+    few = [body for body in rank_bodies(debts, answers, ()) if body.good < k]
+    return few, end, len(pages) == len(asked)

@@ -83,7 +83,7 @@ async def deliver_hints(
     for peer, page in zip(peers, pages, strict=True):
         if not isinstance(page, RowPage):
             continue
-        has = await _held_by(copier, drive, page.rows, epoch)
+        has = await held_by(copier, drive, page.rows, epoch)
         if has is None:
             break  # the drive does not answer
         lacked += len(page.rows) - len(has)
@@ -95,7 +95,7 @@ async def deliver_hints(
     return DeliveredHints(lacked, dropped)
 
 
-async def _held_by(
+async def held_by(
     copier: Copier, drive: Drive, rows: Sequence[RowAt], epoch: int
 ) -> list[RowAt] | None:
     """Returns those of the rows that the drive holds, or has newer; None: it does not answer."""

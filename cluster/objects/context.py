@@ -18,6 +18,7 @@ from cluster.objects.quotas import Quotas
 from cluster.objects.read_times import ReadTimes
 from cluster.objects.recent_reads import RecentReads
 from cluster.objects.settings import ObjectSettings
+from cluster.objects.stop_notices import StopNotices
 from cluster.register.keys import object_row
 from cluster.runtime import Runtime
 from cluster.supervision import Background
@@ -43,6 +44,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     use_sets: UseSets
     recent: RecentReads
     quotas: Quotas
+    stop_notices: StopNotices
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Names the register of an object key."""

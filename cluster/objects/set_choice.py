@@ -6,8 +6,10 @@ whole code, the home set with fewer data shards, another set with fewer data sha
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 
 import msgspec
+import trio
 
 from cluster.drives.drive import FULL, STAGING, Drive
 from cluster.errors import QuorumError, StorageFullError, UnavailableError
@@ -124,13 +126,23 @@ class SetChoice:
             refusing = meter.find_refusing(drives, (self._size or 0) // code.k + 1) & ~full
             self._has_heeded, full = self._has_heeded or bool(refusing), full | refusing
         avoid |= full
-        live, lost = code.n - avoid.bit_count(), self._layout.erasure_set(set_id).lost
-        k = data_shards(code.k, code.m, live=live, full=full.bit_count(), lost=lost)
+        leaving, lost = self._find_leaving(set_id), self._layout.erasure_set(set_id).lost
+        count_k = partial(data_shards, code.k, code.m, full=full.bit_count(), lost=lost)
+        # Nodes that are about to stop get no shards, unless the set cannot do without them.
+        if leaving and count_k(live=code.n - (avoid | leaving).bit_count()) is not None:
+            avoid |= leaving
+        k = count_k(live=code.n - avoid.bit_count())
         if k is None or (failed is not None and k >= failed.k):
             return None
         return Target(
             set_id=set_id, drives=drives, code=code, k=k, avoid=avoid, full=full, lost=lost
         )
+
+    def _find_leaving(self, set_id: int) -> int:
+        """The positions of a set whose nodes have announced a stop."""
+        nodes = self._context.stop_notices.leaving(trio.current_time())
+        positions = self._layout.erasure_set(set_id).positions if nodes else ()
+        return sum(1 << p for p, position in enumerate(positions) if position.node in nodes)
 
     def _free(self, set_id: int) -> int | None:
         """The bytes of objects that a set can still take; None: unknown."""

@@ -47,6 +47,24 @@ async def store_shards(
     `homes`: see SetChoice; without them the body stays in its home set if it can.
     `on_closing` is called when all bytes are written and have yet to become durable.
     """
+    ticket, lacks_shards = context.stop_notices.begin_upload(), False
+    try:
+        part, seal = await _store(context, ref, request, head, number, homes, on_closing)
+        lacks_shards = part.staged.bit_count() < part.k + part.m
+        return part, seal
+    finally:
+        context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
+
+
+async def _store(
+    context: StoreContext,
+    ref: RegisterRef,
+    request: PutRequest,
+    head: bytearray,
+    number: int,
+    homes: Collection[int],
+    on_closing: Callable[[], None],
+) -> tuple[Part, Seal]:
     layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
     hasher = _BodyHasher(request.digests)
     target = sets.first()

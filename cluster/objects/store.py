@@ -46,6 +46,7 @@ from cluster.objects.recount import recount
 from cluster.objects.set_choice import SetChoice
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.shown_reads import ShownReads
+from cluster.objects.stop_notices import StopNotices
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 from cluster.runtime import Runtime
@@ -85,7 +86,7 @@ class ObjectStore:
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             free_space=FreeSpaceMeter(), use_sets=use_sets,
             recent=RecentReads(settings.recent_bytes, stamp_of, shown),
-            quotas=Quotas(table, nursery),
+            quotas=Quotas(table, nursery), stop_notices=StopNotices(),
         )  # fmt: skip
 
     def check_put(self, set_id: int) -> None:

@@ -127,8 +127,10 @@ def test_workers_without_other_nodes_load_no_quic_engine(tmp_path):
 
 def test_maintenance_is_that_of_all_workers(tmp_path):
     with running_node(tmp_path, arguments=TWO) as node:
-        for wanted, status in (("on", 503), ("off", 200)):
-            assert node.storectl("node", "maintenance", wanted).returncode == 0
+        refusal = node.storectl("node", "maintenance", "on", "--wait")  # there is no other node
+        assert (refusal.returncode, "--force" in refusal.stderr) == (1, True)
+        for wanted, status in ((["on", "--force"], 503), (["off"], 200)):
+            assert node.storectl("node", "maintenance", *wanted).returncode == 0
             for _ in range(4):  # new clients are dealt out in turn
                 with client_of(node) as client:
                     assert client.ask("GET", "/-/ready")[0] == status

@@ -75,3 +75,19 @@ async def test_each_health_endpoint_has_its_own_check(failing, statuses):
         await server.handle(request("GET", target, "none"), Empty())
     assert [event.status for event in events] == statuses
     assert all(event.reason for event in events if event.status == 503)
+
+
+@pytest.mark.parametrize(
+    ("failing", "query", "status"),
+    [
+        ((), "maintenance=true", 200),
+        (("can_stop",), "maintenance=true", 412),
+        (("can_stop",), "maintenance=false", 200),
+        (("can_stop", "can_write"), "maintenance=true", 503),
+        (("can_stop",), "maintenance=yes", 400),
+    ],
+)
+async def test_a_stop_that_would_fail_requests_is_412(failing, query, status):
+    server = gateway(Untouchable(), [], health=FixedHealth(*failing))
+    answer = await server.handle(request("GET", f"/-/cluster?{query}", "none"), Empty())
+    assert answer.status == status

@@ -212,6 +212,22 @@ class CheckReferences(Wire, frozen=True, tag=11):
     checks: Annotated[tuple[ReferenceCheck, ...], msgspec.Meta(min_length=1, max_length=256)]
 
 
+class StopIntent(enum.Enum):
+    """What the sender of AnnounceStop wants."""
+
+    ASK = "ask"  # nothing but the answer
+    PREPARE = "prepare"  # the nodes are about to stop: new uploads should do without their drives
+    MAINTAIN = "maintain"  # the same, and they are in maintenance
+    WITHDRAW = "withdraw"  # the sender's last announcement no longer holds
+
+
+class AnnounceStop(Wire, frozen=True, tag=12):
+    """Ask about a stop of these nodes, or announce it. Answered by StopOutlook."""
+
+    nodes: Annotated[tuple[Uint32, ...], msgspec.Meta(max_length=1024)]
+    intent: StopIntent
+
+
 class StageBlocks(Wire, frozen=True, tag=1):
     """Announce the next blocks of a stage; their bytes follow. A CRC also covers data id, position and block number."""
 
@@ -357,6 +373,16 @@ class Invalidated(Wire, frozen=True, tag=9):
     """The node has dropped its copies of the documents."""
 
 
+class StopOutlook(Wire, frozen=True, tag=12):
+    """What the node knows that bears on a stop of other nodes."""
+
+    leaving: tuple[Uint32, ...]  # nodes for which it holds an announcement
+    down: tuple[Bytes16, ...]  # drives of the layout that it cannot use
+    uploads: Uint32  # its uploads in flight that began before the sender's announcement
+    settle_ms: Uint32  # until the drives know of all shards that its uploads have left out
+    has_checks: bool  # for ASK: its reference checks may yet show that a shard is missing
+
+
 # Requests with large bodies, in either direction: they use the connection for shards.
 BULK = (OpenStage, ReadBlocks)
 
@@ -372,6 +398,7 @@ SingleRequest = (
     | InvalidateDocuments
     | Gossip
     | CheckReferences
+    | AnnounceStop
 )
 NodeRequest = Submit | SingleRequest
 StageMessage = StageBlocks | StageClose
@@ -387,6 +414,7 @@ NodeReply = (
     | DriveFailure
     | Invalidated
     | Gossiped
+    | StopOutlook
 )
 
 

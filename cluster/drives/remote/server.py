@@ -34,6 +34,7 @@ from cluster.wire import (
 )
 
 OnGossip = Callable[[NodeId, bytes], Awaitable[bytes]]
+OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
 
 
 class CallMalformed(msgspec.Struct, frozen=True):
@@ -77,6 +78,7 @@ class DriveServer:
         on_newer: Callable[[NodeId], None] = lambda _: None,
         on_ping: Callable[[NodeId], None] = lambda _: None,
         on_gossip: OnGossip | None = None,
+        on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
         invalidate: Callable[[Sequence[bytes]], None] = lambda _names: None,
     ) -> None:
@@ -85,7 +87,7 @@ class DriveServer:
         `invalidate` gets the names of changed system documents.
         """
         self._is_member, self._on_newer, self._on_gossip = is_member, on_newer, on_gossip
-        self._on_ping, self._is_excluded = on_ping, is_excluded
+        self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
         self.invalidate = invalidate
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
@@ -199,6 +201,10 @@ class DriveServer:
         elif isinstance(request, rpc.Ping):
             await caller.reply(self._answer_ping(request), last=True)
             self._on_ping(peer)
+        elif isinstance(request, rpc.AnnounceStop):
+            if self._on_stop is None:
+                raise WireError("this node takes no announcements")
+            await caller.reply(await self._on_stop(peer, request), last=True)
         elif isinstance(request, rpc.InvalidateDocuments):
             self.invalidate(request.names)
             await caller.reply(rpc.Invalidated(), last=True)

@@ -175,6 +175,16 @@ class ReferenceChecks:
         found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
+    async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
+        """Whether a check that `matters` has yet to be delivered. Reads all of them, at worst. Raises DriveError."""
+        after = DataId(bytes(16))
+        while rows := await self._reads.run(partial(_read_outgoing, after)):
+            checks = [self._read(row) for row in rows]
+            if any(map(matters, checks)):
+                return True
+            after = DataId(checks[-1].data_id)
+        return False
+
     def _read(self, row: bytes) -> ReferenceCheck:
         check = _decoder.decode(row)
         is_dead = bucket_of(RowKey(check.owner)) in self._acceptor.control.dead
@@ -219,6 +229,10 @@ class ReferenceChecks:
             row = CheckRow(due_ms, rest.rank, _encoder.encode(rest))
         self._commits.batch.replaced_checks[int(kind), DataId(due.check.data_id)] = due.row, row
         self._commits.schedule()
+
+
+def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
+    return index.checks_after(int(CheckKind.OUTGOING), after, CHECKS_AT_A_TIME)
 
 
 def _find_unreferenced(after: DataId, last: DataId, index: IndexReads) -> Mapping[DataId, RowKey]:

@@ -1,0 +1,25 @@
+"""Which nodes can stop, by the number of drives that are left."""
+
+import pytest
+
+from cluster.topology.stopping import describe_shortfall, drives_on
+from tests.topology.layouts import make_layout
+
+
+@pytest.mark.parametrize(
+    ("shape", "stopping", "down", "full", "says"),
+    [
+        ((3, 2, 4, 2), [1], [], [], ""),
+        ((3, 2, 4, 2), [1], [2], [], "set 0 would have too few drives for reads and writes"),
+        ((3, 2, 4, 2), [1], [1, 2], [], ""),
+        ((3, 2, 4, 2), [1], [], [2], "too few of the other drives have free space for writes"),
+        ((3, 2, 4, 2), [1], [], [2, 3], ""),
+        ((2, 3, 3, 3), [1], [], [], "set 0 would have too few drives for writes"),
+        ((6, 1, 4, 2), [1], [2], [], ""),
+        ((6, 1, 4, 2), [1, 3], [2], [], "set 0 would have too few drives for reads and writes"),
+    ],
+)
+def test_what_a_stop_would_cost(shape, stopping, down, full, says):
+    layout = make_layout(*shape)
+    drives = (drives_on(layout, nodes) for nodes in (stopping, down, full))
+    assert describe_shortfall(layout, *drives) == says
