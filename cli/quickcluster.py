@@ -11,7 +11,7 @@ from cli.quickstart import write_environment
 from cluster.state_folder import CREDENTIALS_FILE
 
 _FOLDER = Path("storectl-cluster")
-NODES = 3
+_NODES = 3
 _LOOK_SECONDS = 0.1
 
 
@@ -21,13 +21,13 @@ def main() -> int:
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
     nodes = [
         LocalNode(_FOLDER, number + 1, f"127.0.0.1:{s3 + number}", f"127.0.0.1:{peers + number}")
-        for number in range(NODES)
+        for number in range(_NODES)
     ]
     _FOLDER.mkdir(mode=0o700, exist_ok=True)
     for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
         signal.signal(number, signal.default_int_handler)
     try:
-        print(f"starting {NODES} nodes; their logs are {_FOLDER}/node*/log", flush=True)
+        print(f"starting {_NODES} nodes; their logs are {_FOLDER}/node*/log", flush=True)
         start_cluster(nodes)
         _explain(nodes)
         _stay(nodes)
@@ -46,7 +46,7 @@ def _explain(nodes: list[LocalNode]) -> None:
     endpoints = "\n".join(f"  node {node.number}       http://{node.s3}" for node in nodes)
     print(
         f"""
-storectl is running: a cluster of {NODES} nodes with {DRIVES} folders each as drives below {_FOLDER}/, erasure code {CODE}.
+storectl is running: a cluster of {_NODES} nodes with {DRIVES} folders each as drives below {_FOLDER}/, erasure code {CODE}.
 Every node serves every object, and any one of them may die.
 
 {endpoints}
@@ -77,7 +77,7 @@ def _stay(nodes: list[LocalNode]) -> None:
                 running.remove(node)
                 how = f"was killed (signal {-status})" if status < 0 else f"ended (status {status})"
                 print(
-                    f"node {node.number} {how}; {len(running)} of {NODES} run. To start it again, in another terminal:\n"
+                    f"node {node.number} {how}; {len(running)} of {_NODES} run. To start it again, in another terminal:\n"
                     f"\n  {node.command}\n",
                     flush=True,
                 )

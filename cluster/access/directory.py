@@ -30,8 +30,8 @@ from cluster.access.records import (
     account_name,
     check_account_name,
     check_name,
+    document_name,
     key_name,
-    name_of,
     policy_name,
     user_name,
 )
@@ -258,7 +258,7 @@ class Directory:
             raise ConfigError(f"policy {name}: more than {MAX_DOCUMENT} bytes")
         policy = Policy(name=check_name("policy", name), document=document)
         for _ in range(_MAX_TRIES):
-            found = await read_record(self._table, name_of(policy), Policy)
+            found = await read_record(self._table, document_name(policy), Policy)
             try:
                 return await self._write(policy, None if found is None else found[1])
             except PreconditionError:
@@ -337,9 +337,9 @@ class Directory:
         try:
             await write_record(self._table, record, over)
         except OutcomeUnknownError:
-            await self._tell(name_of(record), certain=False)
+            await self._tell(document_name(record), certain=False)
             raise
-        await self._tell(name_of(record))
+        await self._tell(document_name(record))
 
     async def _tell(self, name: bytes, *, certain: bool = True) -> None:
         """Applies a change here at once, and tells the peers. After the lease they read the register anyway."""

@@ -102,7 +102,7 @@ def policy_name(name: str) -> bytes:
     return POLICIES + name.encode()
 
 
-def name_of(record: Record) -> bytes:
+def document_name(record: Record) -> bytes:
     """Names the register of a record."""
     own = record.key_id if isinstance(record, AccessKey) else record.name
     return _PREFIXES[type(record)] + own.encode()
@@ -147,6 +147,6 @@ def decode_record(name: bytes, data: bytes, kind: type[R]) -> R:
         record = _decoder.decode(data[len(_MAGIC) + 1 :])
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise RecordError(f"{name.decode()} cannot be read: {error}") from error
-    if not isinstance(record, kind) or name_of(record) != name:
+    if not isinstance(record, kind) or document_name(record) != name:
         raise RecordError(f"{name.decode()} holds the record of another register")
     return record

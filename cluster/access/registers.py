@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from cluster.access.records import R, Record, decode_record, encode_record, name_of
+from cluster.access.records import R, Record, decode_record, document_name, encode_record
 from cluster.clock import Ballot
 from cluster.ids import RowKey
 from cluster.layout.document import SYSTEM
@@ -32,7 +32,7 @@ async def write_record(table: Table, record: Record, over: Ballot | None) -> Non
     Raises PreconditionError, QuorumError, OutcomeUnknownError.
     """
     expect = Absent() if over is None else HeadIs(stamp=over)
-    await table.write_document(name_of(record), encode_record(record), expect=(expect,))
+    await table.write_document(document_name(record), encode_record(record), expect=(expect,))
 
 
 async def remove_record(table: Table, name: bytes, over: Ballot) -> None:

@@ -12,9 +12,9 @@ from cluster.access.records import (
     check_account_name,
     check_name,
     decode_record,
+    document_name,
     encode_record,
     is_key_id,
-    name_of,
 )
 from cluster.errors import ConfigError
 
@@ -36,7 +36,7 @@ PINNED = {
 def test_the_stored_bytes_are_pinned(record):
     data = encode_record(record)
     assert data.hex() == PINNED[record]
-    assert decode_record(name_of(record), data, type(record)) == record
+    assert decode_record(document_name(record), data, type(record)) == record
 
 
 @pytest.mark.parametrize(
