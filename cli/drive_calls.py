@@ -71,7 +71,10 @@ async def _plan_replacement(node: Node, arguments: Arguments) -> Any:
     planned, refused = await plan_replacements(node)
     return {
         "planned": [_describe_plan(node, one) for one in planned],
-        "refused": [{"drive": drive.hex(), "reason": reason} for drive, reason in refused.items()],
+        "refused": [
+            {"drive": drive.hex(), "reason": reason, "is_own": drive in node.slots.by_id}
+            for drive, reason in refused.items()
+        ],
     }
 
 

@@ -1,5 +1,6 @@
 """Commands about drives: see them, replace a dead one, add new ones, and empty one that shall go."""
 
+from operator import itemgetter
 from pathlib import Path
 
 import click
@@ -90,12 +91,11 @@ def drive_replace(
         for one in answer["planned"]
     ]
     possible = {one["old"]["drive"] for _, one in planned}
-    refused = {
-        row["drive"]: row
-        for answer in found
-        for row in answer["refused"]
-        if row["drive"] not in possible
-    }
+    # The drive's own worker knows the real reason, so its answer comes last.
+    refusals = sorted(
+        (row for answer in found for row in answer["refused"]), key=itemgetter("is_own")
+    )
+    refused = {row["drive"]: row for row in refusals if row["drive"] not in possible}
     if not as_json:
         render_drives.replacements(
             [one for _, one in planned], list(refused.values()), may_lose_data=accept_data_loss

@@ -17,6 +17,7 @@ from cluster.ids import DriveId
 from cluster.node import Node
 from cluster.replacement import plan_replacement, replace
 from cluster.timers import sleep_at_most
+from cluster.topology.changes import position_at
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that damages its data more often has to be looked at
@@ -55,6 +56,8 @@ class IndexRenewal:
         planned = await plan_replacement(self._node, drive.hex(), path)
         if not planned.renews_index:
             return  # another disk is mounted there: the operator decides what becomes of it
+        if position_at(self._node.layout, planned.place).recovery == "lost":
+            return  # a forced recovery has given it up, and `storectl salvage` may still need its index
         members = self._node.table.members_of(planned.place.set_id)
         if members.electorate.read.is_lost(members.unable()) or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs

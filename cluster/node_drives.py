@@ -4,6 +4,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import trio
+
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.drive_list import check_new_folder
 from cluster.drives.local.file_ops import FileOps
@@ -27,6 +29,7 @@ class NodeDrives:
     ) -> None:
         self._slots, self._state = slots, state
         self._agreement, self._runtime = agreement, runtime
+        self._record_lock = trio.Lock()
         self._followed = agreement.current
 
     async def check_folder(self, path: Path, replacing: DriveId | None = None) -> bool:
@@ -68,8 +71,7 @@ class NodeDrives:
         """Format a folder as a drive without a place, and open it. Raises ConfigError."""
         is_reused = await self.check_folder(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
-        record = partial(write_node_record, self._slots.plan, self._state, adding=path)
-        await self._runtime.offload(record)
+        await self._record(adding=path)
         await self._slots.add(path, drive_id, replacing if is_reused else None)
         await self._record()
         drive = self._slots.by_id[drive_id]
@@ -85,8 +87,12 @@ class NodeDrives:
         await self._slots.remove(drive)
         await self._record()
 
-    async def _record(self) -> None:
-        await self._runtime.offload(partial(write_node_record, self._slots.plan, self._state))
+    async def _record(self, adding: Path | None = None) -> None:
+        async with self._record_lock:  # one drive may leave while another comes
+            plan = self._slots.plan
+            await self._runtime.offload(
+                partial(write_node_record, plan, self._state, adding=adding)
+            )
 
     async def follow_layout(self) -> None:
         """Let drives go when the layout has no use for them any more. Runs until cancelled.

@@ -81,11 +81,12 @@ async def plan_replacement(
             await node.node_drives.check_mount(folder)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
     tolerates = set_tolerates(changed, dead.place.set_id, down | {ref.drive}).drives
-    if renews_index and tolerates < 0 and not accept_data_loss:
+    is_given_up = position_at(node.layout, dead.place).recovery == "lost"
+    if renews_index and tolerates < 0 and not (accept_data_loss or is_given_up):
         raise ConfigError(
             f"the index of {dead.name} would be removed, and too few drives of set {dead.place.set_id} are in service to "
-            "rebuild it. Bring others back first (`storectl drive readmit --all`); if they are lost for good, run "
-            "`storectl cluster recover`"
+            "rebuild it. Bring others back first (`storectl drive readmit --all`); if they are lost for good, copy "
+            "the objects out with `storectl salvage`, and then give --accept-data-loss"
         )
     return Replacement(
         old=dead, place=dead.place, folder=folder, spare=spare, change=change,

@@ -105,3 +105,26 @@ def test_a_store_of_one_drive_says_how_to_go_on_when_its_index_is_damaged(tmp_pa
         assert outcomes(node, "--all") == {"readmitted"}
         node.start()
         check(node, "before")
+
+
+def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_code_has_parity(
+    tmp_path,
+):
+    def count_damaged():
+        rows = read_from_node(node.state, "/drives")
+        return sum("the index is damaged" in row["reason"] for row in rows)
+
+    with running_node(tmp_path, drives=3) as node:
+        assert write(node, "before") == 200
+        node.wait_for_shards("/kept/before")
+        fail_disks(node, 1, 2)
+        for number in (1, 2):
+            for file in node.drive(number).glob("meta.db*"):
+                file.unlink()
+            (node.drive(number) / "meta.db").write_bytes(b"no database" * 1000)
+        break_disks(node, "none", 1, 2)
+        wait_for(lambda: count_damaged() == 2)
+        said(node, "cluster", "recover", "--old-members-stopped")
+        said(node, "drive", "replace", "--yes", "--no-wait")
+        wait_for(lambda: states(node) == ["active"] * 3)
+        check(node, "before")

@@ -35,6 +35,8 @@ class IndexCheck(Index):
     def check_pages(self) -> None:
         """Read every page that is in use, and check its checksum and structure. Raises apsw.Error."""
         finding = self._one("PRAGMA quick_check(1)")[0]
+        if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
+            raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
         if finding != "ok":
             raise apsw.CorruptError(finding.splitlines()[-1])
 

@@ -39,7 +39,7 @@ _ADVICE = {
     ),
     FaultKind.CORRUPTION: (
         "The drive is rebuilt from the others (`storectl drive replace`). If too few of them are left, `storectl drive "
-        "readmit` verifies it again, and `storectl salvage` copies out the objects that can still be read"
+        "readmit` verifies it again; if the damage is lasting, copy the objects out with `storectl salvage`"
     ),
     FaultKind.ROLLBACK: (
         "The drive must not vote again, and is rebuilt from the others (`storectl drive replace`). If too few of them "
