@@ -180,10 +180,16 @@ class Machine:
         self._threads = trio.CapacityLimiter(_THREADS)
         self._io_callers = trio.CapacityLimiter(_THREADS)
         self._io_threads = trio.CapacityLimiter(_MOST_IO_THREADS)
+        self._boot_ns = time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+        self.clock_error_ms = 0  # `storectl chaos` adds this to the wall clock
 
     def wall_ms(self) -> int:
         """See Runtime."""
-        return time.time_ns() // 1_000_000
+        return time.time_ns() // 1_000_000 + self.clock_error_ms
+
+    def steady_ms(self) -> int:
+        """See Runtime. Unlike the monotonic clock, CLOCK_BOOTTIME counts the time in which the machine is suspended."""
+        return (self._boot_ns + time.clock_gettime_ns(time.CLOCK_BOOTTIME)) // 1_000_000
 
     async def offload(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
@@ -205,10 +211,9 @@ class Machine:
         """See Runtime."""
         self._listener(event)
 
-    @staticmethod
-    def now() -> float:
+    def now(self) -> float:
         """Returns the seconds since 1970."""
-        return time.time()
+        return time.time() + self.clock_error_ms / 1000
 
 
 async def _run(

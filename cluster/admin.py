@@ -87,7 +87,7 @@ def describe_scrub(node: Node, drives: Sequence[DriveStatus]) -> dict[str, Any]:
     since = [scrub.checked_ms if scrub is not None else None for scrub in scrubs]
     ends = [scrub.end_ms for scrub in known if scrub.end_ms is not None]
     return {
-        "now_ms": node.core.clock.tick().hlc,
+        "now_ms": node.core.runtime.wall_ms(),
         "checked_ms": min((ms for ms in since if ms is not None), default=None) if None not in since else None,
         "share": min((scrub.share for scrub in known), default=None),
         "end_ms": max(ends, default=None),

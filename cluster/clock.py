@@ -1,7 +1,8 @@
 """Defines ballots, and the hybrid logical clock that draws them (Kulkarni et al., 2014).
 
-The clock is max(wall, last, seen) + 1. It never goes back, and merges the clock of every message: a node whose wall
-clock is behind catches up at the first refusal. No safety argument depends on the wall clock.
+The hybrid clock never goes back, merges the clock of every message, and advances at the rate of real time. It is fed by
+the steady clock (`Runtime.steady_ms`), so a step of the wall clock does not affect it. It can be years ahead of the wall
+clock, because a node once started with a wrong date: compare hybrid times only with each other (ADR 22).
 """
 
 import struct
@@ -13,6 +14,8 @@ _PACKED = struct.Struct(">QQ")
 MAX_LOGICAL = (1 << 16) - 1
 MAX_PROPOSER = (1 << 64) - 1
 BALLOT_BYTES = _PACKED.size  # packed
+# Wall clocks that differ by less than this agree, and a smaller step of a wall clock is no jump.
+MAX_SKEW_MS = 30_000
 
 
 class Ballot(
@@ -20,7 +23,7 @@ class Ballot(
 ):
     """Orders proposals totally. Ballots are unique, because `proposer` is random per process start."""
 
-    hlc: int  # ms since 1970, 48 bits
+    hlc: int  # hybrid time in ms, 48 bits
     logical: int  # 16 bits
     proposer: int  # 64 bits
 
@@ -44,19 +47,20 @@ def floor_at(hlc_ms: int) -> Ballot:
 
 
 class HybridClock:
-    """Draws strictly rising ballots, even when the wall clock goes back."""
+    """Draws strictly rising ballots. Their times are those of `steady_ms`, plus the lead of merged ballots over it."""
 
-    def __init__(self, wall_ms: Callable[[], int], proposer: int) -> None:
-        self._wall_ms = wall_ms
+    def __init__(self, steady_ms: Callable[[], int], proposer: int) -> None:
+        self._steady_ms = steady_ms
         self.proposer = proposer
+        self._lead_ms = 0
         self._hlc = 0
         self._logical = 0
 
     def tick(self) -> Ballot:
         """Draw a ballot above all ballots that were drawn or merged before."""
-        wall = self._wall_ms()
-        if wall > self._hlc:
-            self._hlc, self._logical = wall, 0
+        now = self._steady_ms() + self._lead_ms
+        if now > self._hlc:
+            self._hlc, self._logical = now, 0
         elif self._logical < MAX_LOGICAL:
             self._logical += 1
         else:
@@ -64,5 +68,8 @@ class HybridClock:
         return Ballot(self._hlc, self._logical, self.proposer)
 
     def advance_past(self, ballot: Ballot) -> None:
-        """Merge a ballot from a message: the next `tick` is above it."""
+        """Merge a ballot from a message: the next `tick` is above it, and time continues from there."""
+        if ballot.hlc > self._hlc:
+            # One less, because both clocks are rounded: otherwise two nodes would push each other ahead.
+            self._lead_ms = max(self._lead_ms, ballot.hlc - self._steady_ms() - 1)
         self._hlc, self._logical = max((self._hlc, self._logical), (ballot.hlc, ballot.logical))

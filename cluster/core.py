@@ -91,11 +91,11 @@ class Core:
         are not counted.
         """
         settings = settings if settings is not None else CoreSettings()
-        self.me = me
+        self.me, self.runtime = me, runtime
         self._own, self._transport, self._emit = own, transport, runtime.emit
         background = Background(nursery, runtime.emit)
         self._next_layout_ping: dict[NodeId, float] = {}  # Trio time
-        self.clock = HybridClock(runtime.wall_ms, runtime.rng.getrandbits(64))
+        self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._tell_layout)
         self.excluded = (
             trio.Event()

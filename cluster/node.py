@@ -293,7 +293,7 @@ class _Start(msgspec.Struct, frozen=True):
         node = self.node
         for drive in node.slots.drives:
             # Before this start the wall clock may have run ahead. Drives refuse operations that are dated minutes
-            # before their latest ballots. So this clock begins above these, before a peer can refuse it as ahead.
+            # before their latest ballots. So this clock begins above these.
             node.core.clock.advance_past(drive.fenced)
         is_first = node.layout.nodes[0].node == node.plan.node
         await _agree_on_layout(node.core, node.plan, is_first=is_first)

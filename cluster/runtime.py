@@ -1,4 +1,4 @@
-"""Defines the interface to the machine: wall clock, randomness, worker threads, events.
+"""Defines the interface to the machine: clocks, randomness, worker threads, events.
 
 `cli.serve` makes the real one. The simulator's has virtual time and a seeded Random, and runs work in line. Protocol
 code reads no clock and starts no thread except through this object.
@@ -27,6 +27,10 @@ class Runtime(Protocol):
 
     def wall_ms(self) -> int:
         """Milliseconds since 1970 by the wall clock, which may jump."""
+        ...
+
+    def steady_ms(self) -> int:
+        """The wall clock at the start of this process, plus the milliseconds that have passed since. It never jumps."""
         ...
 
     def offload(self, work: Callable[[], _T]) -> Awaitable[_T]:

@@ -1,7 +1,8 @@
 """Defines the header of every RPC message, and the strict codec for bytes from peers. Pure (docs/formats/rpc.md).
 
 A header names the cluster, the layout's epoch and the sending node, and has its hybrid clock. A node merges the clock
-of every header, in replies and refusals too: so a clock that is behind catches up.
+of every header, in replies and refusals too: so a clock that is behind catches up. No header is compared with the
+wall clock.
 """
 
 import enum
@@ -14,10 +15,10 @@ from cluster.ids import ClusterId, NodeId
 
 _T = TypeVar("_T")
 
-# A clock that is further ahead is refused: merged, it would raise the ballots of the whole cluster (PROTOCOL 1.5).
-MAX_AHEAD_MS = 60_000
 MAX_TIMEOUT_MS = 48 * 3600 * 1000  # twice the longest PUT
 MAX_HLC = (1 << 48) - 1
+# The year 6429. No machine's clock can be set that far ahead; merged, such a time could use up all ballots.
+LAST_PLAUSIBLE_HLC = MAX_HLC // 2
 
 Bytes16 = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 Uint16 = Annotated[int, msgspec.Meta(ge=0, le=MAX_LOGICAL)]
@@ -59,7 +60,6 @@ class Refusal(enum.Enum):
 
     WRONG_CLUSTER = "wrong cluster"
     STRANGER = "stranger"  # the caller's node is not in our layout: the header has our epoch
-    CLOCK_AHEAD = "clock ahead"
     REPEATED = "repeated"  # a call with these numbers came before
     OVERLOADED = "overloaded"
     MALFORMED = "malformed"
@@ -72,24 +72,21 @@ class CallRefused(Wire, frozen=True, tag=0):
     detail: Text
 
 
-def refuse_header(header: Header, *, cluster: ClusterId, wall_ms: int) -> CallRefused | None:
-    """Refuse a call of another cluster, or of a clock that is too far ahead; None: the header is good.
+def refuse_header(header: Header, *, cluster: ClusterId) -> CallRefused | None:
+    """Refuse a call of another cluster, or with an impossible time; None: the header is good.
 
     An old epoch is no reason here: registers check the epoch themselves, and shards do not depend on the layout.
     """
     if header.cluster != cluster:
         return CallRefused(Refusal.WRONG_CLUSTER, "the call is meant for another cluster")
-    ahead = header.hlc - wall_ms
-    if ahead > MAX_AHEAD_MS:
-        return CallRefused(
-            Refusal.CLOCK_AHEAD, f"node {header.source} is {ahead} ms ahead of our wall clock"
-        )
+    if header.hlc > LAST_PLAUSIBLE_HLC:
+        return CallRefused(Refusal.MALFORMED, f"no clock can show the time {header.hlc}")
     return None
 
 
-def merge_clock(header: Header, clock: HybridClock, wall_ms: int) -> None:
-    """Merge the clock of a header into ours, unless it is too far ahead to be right."""
-    if header.hlc - wall_ms <= MAX_AHEAD_MS:
+def merge_clock(header: Header, clock: HybridClock) -> None:
+    """Merge the clock of a header into ours, unless its time is impossible."""
+    if header.hlc <= LAST_PLAUSIBLE_HLC:
         clock.advance_past(header.clock)
 
 

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 import attrs
 import msgspec
 
+from cluster.clock import MAX_SKEW_MS
 from cluster.errors import ClusterError, UnavailableError
 from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.joining.address import check_address
@@ -38,8 +39,6 @@ from cluster.transport.identity import (
     request_fingerprint,
 )
 from cluster.transport.joining import JoinChannel
-
-MAX_CLOCK_MS = 30_000  # peers refuse calls of a node that is a minute ahead
 
 
 class NodeJoins(msgspec.Struct, frozen=True):
@@ -115,13 +114,14 @@ class JoinDesk:
     async def _answer(self, request: JoinRequest) -> JoinReply:
         secrets, now_ms = self.secrets, self._runtime.wall_ms()
         token = decode_token(request.token)
-        check_token(token, secrets.cluster, secrets.sealing_key, now_ms)
         ahead = request.now_ms - now_ms
-        if abs(ahead) > MAX_CLOCK_MS:
-            raise JoinError(
+        # The clocks come first: by a wrong one, a good token may seem to have expired.
+        if abs(ahead) > MAX_SKEW_MS:
+            raise NotYetError(
                 f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
-                "set both by NTP, then start again"
+                "set both by NTP; the node joins when they agree"
             )
+        check_token(token, secrets.cluster, secrets.sealing_key, now_ms)
         key = request_fingerprint(request.signing_request)
         await check_address(request.address, key)
         node = node_of(key)

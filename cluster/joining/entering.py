@@ -31,6 +31,7 @@ from cluster.joining.peer_identity import (
     read_key,
     write_identity,
 )
+from cluster.joining.renewal import renew_certificate
 from cluster.joining.tokens import TokenError, decode_token
 from cluster.joining.worker_parts import drive_ids, present_workers
 from cluster.layout.document import Layout, NodeEntry, encode_layout
@@ -148,6 +149,7 @@ async def found_cluster(
         async with lobby(desk), trio.open_nursery() as nursery:
             tell()
             nursery.start_soon(transport.serve_joining, desk.handle)
+            nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
             await complete.wait()
             nursery.cancel_scope.cancel()
     layout = gathering.layout()

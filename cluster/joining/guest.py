@@ -21,7 +21,7 @@ from cluster.joining.tokens import Token, TokenError, decode_token
 from cluster.runtime import Runtime
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.dialling import split_address
-from cluster.transport.identity import IdentityError
+from cluster.transport.identity import IdentityError, ValidityError
 from cluster.transport.joining import MAX_REPLY_BYTES, open_joining
 
 AGAIN_SECONDS = 1.0
@@ -50,7 +50,7 @@ async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Run
         for seed in invitation.seeds:
             try:
                 reply = await _ask(seed, token, request, runtime)
-            except (PeerDownError, StreamBrokenError) as error:
+            except (PeerDownError, StreamBrokenError, ValidityError) as error:
                 reasons.append(f"seed {seed}: {error}")
                 continue
             except (IdentityError, JoinError) as error:

@@ -20,6 +20,7 @@ from cluster.joining.peer_identity import (
     recover_identity,
     sign_for_itself,
 )
+from cluster.joining.renewal import renew_certificate
 from cluster.joining.uses import use_token
 from cluster.layout.document import SYSTEM, Layout
 from cluster.recovery_advice import LAST_RESORT
@@ -29,8 +30,6 @@ from cluster.topology.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
-
-RENEW_SECONDS = 3600.0  # between two looks at the certificate's age
 
 
 class ClusterMember:
@@ -84,16 +83,8 @@ class ClusterMember:
         await keep_own_entry(self._core, name=self._config.node_name, **facts)
 
     async def renew(self) -> None:
-        """Replaces the certificate after two thirds of its life, until cancelled."""
-        while True:
-            identity, now_ms = self._identity, self._runtime.wall_ms()
-            if now_ms >= identity.credentials.renew_at_ms:
-                sign = partial(
-                    sign_for_itself, self._state.path, identity.authority, identity.name, now_ms
-                )
-                self._identity = await self._runtime.offload(sign)
-                self.transport.replace_credentials(self._identity.credentials)
-            await trio.sleep(RENEW_SECONDS)
+        """Keeps the certificate valid, until cancelled."""
+        await renew_certificate(self._identity, self._state.path, self.transport, self._runtime)
 
 
 @asynccontextmanager

@@ -154,7 +154,7 @@ class LayoutChange(_Document, frozen=True):
     """How the layout came to an epoch, for people."""
 
     epoch: int
-    at_ms: int  # hybrid time
+    at_ms: int  # by the wall clock of the node that made the change
     text: str
 
 

@@ -80,6 +80,7 @@ class Table:
         """`fetch_layout` returns when the layout of an epoch is here, or could not be fetched for a while."""
         self.members_of: MembersOf = members_under(layout, drives_of)
         self.clock = clock
+        self.wall_ms = runtime.wall_ms  # for the dates that people see
         self._runtime = runtime
         self._settings = settings if settings is not None else TableSettings()
         self._fetch_layout = fetch_layout
@@ -327,7 +328,7 @@ class Table:
             size=len(data),
             validator=body.digest.hex(),
             attributes=b"",
-            mtime_ms=self._runtime.wall_ms(),
+            mtime_ms=self.wall_ms(),
             body=body,
         )
         return await self.commit(

@@ -252,5 +252,5 @@ async def _find_completed(
     version_id = done.stamp.pack() if bucket.names_versions else None
     return Version(
         version_id=version_id, delete_marker=False, stamp=done.stamp, op_hlc=0, size=0,
-        validator=done.validator, attributes=b"", mtime_ms=done.stamp.hlc, upload_id=upload_id,
+        validator=done.validator, attributes=b"", mtime_ms=context.runtime.wall_ms(), upload_id=upload_id,
     )  # fmt: skip

@@ -63,6 +63,7 @@ class Control:
     layout: bytes = b""  # of that epoch, as stored; empty: the drive has none yet
     ceiling_ms: int = 0  # no promise was ever given for a ballot above this hybrid time
     gc_floor: Ballot = BALLOT_ZERO
+    clock_ms: int = 0  # the last stored time of the drive's clock (cluster.drives.rows.drive_clock)
     fences: dict[BucketId, int] = attrs.field(factory=dict)  # bucket -> lowest epoch that is served
     dead: set[BucketId] = attrs.field(factory=set)  # deleted buckets
 

@@ -124,7 +124,7 @@ class LayoutAgreement:
         for _ in range(_TRIES):
             version = await self._read(table)
             base = self.current
-            changed = add_to_history(base, change(base), table.clock.tick().hlc)
+            changed = add_to_history(base, change(base), table.wall_ms())
             assert changed.epoch == base.epoch + 1
             assert changed.cluster == base.cluster
             if await self._write(table, changed, version):

@@ -30,6 +30,10 @@ class PeerDownError(TransportError):
 class RefusedHereError(PeerDownError):
     """The peer answered, but refuses this node or is the wrong node. Another medium would not help."""
 
+    def __init__(self, reason: str, wall_ms: int | None = None) -> None:
+        super().__init__(reason)
+        self.wall_ms = wall_ms  # by the peer's clock, if it has proved who it is
+
 
 class StreamBrokenError(TransportError):
     """The stream or its connection broke. The peer may have carried the call out."""

@@ -17,7 +17,7 @@ from cluster.ids import NodeId
 from cluster.supervision import Background
 from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
 from cluster.transport.greeting import Hello, say_hello
-from cluster.transport.identity import IdentityError
+from cluster.transport.identity import IdentityError, PeerName, ValidityError
 from cluster.transport.keyring import Keyring
 from cluster.transport.link import Link, Medium, OnStream
 from cluster.transport.mux_link import MuxLink
@@ -96,36 +96,44 @@ class Dialler:
         stream = TlsStream(tcp, self._keyring.client_context)
         async with _closing_on_error(stream):
             await stream.do_handshake()
-            self._check(stream.peer_certificate, hello.called, address)
-            await _greet(stream, hello)
+            await self._check_and_greet(stream, stream.peer_certificate, hello, address)
         return MuxLink(SocketPipe(tcp, stream), on_stream, dialled=True)
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> Link:
         host, port = split_address(address)
         link = await dial_quic(self._keyring.engine(), host, port, self._background)
         try:
-            self._check(link.core.peer_certificate, hello.called, address)
-            await _greet(link, hello)
+            await self._check_and_greet(link, link.core.peer_certificate, hello, address)
         except BaseException as error:
             link.close(f"the connection was given up: {error}")
+            if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
+                raise PeerDownError(f"the handshake failed: {error}") from error
             raise
         # All streams share one of QUIC: its own cost three times as much, and the engine fails where one ends late.
         return MuxLink(link, on_stream, dialled=True)
 
-    def _check(self, certificate: bytes | None, peer: NodeId, address: str) -> None:
-        """Checks that the right node answers."""
+    async def _check_and_greet(
+        self, stream: Stream, certificate: bytes | None, hello: Hello, address: str
+    ) -> None:
+        """Checks that the right node answers, and that it accepts this one. Raises RefusedHereError."""
+        objection = ""
         try:
             name = self._keyring.verify(certificate)
+        except ValidityError as error:  # greet it all the same, to learn what its clock shows
+            name, objection = error.name, f"node {hello.called} at {address}: {error}"
         except IdentityError as error:
             raise RefusedHereError(f"whoever answers at {address}: {error}") from error
-        if name.node != peer:
+        if name != PeerName(hello.caller.cluster, hello.called):
             raise RefusedHereError(f"at {address} answers node {name.node}")
+        await _greet(stream, hello, objection)
 
 
-async def _greet(stream: Stream, hello: Hello) -> None:
-    refusal = await say_hello(stream, hello)
-    if refusal:
-        raise RefusedHereError(f"node {hello.called} refuses this node: {refusal}")
+async def _greet(stream: Stream, hello: Hello, objection: str = "") -> None:
+    """Exchanges the greeting. Raises RefusedHereError if the peer refuses, or this node has an objection."""
+    answer = await say_hello(stream, hello)
+    if objection or answer.refusal:
+        reason = objection or f"node {hello.called} refuses this node: {answer.refusal}"
+        raise RefusedHereError(reason, answer.wall_ms)
 
 
 @asynccontextmanager

@@ -1,9 +1,10 @@
 """Exchanges the first messages of a connection: who calls which node for what, and whether the caller is welcome.
 
     hello     "STCL" ‖ version(1) ‖ traffic(1) ‖ cluster(16) ‖ caller(4) ‖ called(4)
-    answer    length(1) ‖ why the caller is refused, UTF-8; empty: it is welcome
+    answer    wall clock in ms(8) ‖ length(1) ‖ why the caller is refused, UTF-8; empty: it is welcome
 
-The answer also tells the caller that its certificate was accepted, which TLS 1.3 does not.
+The answer also tells the caller that its certificate was accepted, which TLS 1.3 does not. Where the dates of a
+certificate keep two nodes apart, the time in the answer shows whose clock is wrong.
 """
 
 import struct
@@ -18,6 +19,7 @@ from cluster.transport.identity import PeerName
 
 _VERSION: Final = 1
 _HELLO = struct.Struct(">4sBB16sII")
+_ANSWER = struct.Struct(">qB")
 _MAGIC = b"STCL"
 _TRAFFIC = {Traffic.CALLS: 1, Traffic.SHARDS: 2}
 _TRAFFICS = {number: traffic for traffic, number in _TRAFFIC.items()}
@@ -43,6 +45,13 @@ class Hello(msgspec.Struct, frozen=True):
         )
 
 
+class Answer(msgspec.Struct, frozen=True):
+    """The called node's first message."""
+
+    wall_ms: int
+    refusal: str = ""  # empty: the caller is welcome
+
+
 def unpack_hello(data_untrusted: bytes) -> Hello:
     """Decodes a Hello. Raises GreetingError."""
     magic, version, traffic, cluster, caller, called = _HELLO.unpack(data_untrusted)
@@ -58,11 +67,11 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
     return Hello(PeerName(ClusterId(cluster), NodeId(caller)), NodeId(called), _TRAFFICS[traffic])
 
 
-async def say_hello(stream: Stream, hello: Hello) -> str:
-    """Sends the Hello. Returns the reason why the peer refuses this node, or an empty string."""
+async def say_hello(stream: Stream, hello: Hello) -> Answer:
+    """Sends the Hello, and receives the answer."""
     await stream.send_all(hello.pack())
-    (length,) = await receive_exactly(stream, 1)
-    return (await receive_exactly(stream, length)).decode(errors="replace")
+    wall_ms, length = _ANSWER.unpack(await receive_exactly(stream, _ANSWER.size))
+    return Answer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
 
 
 async def hear_hello(stream: ReceiveStream) -> Hello:
@@ -73,10 +82,10 @@ async def hear_hello(stream: ReceiveStream) -> Hello:
         raise GreetingError(str(error)) from error
 
 
-async def answer(stream: Stream, refusal: str = "") -> None:
+async def answer(stream: Stream, wall_ms: int, refusal: str = "") -> None:
     """Accepts or refuses the caller."""
     reason = refusal.encode()[:_MAX_REASON]
-    await stream.send_all(bytes([len(reason)]) + reason)
+    await stream.send_all(_ANSWER.pack(wall_ms, len(reason)) + reason)
 
 
 async def receive_exactly(stream: ReceiveStream, size: int) -> bytes:

@@ -28,11 +28,18 @@ SLACK: Final = dt.timedelta(
 MAX_REQUEST_BYTES: Final = 16 << 10
 _URI = re.compile(r"urn:storectl:([0-9a-f]{32}):node:([1-9][0-9]{0,9})")
 _EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
-_DAY_MS = 86_400_000
 
 
 class IdentityError(Exception):
     """A certificate, key or request does not prove what it should. The message says why."""
+
+
+class ValidityError(IdentityError):
+    """A genuine certificate has expired, or is not valid yet. Nodes renew theirs, so one of two clocks is wrong."""
+
+    def __init__(self, reason: str, name: "PeerName") -> None:
+        super().__init__(f"{reason}: compare the clocks")
+        self.name = name  # that the certificate has
 
 
 class PeerName(msgspec.Struct, frozen=True):
@@ -102,12 +109,11 @@ class PeerCredentials:
             raise IdentityError(f"node {name.node} belongs to cluster {name.cluster.hex()}")
         return name
 
-    @property
-    def renew_at_ms(self) -> int:
-        """When to replace the certificate: after two thirds of its life."""
-        leaf = _load_certificate(self.certificate)
-        begin, end = leaf.not_valid_before_utc + SLACK, leaf.not_valid_after_utc
-        return int((begin + (end - begin) * 2 / 3 - _EPOCH).total_seconds() * 1000)
+    def needs_renewal(self, now_ms: int) -> bool:
+        """Whether two thirds of the certificate's life are over, or it was signed by a clock that was ahead."""
+        leaf, now = _load_certificate(self.certificate), _EPOCH + dt.timedelta(milliseconds=now_ms)
+        signed = leaf.not_valid_after_utc - dt.timedelta(days=NODE_DAYS)
+        return not signed - SLACK / 2 <= now < signed + dt.timedelta(days=NODE_DAYS) * 2 / 3
 
 
 def make_authority(cluster: ClusterId, now_ms: int) -> Authority:
@@ -169,13 +175,12 @@ def verify_certificate(
     begin, end = leaf.not_valid_before_utc, leaf.not_valid_after_utc
     _find_issuer(leaf, anchors)
     now = _EPOCH + dt.timedelta(milliseconds=now_ms)
+    name = _read_name(leaf)
     if now < begin:
-        raise IdentityError(
-            f"the certificate is valid from {begin:%Y-%m-%d %H:%M} UTC on: compare the clocks"
-        )
+        raise ValidityError(f"the certificate is valid from {begin:%Y-%m-%d %H:%M} UTC on", name)
     if now > end:
-        raise IdentityError(f"the certificate expired at {end:%Y-%m-%d %H:%M} UTC")
-    return _read_name(leaf)
+        raise ValidityError(f"the certificate expired at {end:%Y-%m-%d %H:%M} UTC", name)
+    return name
 
 
 def verify_pinned(
@@ -283,7 +288,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - SLACK)
+        .not_valid_before(max(now - SLACK, _EPOCH))  # a machine without a battery starts in 1970
         .not_valid_after(now + dt.timedelta(days=days))
     )
 

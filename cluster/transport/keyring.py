@@ -26,7 +26,7 @@ class Keyring:
         engine: EngineName | None = None,
     ) -> None:
         """`engine` names a QUIC engine. None: the fastest that is installed."""
-        self._wall_ms = wall_ms
+        self.wall_ms = wall_ms
         self._engine_name = engine
         self._engine: Engine | None = None
         self.replace(credentials)
@@ -58,4 +58,4 @@ class Keyring:
         """Returns the node that a peer's certificate (DER) names. Raises IdentityError."""
         if certificate_untrusted is None:
             raise IdentityError("the peer has no certificate")
-        return self.credentials.verify_peer(certificate_untrusted, self._wall_ms())
+        return self.credentials.verify_peer(certificate_untrusted, self.wall_ms())

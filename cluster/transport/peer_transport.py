@@ -1,5 +1,6 @@
 """Implements the transport of a real node: streams to and from its peers over QUIC, TCP or unix sockets."""
 
+import copy
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
@@ -160,7 +161,7 @@ class PeerTransport:
             self._background.start_soon(self._carry_out, key, dial)
         await dial.done.wait()
         if dial.link is None:
-            raise type(dial.error)(str(dial.error))  # one for each that waits
+            raise copy.copy(dial.error)  # one for each that waits
         return dial.link
 
     async def _carry_out(self, key: Key, dial: _Dial) -> None:

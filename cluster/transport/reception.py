@@ -12,7 +12,7 @@ from cluster.ids import NodeId
 from cluster.supervision import Background
 from cluster.transport.base import PeerDownError
 from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
-from cluster.transport.identity import IdentityError, PeerName
+from cluster.transport.identity import IdentityError, PeerName, ValidityError
 from cluster.transport.joining import MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.keyring import Keyring
 from cluster.transport.link import Link, Medium, OnStream
@@ -24,10 +24,13 @@ from cluster.transport.tls_stream import TlsStream
 from cluster.transport.unix import is_same_user
 
 GREETING_SECONDS = 5.0  # from the first byte until the caller is known
+_REFUSAL_SECONDS = 1.0  # for a caller to read why it is refused
 MAX_GREETINGS = 128  # under way over TCP
 MAX_OF_ADDRESS = 256  # connections over TCP; a machine may run many nodes
 
 Keep = Callable[[Link, Hello, Medium, str], Awaitable[None]]
+# What a caller's certificate has shown. None: it has none, and the machine vouches for it.
+_Proof = PeerName | ValidityError | None
 _TURNED_AWAY = (
     IdentityError, GreetingError, PeerDownError, ssl.SSLError, trio.BrokenResourceError, trio.ClosedResourceError,
 )  # fmt: skip
@@ -74,10 +77,8 @@ class Reception:
 
     async def _greet_quic(self, link: QuicLink) -> tuple[Link, Hello]:
         await link.wait_established()
-        name = self._keyring.verify(link.core.peer_certificate)
-        hello = await self._hear(link, name)
-        await answer(link)
-        return MuxLink(link, self._on_stream(name.node), dialled=False), hello
+        hello = await self._welcome(link, self._identify(link.core.peer_certificate))
+        return MuxLink(link, self._on_stream(hello.caller.node), dialled=False), hello
 
     # -- TCP and unix sockets
 
@@ -112,18 +113,16 @@ class Reception:
             await self._serve_joining(stream)
         elif protocol == PEER_ALPN:
             with suppress(IdentityError):
-                name = self._keyring.verify(stream.peer_certificate)
-                await self._serve_peer(stream, SocketPipe(tcp, stream), name, Medium.TCP, address)
+                proof = self._identify(stream.peer_certificate)
+                await self._serve_peer(stream, SocketPipe(tcp, stream), proof, Medium.TCP, address)
 
     async def _serve_peer(
-        self, stream: Stream, pipe: Pipe, name: PeerName | None, medium: Medium, address: str
+        self, stream: Stream, pipe: Pipe, proof: _Proof, medium: Medium, address: str
     ) -> None:
-        """Greets and serves a peer. `name` is what the caller has proved; None: the machine vouches for it."""
+        """Greets and serves a peer."""
         hello = None
         with self._greeting():
-            heard = await self._hear(stream, name)
-            await answer(stream)
-            hello = heard
+            hello = await self._welcome(stream, proof)
         if hello is not None:
             on_stream = self._on_stream(hello.caller.node)
             await self._keep(MuxLink(pipe, on_stream, dialled=False), hello, medium, address)
@@ -149,26 +148,38 @@ class Reception:
         finally:
             self._greetings -= 1
 
-    async def _hear(self, stream: Stream, name: PeerName | None) -> Hello:
-        """Receives the greeting of a caller that may be served. Others are told why not. Raises GreetingError."""
+    def _identify(self, certificate_untrusted: bytes | None) -> _Proof:
+        """Checks a caller's certificate. Raises IdentityError, but a caller is told when only the dates are wrong."""
+        try:
+            return self._keyring.verify(certificate_untrusted)
+        except ValidityError as error:
+            return error
+
+    async def _welcome(self, stream: Stream, proof: _Proof) -> Hello:
+        """Answers the greeting of a caller that may be served. Others are told why not. Raises GreetingError."""
         try:
             hello = await hear_hello(stream)
-            self._judge(hello, name)
+            self._judge(hello, proof)
         except GreetingError as error:
-            await answer(stream, str(error))
+            await answer(stream, self._keyring.wall_ms(), str(error))
+            with trio.move_on_after(_REFUSAL_SECONDS):
+                await stream.receive_some(1)  # until the caller closes: QUIC drops what is unsent
             await stream.aclose()
             raise
+        await answer(stream, self._keyring.wall_ms())
         return hello
 
-    def _judge(self, hello: Hello, name: PeerName | None) -> None:
+    def _judge(self, hello: Hello, proof: _Proof) -> None:
         me, caller = self._keyring.name, hello.caller
         if caller.cluster != me.cluster:
             raise GreetingError(
                 f"it belongs to cluster {caller.cluster.hex()}, this node to {me.cluster.hex()}"
             )
-        if name is not None and caller != name:
+        if isinstance(proof, ValidityError):
+            raise GreetingError(str(proof))
+        if proof is not None and caller != proof:
             raise GreetingError(
-                f"it says that it is node {caller.node}, and proves that it is {name.node}"
+                f"it says that it is node {caller.node}, and proves that it is {proof.node}"
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")

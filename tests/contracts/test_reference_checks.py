@@ -56,11 +56,11 @@ async def own_checks(bench):
 async def outgoing_checks(bench):
     # A check is sent when its state has had time to be chosen.
     checks = checks_of(bench)
-    now_ms, checks._now_ms = checks._now_ms, lambda: now_ms() + 5_000
+    now_ms, checks._clock.now_ms = checks._clock.now_ms, lambda: now_ms() + 5_000
     try:
         return [due.check for due in await checks.due(CheckKind.OUTGOING)]
     finally:
-        checks._now_ms = now_ms
+        checks._clock.now_ms = now_ms
 
 
 async def settle(bench, verdict, again_ms=FAR):
@@ -185,7 +185,7 @@ async def test_an_old_body_that_no_record_names_gets_a_check(bench, monkeypatch)
         await search(bench, 1)
         (found,) = await own_checks(bench)
         assert found == first_check(orphan.data_id, ROW, 0, positions=1)
-        monkeypatch.setattr(checks_of(bench), "_now_ms", lambda: ballot.hlc + 10**9)
+        monkeypatch.setattr(checks_of(bench)._clock, "hybrid_ms", lambda: ballot.hlc + 10**9)
         await search(bench, 3)
         bench.crash()
     async with bench.open() as drive:
@@ -256,7 +256,7 @@ async def test_a_register_keeps_hints_until_they_are_told(bench):
         (found,) = await outgoing_checks(bench)
         assert (found.positions, found.seen) == (0b111, True)
         checks = checks_of(bench)
-        checks._now_ms = lambda: FAR * 10_000
+        checks._clock.now_ms = lambda: FAR * 10_000
         (due,) = await checks.due(CheckKind.OUTGOING)
         checks.mark_sent(due, 0b101, 0)
 

@@ -117,15 +117,20 @@ def test_a_token_that_lets_nobody_in_is_refused(tmp_path, first, token_file):
     assert "`storectl node token` prints one" in log
 
 
-def test_a_clock_that_is_far_off_is_refused(tmp_path, first, token_file):
+def test_a_node_whose_clock_is_far_off_has_to_wait(tmp_path, first, token_file):
     script = tmp_path / "fast_clock.py"
     script.write_text(FAST_CLOCK)
     node = make_node(
         tmp_path, first.seed, f"--token-file={token_file}", f"--peer-listen=127.0.0.1:{free_port()}"
     )
     node.wrapper = (sys.executable, str(script))
-    status, log = refused(node)
-    assert status == exits.CONFIG
+    node.start(wait=False)
+    try:
+        node.wait_logged("the node joins when they agree")
+    finally:
+        node.kill()
+    log = node.log.read_text()
+    assert "JoiningWaits" in log
     assert re.search(r"clock is (9\d|100) s ahead", log)  # less by the time of the handshake
     assert "NTP" in log
 

@@ -45,6 +45,9 @@ class ThreadRuntime:
     def wall_ms(self) -> int:
         return time.time_ns() // 1_000_000
 
+    def steady_ms(self) -> int:
+        return self.wall_ms()
+
     def offload(self, work: Callable[[], T]) -> Awaitable[T]:
         return trio.to_thread.run_sync(work)
 
@@ -125,7 +128,7 @@ async def open_store(
         ]
         seen: list[Drive] = [wrap(index, drive) for index, drive in enumerate(drives)]
         layout = make_layout(plan.cluster, drives)
-        clock = HybridClock(runtime.wall_ms, runtime.rng.getrandbits(64))
+        clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         table = Table(drives_of=lambda _: seen, layout=lambda: layout, clock=clock, runtime=runtime)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(table.run)

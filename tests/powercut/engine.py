@@ -44,7 +44,7 @@ class Runtime(SimRuntime):
     async def offload(self, work):
         return await trio.to_thread.run_sync(work)
 
-    def wall_ms(self):
+    def steady_ms(self):
         return 1_800_000_000_000
 
 

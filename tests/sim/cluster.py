@@ -31,9 +31,7 @@ FAULTS = (
 )  # fmt: skip
 LASTING = ("fsync", "eio", "rot", "misdirect", "row", "row")
 JUMPS_MS = (-20_000, -500, 500, 20_000)
-MAX_SKEW_MS = (
-    25_000  # to either side: of a peer that is a minute ahead nothing is taken (cluster.wire)
-)
+MAX_SKEW_MS = 25_000  # to either side; wrong_clocks.py has the large errors
 LINKS = {
     "calm": LinkSettings(),
     "lossy": LinkSettings(loss=0.1, jitter=0.01),

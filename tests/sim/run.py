@@ -42,8 +42,12 @@ class SimRuntime:
     events: list[object] = attrs.field(factory=list)
     drift: float = 0.0  # the share by which the clock runs fast
     calendar: Calendar = attrs.field(factory=Calendar)
+    jumped_ms: int = 0  # the wall clock was set by so much since the process started
 
     def wall_ms(self) -> int:
+        return self.steady_ms() + self.jumped_ms
+
+    def steady_ms(self) -> int:
         gone = int(trio.current_time() * 1000 * (1 + self.drift))
         return EPOCH_MS + gone + self.offset_ms + self.calendar.leapt_ms
 

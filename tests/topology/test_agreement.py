@@ -116,7 +116,7 @@ class Overtaken:
     def __init__(self, made, *, is_before, loses_answer):
         self._world, self._is_before, self._loses_answer = made, is_before, loses_answer
         self._table, self._is_first = made.nodes[0][1], True
-        self.clock, self.read_document = self._table.clock, self._table.read_document
+        self.wall_ms, self.read_document = self._table.wall_ms, self._table.read_document
 
     async def write_document(self, name, data, *, expect):
         is_first, self._is_first = self._is_first, False
@@ -159,7 +159,7 @@ class CutOff:
 
     def __init__(self, made):
         self._drives, self._table = made.drives, made.nodes[0][1]
-        self.clock, self.read_document = self._table.clock, self._table.read_document
+        self.wall_ms, self.read_document = self._table.wall_ms, self._table.read_document
 
     async def write_document(self, name, data, *, expect):
         await self._table.write_document(name, data, expect=expect)

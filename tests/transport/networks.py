@@ -43,6 +43,8 @@ class RealRuntime:
     def wall_ms(self):
         return self.now_ms
 
+    steady_ms = wall_ms
+
     async def offload(self, work):
         return await trio.to_thread.run_sync(work)
 

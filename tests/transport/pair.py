@@ -18,7 +18,6 @@ from cluster.register.keys import object_row
 from cluster.register.messages import (
     Query,
 )
-from cluster.wire import MAX_AHEAD_MS
 from tests.sim.network import SimNetwork
 from tests.sim.run import SimRuntime, simulate
 
@@ -64,8 +63,7 @@ def between_two_nodes(*, ahead_ms=0, links=None, settings=None, bounds=None):
                     pair = open_pair(rng, nursery, ahead_ms, links, settings, bounds)
                     await trio.testing.wait_all_tasks_blocked()
                     nursery.start_soon(pair.node.run)
-                    if ahead_ms <= MAX_AHEAD_MS:
-                        await pair.node.wait_up()
+                    await pair.node.wait_up()
                     await test(pair)
                     nursery.cancel_scope.cancel()
 

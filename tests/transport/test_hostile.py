@@ -173,7 +173,7 @@ async def test_a_peer_that_sends_junk_after_its_greeting_is_cut_off():
         for _ in range(30):
             tcp = await trio.open_tcp_stream(*place(cluster, TWO))
             stream = trio.SSLStream(tcp, make_client_context(broken))
-            assert not await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))
+            assert not (await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
             mux = Mux(dialled=True)
             mux.data(mux.open(), memoryview(b"hello"))
             frames = bytearray(mux.take())
@@ -195,7 +195,7 @@ async def test_a_peer_that_asks_and_never_reads_is_cut_off():
     async with cluster.open(TWO) as two, serving(two):
         tcp = await trio.open_tcp_stream(*place(cluster, TWO))
         stream = trio.SSLStream(tcp, make_client_context(broken))
-        assert not await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))
+        assert not (await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
         mux = Mux(dialled=True)
         for _ in range(10_000):
             mux.ping()

@@ -47,7 +47,14 @@ def test_clocks_may_differ_by_a_day_and_certificates_end():
 
 
 def test_a_certificate_is_renewed_after_two_thirds_of_its_time():
-    assert MINE.renew_at_ms == NOW_MS + 60 * DAY_MS
+    assert not MINE.needs_renewal(NOW_MS + 60 * DAY_MS - 1)
+    assert MINE.needs_renewal(NOW_MS + 60 * DAY_MS)
+
+
+def test_a_certificate_from_the_future_is_renewed_before_peers_refuse_it():
+    assert not MINE.needs_renewal(NOW_MS - DAY_MS // 4)
+    assert MINE.needs_renewal(NOW_MS - DAY_MS + 60_000)
+    assert MINE.needs_renewal(0)
 
 
 def test_a_certificate_of_another_authority_is_refused():

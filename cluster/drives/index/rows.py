@@ -252,6 +252,7 @@ def unpack_control(
         epoch=int(values.get("epoch", b"1")),
         layout=values.get("layout", b""),
         ceiling_ms=int(values.get("ceiling_ms", b"0")),
+        clock_ms=int(values.get("clock_ms", b"0")),
         gc_floor=Ballot.unpack(values["gc_floor"]) if "gc_floor" in values else BALLOT_ZERO,
     )
     for bucket, epoch, is_dead in fences:

@@ -109,13 +109,13 @@ class LocalDrive:
             self._reads,
             cache_bytes=settings.cache_bytes,
             last_body=folder.last_body,
-            now_ms=runtime.wall_ms,
+            steady_ms=runtime.steady_ms,
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
             on_write=settings.on_write,
         )
         self._apply_layout(folder.control.layout)
-        self._rows = ShardRows(self._registers, self._commits, self._reads, now_ms=runtime.wall_ms)
+        self._rows = ShardRows(self._registers, self._commits, self._reads)
         self._shards = ShardReads(
             self.root, cluster, files, threads, self._rows,
             bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,

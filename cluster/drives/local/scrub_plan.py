@@ -60,6 +60,14 @@ class ScrubPlan(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         """Note that everything was checked."""
         self.place, self.before, self.marks = (OVER, b""), self.marks, []
 
+    def limit_to(self, now_ms: int) -> None:
+        """Replace times in the future, which a wrong clock has left: the plan would wait for them."""
+        latest = self.marks or self.before
+        if self.begun_ms > now_ms or (latest and latest[-1][1] > now_ms):
+            self.begun_ms = min(self.begun_ms, now_ms)
+            self.marks = [(place, min(at_ms, now_ms)) for place, at_ms in self.marks]
+            self.before = [(place, min(at_ms, now_ms)) for place, at_ms in self.before]
+
     def next_ms(self, period_ms: int) -> int:
         """When the next walk begins at the earliest, unless operators ask for it."""
         return self.begun_ms + int(_LEAST_SHARE * period_ms)

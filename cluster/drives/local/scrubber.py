@@ -84,7 +84,7 @@ class Scrubber:
         """The state of the check; None: it has not begun."""
         if not self._plan.begun_ms:
             return None
-        return self._plan.status(self._runtime.wall_ms(), self._period_ms)
+        return self._plan.status(self._now_ms(), self._period_ms)
 
     async def run(self) -> None:
         """Check everything again and again. Raises DriveError, OSError, apsw.Error; the next call goes on."""
@@ -99,13 +99,12 @@ class Scrubber:
                 await self._begin()
 
     async def _wait_for_next(self) -> None:
-        next_ms = self._plan.next_ms(self._period_ms)
-        while (left_ms := next_ms - self._runtime.wall_ms()) > 0:
-            await self._wait(left_ms / 1000)
+        while (now_ms := self._now_ms()) < (next_ms := self._plan.next_ms(self._period_ms)):
+            await self._wait((next_ms - now_ms) / 1000)
 
     async def _begin(self) -> None:
         ends = await self._read(IndexCheck.ends)
-        now_ms, rng = self._runtime.wall_ms(), self._runtime.rng
+        now_ms, rng = self._now_ms(), self._runtime.rng
         self._plan.begin(now_ms, self._switch.scrub_request, ends, rng)
         await self._count()
         self.save()
@@ -124,7 +123,7 @@ class Scrubber:
     async def _check_rows(self, start: RowKey) -> None:
         """Check a page of registers."""
         begun, set_id = trio.current_time(), self._acceptor.set_id
-        old_ms = self._runtime.wall_ms() - _LATE_SHARD_MS
+        old_ms = self._registers.clock.hybrid_ms() - _LATE_SHARD_MS
         page = await self._read(
             lambda index: index.check_heads(start, _ROWS_AT_A_TIME, set_id, old_ms)
         )
@@ -187,8 +186,14 @@ class Scrubber:
 
     # -- the plan
 
+    def _now_ms(self) -> int:
+        """Read the wall clock, and adjust the plan if the clock has gone back."""
+        now_ms = self._runtime.wall_ms()
+        self._plan.limit_to(now_ms)
+        return now_ms
+
     async def _reach(self, place: Place) -> None:
-        if self._plan.reach(place, self._runtime.wall_ms()):
+        if self._plan.reach(place, self._now_ms()):
             await self._count()
         if trio.current_time() > self._saved_at + _SAVE_SECONDS:
             self.save()
@@ -216,7 +221,7 @@ class Scrubber:
 
     async def _rest(self, moved: int, begun: float) -> None:
         """Rest after a piece of work that has read so many bytes, as clients, the plan and operators want it."""
-        plan, now, now_ms = self._plan, trio.current_time(), self._runtime.wall_ms()
+        plan, now, now_ms = self._plan, trio.current_time(), self._now_ms()
         plan.done += moved
         worked, late = now - begun, plan.late_seconds(now_ms, self._period_ms)
         least = max(plan.rest_seconds(moved, now_ms, self._period_ms), moved / self._switch.speed)

@@ -123,13 +123,13 @@ class MemoryDrive:
             reads,
             cache_bytes=self._cache_bytes,
             last_body=index.last_body(),
-            now_ms=self._runtime.wall_ms,
+            steady_ms=self._runtime.steady_ms,
             grace_ms=self._grace_ms,
             on_layout=self._apply_layout,
             on_write=self._on_write,
         )
         self._apply_layout(self._acceptor.control.layout)
-        self._rows = ShardRows(self._registers, self._commits, reads, now_ms=self._runtime.wall_ms)
+        self._rows = ShardRows(self._registers, self._commits, reads)
         self.writing: set[ShardKey] = set()  # shards that have a writer, or are being removed again
 
     @property

@@ -267,7 +267,7 @@ class RemoteNode:
         message = rpc.REPLIES.decode(data_untrusted)
         is_ours = message.header.cluster == self._me.cluster
         if is_ours:
-            merge_clock(message.header, self._clock, self._runtime.wall_ms())
+            merge_clock(message.header, self._clock)
             if message.header.epoch > self._me.epoch():
                 self._me.on_newer(self.peer)
         if isinstance(message.reply, CallRefused):

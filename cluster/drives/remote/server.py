@@ -163,10 +163,10 @@ class DriveServer:
             peer
         ):  # first, so that neither its clock nor its layout has any effect
             return CallRefused(Refusal.STRANGER, EXCLUDED)
-        header, now = message.header, self._runtime.wall_ms()
-        refused = refuse_header(header, cluster=self._cluster, wall_ms=now)
+        header = message.header
+        refused = refuse_header(header, cluster=self._cluster)
         if header.cluster == self._cluster:
-            merge_clock(header, self._clock, now)
+            merge_clock(header, self._clock)
         if refused is not None:
             return refused
         if header.source != peer:

@@ -7,7 +7,7 @@ there is none at first: its record is on this drive, too. The walk over all data
 body. A check may arrive twice: it proves nothing, it only causes a question.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -18,6 +18,7 @@ from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
+from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.no_work import NoWork
 from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.register.acceptor import Acceptor, WriteRow
@@ -64,11 +65,11 @@ class ReferenceChecks:
         commits: GroupCommit,
         reads: GroupRead,
         *,
-        now_ms: Callable[[], int],
+        clock: DriveClock,
         grace_ms: int,
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
-        self._now_ms, self._grace_ms = now_ms, grace_ms
+        self._clock, self._grace_ms = clock, grace_ms
         self._no_checks = {kind: NoWork(commits) for kind in CheckKind}
         self._unnamed: set[DataId] = set()  # by their last verdict
 
@@ -107,7 +108,7 @@ class ReferenceChecks:
         known = batch.checks.get(key)
         self._unnamed.discard(key[1])
         if known is None or check.rank >= known.rank:
-            row = CheckRow(self._now_ms() + delay_ms, check.rank, _encoder.encode(check))
+            row = CheckRow(self._clock.due_in(delay_ms), check.rank, _encoder.encode(check))
             batch.checks[key] = row
         self._commits.schedule()
 
@@ -115,8 +116,8 @@ class ReferenceChecks:
 
     def on_staged(self, row: ShardRow, home: int) -> None:
         """Add a check for a new shard, due when it is too old to be named by a record for the first time."""
-        due_ms = data_id_hlc(row.data_id) + self._first_check_ms
-        self._put_first(row.data_id, row.owner, home, due_ms - self._now_ms())
+        age_ms = max(0, self._clock.hybrid_ms() - data_id_hlc(row.data_id))
+        self._put_first(row.data_id, row.owner, home, self._first_check_ms - age_ms)
 
     @property
     def _first_check_ms(self) -> int:
@@ -135,7 +136,8 @@ class ReferenceChecks:
         """
         if not self._acceptor.voting:
             return
-        old = DataId(max(self._now_ms() - self._first_check_ms, 0).to_bytes(6, "big") + bytes(10))
+        old_ms = max(self._clock.hybrid_ms() - self._first_check_ms, 0)
+        old = DataId(old_ms.to_bytes(6, "big") + bytes(10))
         found = await self._reads.run(partial(_find_unreferenced, after, min(last, old)))
         for data_id, owner in found.items():
             self._put_first(data_id, owner, self._acceptor.set_id, 0)
@@ -159,7 +161,7 @@ class ReferenceChecks:
         """A page of the checks that are due, the oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
-        now, end_read = self._now_ms(), self._no_checks[kind].begin_read()
+        now, end_read = self._clock.now_ms(), self._no_checks[kind].begin_read()
         rows, first = await self._reads.run(
             lambda index: (
                 index.due_checks(int(kind), now, CHECKS_AT_A_TIME),
@@ -171,7 +173,7 @@ class ReferenceChecks:
 
     async def has_undecided(self) -> bool:
         """Whether a check may yet find that the drive lacks a shard which a record names now. Raises DriveError."""
-        limit, until_ms = len(self._unnamed) + 1, self._now_ms() + _UNDECIDED_MS
+        limit, until_ms = len(self._unnamed) + 1, self._clock.now_ms() + _UNDECIDED_MS
         found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
@@ -208,7 +210,7 @@ class ReferenceChecks:
         if verdict is BodyVerdict.UNNAMED and len(self._unnamed) < _UNNAMED_KEPT:
             self._unnamed.add(data_id)
         elif verdict is BodyVerdict.COLLECT:
-            batch.garbage[data_id] = self._now_ms() + self._grace_ms
+            batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN}:
             batch.debt[data_id, self._acceptor.position] = RowKey(check.owner)
         rest = _decoder.decode(due.row)
@@ -225,7 +227,7 @@ class ReferenceChecks:
     ) -> None:
         row = None
         if rest is not None:
-            due_ms = min(self._now_ms() + again_ms, _NEVER_MS)
+            due_ms = min(self._clock.due_in(again_ms), _NEVER_MS)
             row = CheckRow(due_ms, rest.rank, _encoder.encode(rest))
         self._commits.batch.replaced_checks[int(kind), DataId(due.check.data_id)] = due.row, row
         self._commits.schedule()

@@ -15,6 +15,7 @@ from cluster.drives.index.row_cache import Row, RowCache, decode_row
 from cluster.drives.index.rows import HeadRow, pack_bodies
 from cluster.drives.rows.bodies import RowBodies
 from cluster.drives.rows.chosen_flags import ChosenFlags
+from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.handoff import HintedHandoff
 from cluster.drives.rows.known_gaps import KnownGaps
 from cluster.drives.rows.missing_rows import KnownMissingRows
@@ -41,13 +42,13 @@ class RegisterRows:
         *,
         cache_bytes: int,
         last_body: int,
-        now_ms: Callable[[], int],
+        clock: DriveClock,
         grace_ms: int,
         on_write: Callable[[RowKey], None],
     ) -> None:
         """`on_write` is told of each row that is written, before a read can show it."""
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
-        self._on_write = on_write
+        self.clock, self._on_write = clock, on_write
         self.cache = RowCache(cache_bytes)
         self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
         self._not_kept: set[RowKey] = set()  # of the rows that are waited for
@@ -59,13 +60,13 @@ class RegisterRows:
         self.chosen_flags = ChosenFlags(commits)
         self.bodies = RowBodies(commits, reads, self.cache, last=last_body)
         self.reference_checks = ReferenceChecks(
-            acceptor, commits, reads, now_ms=now_ms, grace_ms=grace_ms
+            acceptor, commits, reads, clock=clock, grace_ms=grace_ms
         )
         self.superseded = SupersededData(
             commits,
             reads,
             self.reference_checks,
-            now_ms=now_ms,
+            clock=clock,
             grace_ms=grace_ms,
             on_deleted=self.on_deleted,
             read_body=self.bodies.read,

@@ -16,6 +16,7 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
 from cluster.drives.rows.comparison import RowComparison
 from cluster.drives.rows.deleted_buckets import DeletedBuckets
+from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.register_rows import LOST, RegisterRows
@@ -58,19 +59,20 @@ class Registers:
         *,
         cache_bytes: int,
         last_body: int,
-        now_ms: Callable[[], int],
+        steady_ms: Callable[[], int],
         grace_ms: int,
         on_layout: Callable[[bytes], None],
         on_write: Callable[[RowKey], None],
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self.clock = DriveClock(acceptor, commits, steady_ms)
         self.rows = RegisterRows(
             acceptor,
             commits,
             reads,
             cache_bytes=cache_bytes,
             last_body=last_body,
-            now_ms=now_ms,
+            clock=self.clock,
             grace_ms=grace_ms,
             on_write=on_write,
         )

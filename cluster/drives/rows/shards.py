@@ -33,11 +33,8 @@ class ShardRows:
         registers: Registers,
         commits: GroupCommit,
         reads: GroupRead,
-        *,
-        now_ms: Callable[[], int],
     ) -> None:
         self._registers, self._commits, self._reads = registers, commits, reads
-        self._now_ms = now_ms
         self._no_garbage = NoWork(commits)
         self._removing: set[ShardKey] = set()
 
@@ -138,7 +135,7 @@ class ShardRows:
         is_more = await self._registers.sweep()
         if self._registers.is_gc_paused:
             return None
-        now = self._now_ms() + early_ms
+        now = self._registers.clock.now_ms() + early_ms
         found = [] if self._no_garbage.is_known else await self._find_garbage(now, limit)
         if found:
             await self._remove([(d, shards) for d, _, shards in found], unlink)

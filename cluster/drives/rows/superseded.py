@@ -7,6 +7,7 @@ import msgspec
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
+from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.ids import DataId, RowKey, UploadId
 from cluster.register.keys import bucket_of, is_part, part_row, successor
@@ -31,13 +32,13 @@ class SupersededData:
         reads: GroupRead,
         reference_checks: ReferenceChecks,
         *,
-        now_ms: Callable[[], int],
+        clock: DriveClock,
         grace_ms: int,
         on_deleted: Callable[[RowKey], None],
         read_body: ReadBodyOf,
     ) -> None:
         self._commits, self._reads, self._reference_checks = commits, reads, reference_checks
-        self._now_ms, self._grace_ms = now_ms, grace_ms
+        self._clock, self._grace_ms = clock, grace_ms
         self._on_deleted, self._read_body = on_deleted, read_body
 
     def discard_replaced(self, key: RowKey, row: Row, register: Register) -> None:
@@ -74,9 +75,8 @@ class SupersededData:
 
     def discard(self, data: set[DataId]) -> None:
         """Nothing refers to this data any more: it is removed when the reads in flight are over."""
-        due = self._now_ms() + self._grace_ms
         for data_id in data:
-            self._commits.batch.garbage[data_id] = due
+            self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         if data:
             self._commits.schedule()
 

@@ -29,7 +29,7 @@ from cluster.register.messages import (
 from cluster.register.records import BodyId, BodyRef, KeyState, encode_state
 from cluster.transport.base import StreamBrokenError
 from cluster.transport.calls import Call
-from cluster.wire import MAX_AHEAD_MS, Refusal
+from cluster.wire import LAST_PLAUSIBLE_HLC, Refusal
 from tests.contracts.benches import header, inline, stage, version
 from tests.sim.network import LinkSettings
 from tests.transport.pair import (
@@ -197,12 +197,20 @@ async def test_a_refusal_carries_the_clock_too(pair):
     assert pair.here_clock.tick().hlc >= pair.here.wall_ms() + 29_000
 
 
-@between_two_nodes(ahead_ms=MAX_AHEAD_MS + 5000)
-async def test_a_clock_that_is_far_ahead_is_refused_and_not_followed(pair):
+@between_two_nodes(ahead_ms=10 * 365 * 86_400_000)
+async def test_a_clock_that_is_years_ahead_is_served_and_followed(pair):
+    await pair.node.ask(rpc.Ping({}))
+    await trio.sleep(0.5)
+    assert pair.there_clock.tick().hlc == pytest.approx(pair.here.wall_ms(), abs=100)
+
+
+@between_two_nodes()
+async def test_an_impossible_time_is_refused_and_not_followed(pair):
+    pair.here_clock.advance_past(Ballot(LAST_PLAUSIBLE_HLC + 1, 0, 0))
     with pytest.raises(RefusedError) as caught:
         await pair.node.ask(rpc.Ping({}))
-    assert caught.value.kind is Refusal.CLOCK_AHEAD
-    assert pair.there_clock.tick().hlc < pair.here.wall_ms() - 50_000
+    assert caught.value.kind is Refusal.MALFORMED
+    assert pair.there_clock.tick().hlc < pair.here.wall_ms() + 1000
 
 
 @between_two_nodes(links=LinkSettings(duplicate=1.0))
