@@ -39,14 +39,14 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
     nodes, also those that join later. It holds no objects. The node need not run.
     """
-    from cli.machine import Machine  # noqa: PLC0415 - slow to load
+    from cli.machine import system_ms  # noqa: PLC0415 - slow to load
     from cluster.backup import collect_backup, encrypt_backup  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
         if file.exists():
             fail(f"{file} exists: name another file", exits.FAILED)
-        found = collect_backup(directory, int(Machine.now() * 1000))
+        found = collect_backup(directory, system_ms())
         write_private(file, encrypt_backup(found, _read_passphrase(passphrase_file, is_new=True)))
     print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
     print("Keep it, and the passphrase, apart from the nodes and their drives.")

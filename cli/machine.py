@@ -171,6 +171,11 @@ class BufferedRandom(random.SystemRandom):
         return drawn
 
 
+def system_ms() -> int:
+    """Returns the milliseconds since 1970 by the system's wall clock."""
+    return time.time_ns() // 1_000_000
+
+
 class Machine:
     """Implements cluster.runtime.Runtime with the real clock, randomness and threads."""
 
@@ -185,7 +190,7 @@ class Machine:
 
     def wall_ms(self) -> int:
         """See Runtime."""
-        return time.time_ns() // 1_000_000 + self.clock_error_ms
+        return system_ms() + self.clock_error_ms
 
     def steady_ms(self) -> int:
         """See Runtime. Unlike the monotonic clock, CLOCK_BOOTTIME counts the time in which the machine is suspended."""

@@ -25,6 +25,7 @@ _GROUPS = {
     "user": ("cli.access_commands", "user"),
 }
 _NODE_COMMANDS = {
+    "accept-clock": ("cli.node_commands", "node_accept_clock"),
     "list": ("cli.node_commands", "node_list"),
     "maintenance": ("cli.restart_commands", "node_maintenance"),
     "ok-to-stop": ("cli.restart_commands", "node_ok_to_stop"),

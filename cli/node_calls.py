@@ -118,8 +118,15 @@ def _describe_stop(
     }
 
 
+async def _accept_clock(node: Node, _: Arguments) -> Any:
+    watch = node.core.clock_watch
+    await watch.accept()
+    return {"wall_ms": node.core.runtime.wall_ms(), "doubt": watch.doubt()}
+
+
 NODE_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
     ("POST", b"/node/token"): _token,
+    ("POST", b"/node/accept-clock"): _accept_clock,
     ("GET", b"/nodes"): _list,
     ("GET", b"/node"): _find,
     ("GET", b"/node/remove"): _check_removal,

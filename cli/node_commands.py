@@ -41,6 +41,20 @@ def node_list(*, state: Path | None, as_json: bool) -> None:
     show(ask(state, "/nodes"), render_topology.nodes, as_json=as_json)
 
 
+@click.command("accept-clock")
+@STATE
+@JSON
+def node_accept_clock(*, state: Path | None, as_json: bool) -> None:
+    """Confirm that this node's clock is right after it has jumped.
+
+    The node then expires objects and uploads again, and ends retention periods, by the new time.
+    """
+    done = [tell(one.state, "/node/accept-clock") for one in workers_of(state)]
+    if doubt := next((one["doubt"] for one in done if one["doubt"]), ""):
+        fail(doubt, exits.CONFIG)
+    show(done[0], render_topology.accepted_clock, as_json=as_json)
+
+
 @click.command("remove")
 @click.argument("name", metavar="NODE")
 @YES

@@ -35,6 +35,11 @@ def names_machines(rows: list[dict[str, Any]]) -> bool:
     return any(row["machine"] and row["machine"].split()[-1] not in ids for row in rows)
 
 
+def accepted_clock(content: dict[str, Any]) -> None:
+    """`storectl node accept-clock`."""
+    paragraph(f"the node trusts its clock, which shows {_time(content['wall_ms'])} UTC")
+
+
 def _connections(medium_of: dict[str, str]) -> str:
     return ", ".join(f"{medium} for {traffic}" for traffic, medium in medium_of.items()) or "-"
 

@@ -310,6 +310,7 @@ def _gateway(config: Config, node: Node, machine: Machine, log: Log) -> Gateway:
             objects=node.store,
             region=config.region,
             now=machine.now,
+            clock_doubt=node.core.clock_watch.doubt,
             offload=machine.offload,
             scheme=_scheme(config),
             data_keys=node.core.data_keys,
@@ -347,6 +348,8 @@ def _expirer(config: Config, node: Node, machine: Machine, log: Log) -> Expirer:
             day_seconds=config.lifecycle_day_seconds, upload_days=config.upload_days
         ),
         now=machine.now,
+        clock_doubt=node.core.clock_watch.doubt,
+        hybrid_ms=lambda: node.core.clock.tick().hlc,
         is_mine=lambda bucket: node.looks_after(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.upkeep.switch.wait_running,
         emit=log,

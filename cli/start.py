@@ -13,7 +13,7 @@ import trio
 from cli.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.failures import exit_on_error
 from cli.log import open_log
-from cli.machine import Machine, MonotonicClock, hold_standard_streams, share_heaps
+from cli.machine import MonotonicClock, hold_standard_streams, share_heaps, system_ms
 from cli.permissions import check_user, protect_secrets
 from cli.reloading import LiveConfig, defer_sighup
 from cli.serve import serve
@@ -74,7 +74,7 @@ def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> Co
     """Lets a member with new disks start as a new node, with as many workers as it had. Raises ConfigError."""
     from cluster.joining.rejoining import prepare_rejoin  # noqa: PLC0415 - see cluster.joining.optional
 
-    now_ms = int(Machine.now() * 1000)
+    now_ms = system_ms()
     rejoins = prepare_rejoin(config, StateFolder(state), invitation.token, now_ms)
     if rejoins is None:
         return config

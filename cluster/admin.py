@@ -118,7 +118,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> dict[str, Any]:
         ),
         "reason": "" if peer is None else peer.reason,
         "connected_over": _describe_links([link for link in links if link.peer == entry.node]),
-        "clock_ahead_ms": peer.clock_ahead_ms if peer is not None and peer.is_up else None,
+        "clock_ahead_ms": None if is_asked else node.core.clock_watch.ahead_ms(entry.node),
     }
 
 
@@ -214,7 +214,8 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
 def _list_warnings(
     node: Node, drives: Sequence[DriveStatus], sets: Sequence[dict[str, Any]]
 ) -> list[str]:
-    warnings = list_outage_warnings(node.core, drives)
+    warnings = [*node.core.clock_watch.problems().values()]
+    warnings += list_outage_warnings(node.core, drives)
     warnings += [
         f"set {one['set']} is out of space, so a PUT gets 507: {one['refusal']}"
         for one in sets

@@ -16,6 +16,7 @@ from cluster.access.data_keys import DataKeys
 from cluster.access.directory import Directory, tell_peers
 from cluster.access.leases import LeaseSettings
 from cluster.clock import HybridClock
+from cluster.clock_watch import ClockWatch
 from cluster.drives.drive import Drive, DriveState, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
@@ -114,6 +115,9 @@ class Core:
             )  # fmt: skip
 
         self.peers = Peers(me, lambda: self.layout, make_peer)
+        self.clock_watch = ClockWatch(
+            me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
+        )
         self.membership = Membership(
             me, self.peers, self.agreement, runtime, settings=settings.detector
         )
@@ -174,6 +178,7 @@ class Core:
             clock=self.clock, runtime=runtime, is_member=self._is_member, on_newer=self._fetch_layout,
             is_excluded=lambda peer: peer in self.layout.excluded,
             on_ping=self._hear_ping, on_stop=self.stop_gate.answer,
+            jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             on_gossip=self.membership.answer, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
 
@@ -267,6 +272,7 @@ class Core:
                 "table": self.table.run,
                 "agreement": self.agreement.update_copies,
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
+                "clocks": self.clock_watch.run,
                 "membership": self.membership.run,
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,

@@ -47,7 +47,7 @@ from cluster.register.mutations import HeadIs
 from cluster.runtime import Runtime
 from cluster.secrets import KeyPair, read_root_key_pair
 from cluster.space_warnings import log_unequal_drives
-from cluster.state_folder import StateFolder
+from cluster.state_folder import CLOCK_JUMP_FILE, StateFolder
 from cluster.supervision import keep_all_running
 from cluster.topology import agreement
 from cluster.topology.formation import form_sets
@@ -230,7 +230,7 @@ async def open_node(
             runtime=runtime, nursery=nursery, settings=_core_settings(config, plan), upkeep=upkeep,
             writes=counted,
         )  # fmt: skip
-        await core.agreement.open()
+        await _open_core(core, state)
         nursery.start_soon(core.run)
         shares = None  # of workers that share a sealing key, the first one looks after it
         if not state.key_path.is_symlink():
@@ -326,6 +326,11 @@ class _Start(msgspec.Struct, frozen=True):
                 await self.finish()
             except (UnavailableError, ConfigError, OSError) as error:
                 self.node.set_waiting(error)
+
+
+async def _open_core(core: Core, state: StateFolder) -> None:
+    await core.agreement.open()
+    await core.clock_watch.keep_jumps_in(state.path / CLOCK_JUMP_FILE)
 
 
 def _drive_settings(

@@ -25,6 +25,8 @@ def list_outage_warnings(core: Core, drives: Sequence[DriveStatus]) -> list[str]
             warnings += [
                 f"{peer.reason}; its node restarts a worker that has died" for peer in down
             ]
+        elif down[0].wall_clock is not None:  # it runs, and has said why there is no connection
+            warnings.append(down[0].reason)
         else:
             warnings.append(
                 f"{down[0].reason}. Check that it runs and can be reached: its drives then return to service by "

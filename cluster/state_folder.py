@@ -24,6 +24,7 @@ NODE_FILE = "node.json"
 KEY_FILE = "cluster.key"
 CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
+CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
 SOCKET = "admin.sock"
 SOCKETS = "sockets"  # the folder of the workers' unix sockets
 ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs

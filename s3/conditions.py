@@ -5,6 +5,7 @@ import re
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
+from cluster.clock import MAX_SKEW_MS
 from cluster.objects.model import (
     Absent,
     ModifiedAt,
@@ -13,10 +14,11 @@ from cluster.objects.model import (
     SizeIs,
     ValidatorIn,
     ValidatorNotIn,
+    Version,
 )
 from s3.dates import parse_date
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.messages import Headers, http_date
 
 
 def etags(header: str) -> list[str]:
@@ -38,14 +40,14 @@ def http_seconds(header: str) -> float | None:
     return (when if when.tzinfo is not None else when.replace(tzinfo=UTC)).timestamp()
 
 
-def check_read(headers: Headers, etag: str, mtime_ms: int, *, prefix: bytes = b"") -> None:
+def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes = b"") -> None:
     """Raises S3Error PreconditionFailed (412) or NotModified (304).
 
     `prefix` is b"x-amz-copy-source-" for the source of a copy.
     """
     if headers.are_plain:
         return
-    modified = mtime_ms // 1000  # headers have a resolution of one second
+    etag = version.validator
     if_match = headers.get(prefix + b"if-match")
     if if_match is not None:
         if "*" not in (tags := etags(if_match)) and etag not in tags:
@@ -53,7 +55,7 @@ def check_read(headers: Headers, etag: str, mtime_ms: int, *, prefix: bytes = b"
     else:
         since = headers.get(prefix + b"if-unmodified-since")
         seconds = http_seconds(since) if since is not None else None
-        if seconds is not None and modified > seconds:
+        if seconds is not None and _is_modified(version, seconds):
             raise S3Error("PreconditionFailed", Condition="If-Unmodified-Since")
     none_match = headers.get(prefix + b"if-none-match")
     changed: str | None = None
@@ -63,12 +65,28 @@ def check_read(headers: Headers, etag: str, mtime_ms: int, *, prefix: bytes = b"
     else:
         since = headers.get(prefix + b"if-modified-since")
         seconds = http_seconds(since) if since is not None else None
-        if seconds is not None and modified <= seconds:
+        # A date in the future is invalid (RFC 2616, 14.25): a wrong clock may have given it to other content.
+        latest = now + MAX_SKEW_MS / 1000
+        if seconds is not None and seconds <= latest and not _is_modified(version, seconds):
             changed = "If-Modified-Since"
     if changed is not None:
         if prefix:
             raise S3Error("PreconditionFailed", Condition=changed)
         raise S3Error("NotModified")
+
+
+def _is_modified(version: Version, since: float) -> bool:
+    """Whether the version may be newer than content with this date. Headers have a resolution of one second."""
+    modified, misdated = version.mtime_ms // 1000, version.misdated_ms // 1000
+    if since == modified != misdated:
+        return False
+    return since < modified or 0 < since <= misdated
+
+
+def last_modified(version: Version, now: float) -> bytes:
+    """The value of Last-Modified. The present time replaces a date far in the future (RFC 9110, 8.8.2.1)."""
+    is_future = version.mtime_ms > now * 1000 + MAX_SKEW_MS
+    return http_date(int(now) if is_future else version.mtime_ms // 1000)
 
 
 def write_conditions(headers: Headers) -> tuple[Precondition, ...]:

@@ -56,14 +56,13 @@ def may_remove(lock: Lock, now: float, *, may_bypass: bool) -> bool:
     return not lock.is_retained(now) or (lock.mode == GOVERNANCE and may_bypass)
 
 
-def check_retention(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> None:
-    """Refuses a change that ends a retention early. Raises S3Error AccessDenied."""
+def may_change(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> bool:
+    """Whether a retention may be replaced now: it must not end early. `may_bypass`: as in `may_remove`."""
     is_weaker = new.until_ms < old.until_ms or (old.mode == COMPLIANCE and new.mode != COMPLIANCE)
     is_changed = new.mode != old.mode
     if not old.is_retained(now) or not (is_weaker or is_changed):
-        return
-    if old.mode == COMPLIANCE or not may_bypass:
-        raise protected()
+        return True
+    return old.mode != COMPLIANCE and may_bypass
 
 
 def protected() -> S3Error:

@@ -103,6 +103,7 @@ class Context:
     region: str  # of all buckets; empty: the one that each client signs for
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
+    clock_doubt: Callable[[], str] = str  # why `now` must not end a retention period; empty: it may
     scheme: str = "http"  # of the endpoint
     data_keys: KeySource | None = None  # None: nothing can be encrypted
     has_account: Callable[[str], Awaitable[bool]] = _is_default  # Raises UnavailableError

@@ -1,9 +1,11 @@
-"""Answers the admin calls that break a drive of the asked node, or its network."""
+"""Answers the admin calls that break a drive of the asked node, its network or its clock."""
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
 from cli.access_calls import AdminCall, Arguments
+from cli.machine import Machine
 from cluster.drives.local.pretended_faults import PretendedFault
 from cluster.errors import ConfigError, NotFoundError
 from cluster.node import Node
@@ -30,7 +32,17 @@ async def _cut_off(node: Node, arguments: Arguments) -> Any:
     return {"node": node.core.me, "cut_off": is_cut_off}
 
 
+async def _shift_clock(node: Node, arguments: Arguments) -> Any:
+    machine, text = node.core.runtime, arguments.get("error_ms", "")
+    assert isinstance(machine, Machine)
+    if not re.fullmatch(r"-?[0-9]{1,12}", text):
+        raise ConfigError("the error of a clock is a number of milliseconds, of at most 12 digits")
+    machine.clock_error_ms = int(text)
+    return {"node": node.core.me, "error_ms": machine.clock_error_ms}
+
+
 CHAOS_CALLS: Mapping[tuple[str, bytes], AdminCall] = {
     ("POST", b"/chaos/drive"): _pretend,
+    ("POST", b"/chaos/clock"): _shift_clock,
     ("POST", b"/chaos/node"): _cut_off,
 }

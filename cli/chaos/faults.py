@@ -53,6 +53,11 @@ def cut_off(state: Path, *, is_cut_off: bool) -> None:
     change_at_node(state, "/chaos/node", cut_off="yes" if is_cut_off else "no")
 
 
+def shift_clock(state: Path, error_ms: int) -> None:
+    """Have a running node read its wall clock so far ahead (negative: behind); 0 ends that."""
+    change_at_node(state, "/chaos/clock", error_ms=str(error_ms))
+
+
 def pretend(state: Path, drive: str, fault: str) -> None:
     """Have a running node treat a drive's disk as hanging ("hang"), "slow", "full" or failing ("errors").
 

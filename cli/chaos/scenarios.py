@@ -12,6 +12,7 @@ from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
 from cli.chaos.full_drive import fill_drive
 from cli.local_cluster import DRIVES
 
+_CLOCK_ERRORS_MS = (10 * 60_000, 2 * 3_600_000, 400 * 86_400_000)
 Inject = Callable[[ChaosCluster, ChaosDrive], None]
 
 
@@ -65,6 +66,16 @@ def _cut_off_node(_: ChaosCluster, drive: ChaosDrive) -> None:
     faults.cut_off(drive.node.state, is_cut_off=False)
 
 
+def _jump_clocks(cluster: ChaosCluster, drive: ChaosDrive) -> None:
+    """First one clock is wrong, then all. Clients are refused while a clock is more than 15 minutes off."""
+    for nodes in ([drive.node], cluster.nodes):
+        error_ms = cluster.rng.choice((-1, 1)) * cluster.rng.choice(_CLOCK_ERRORS_MS)
+        for wrong_ms in (error_ms, 0):
+            for node in nodes:
+                faults.shift_clock(node.state, wrong_ms)
+            time.sleep(5)
+
+
 def _pretended(kind: str, seconds: float) -> Inject:
     def inject(_: ChaosCluster, drive: ChaosDrive) -> None:
         faults.pretend(drive.node.state, drive.name, kind)
@@ -109,6 +120,7 @@ SCENARIOS: Mapping[str, Scenario] = {
     "I/O errors that pass": Scenario(
         "cluster", _on_many_drives("errors", "faulty", [3, NODES * DRIVES])
     ),
+    "clock jumps": Scenario("cluster", _jump_clocks),
     "kill node": Scenario("node", _kill_node),
     "cut off node": Scenario("node", _cut_off_node),
 }

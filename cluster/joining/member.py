@@ -18,7 +18,6 @@ from cluster.joining.peer_identity import (
     PeerIdentity,
     read_identity,
     recover_identity,
-    sign_for_itself,
 )
 from cluster.joining.renewal import renew_certificate
 from cluster.joining.uses import use_token

@@ -10,7 +10,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import Ballot
+from cluster.clock import MAX_SKEW_MS, Ballot
 from cluster.ids import DataId, UploadId
 from cluster.register.records import (
     BodyRef,
@@ -357,16 +357,30 @@ def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool)
     head = base.head
     # A promise shows only states of lower ballots: so stamps rise from version to version.
     assert head is None or head.stamp < ballot
-    # A skewed clock must not make the newest version look older than the one before it.
-    floor = head.mtime_ms if head is not None else 0
+    mtime_ms, misdated_ms = _date_after(head, version.mtime_ms)
     introduced = replace(
         version,
         version_id=ballot.pack() if named else None,
         stamp=ballot,
-        mtime_ms=max(version.mtime_ms, floor),
+        mtime_ms=mtime_ms,
+        misdated_ms=misdated_ms,
     )
     versions = (introduced, *_without(base, introduced.version_id))
     return spill_when_long(replace(base, versions=versions), ballot)
+
+
+def _date_after(head: Version | None, wall_ms: int) -> tuple[int, int]:
+    """The `mtime_ms` and `misdated_ms` of a version that is written over `head` at this time.
+
+    A small skew between clocks must not make the newest version look older than the one before it. But a date that is
+    far ahead is not inherited: it would stay the same for all writes until that date comes.
+    """
+    if head is None:
+        return wall_ms, 0
+    is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS
+    latest_ms = max(head.mtime_ms, head.misdated_ms)
+    is_misdated = latest_ms > wall_ms + 1000  # HTTP cannot tell dates within a second apart anyway
+    return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0
 
 
 def _without(base: KeyState, version_id: bytes | None) -> tuple[Version, ...]:

@@ -79,6 +79,8 @@ class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
     upload_id: UploadId | None = None  # of the multipart upload that made it
+    # The latest date that an earlier version of the key showed, if a wrong clock made it later than this write.
+    misdated_ms: int = 0
 
 
 class Upload(_Record, frozen=True):

@@ -93,7 +93,7 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
     require_same_tags(request, bucket, source.key, found.version)
     found = await decrypted(context, found, request.headers, of_source=True)
     version = found.version
-    check_read(request.headers, version.validator, version.mtime_ms, prefix=b"x-amz-copy-source-")
+    check_read(request.headers, version, context.now(), prefix=b"x-amz-copy-source-")
     return source, bucket, found
 
 

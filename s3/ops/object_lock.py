@@ -13,9 +13,9 @@ from s3.object_lock import (
     BYPASS,
     MAY_BYPASS,
     Lock,
-    check_retention,
     date_text,
     defaults_xml,
+    may_change,
     may_remove,
     parse_defaults,
     parse_legal_hold,
@@ -29,6 +29,7 @@ from s3.versions import asked_version, version_headers
 from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 4096
+_EARLIEST = 0.0  # a time at which no retention period is over
 _MAX_TRIES = 8
 
 
@@ -57,10 +58,11 @@ async def remove(
             found = (await context.objects.get(bucket, key, version_id)).version
         except NotFoundError:  # also for a delete marker, which is never locked
             return await context.objects.delete(bucket, key, expect, version_id=version_id)
-        if not may_remove(
-            decode(found.attributes).lock, context.now(), may_bypass=may_bypass(request, key)
-        ):
+        lock, bypass = decode(found.attributes).lock, may_bypass(request, key)
+        if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
+        if not may_remove(lock, _EARLIEST, may_bypass=bypass):
+            _require_trusted_clock(context)
         unchanged = AttributesAre(stamp=found.stamp, attributes=found.attributes)
         try:
             return await context.objects.delete(
@@ -70,6 +72,12 @@ async def remove(
             if expect:
                 await context.objects.check(bucket, key, expect)  # raises where that was it
     raise S3Error("OperationAborted")
+
+
+def _require_trusted_clock(context: Context) -> None:
+    """Raises S3Error AccessDenied if only a clock that is in doubt says that a retention period is over."""
+    if doubt := context.clock_doubt():
+        raise S3Error("AccessDenied", f"The object is still protected by object lock: {doubt}.")
 
 
 async def get_object_lock(context: Context, request: S3Request) -> Response:
@@ -134,7 +142,10 @@ async def put_retention(context: Context, request: S3Request) -> Response:
 
     def change(lock: Lock) -> Lock:
         new = Lock(mode, until_ms, lock.hold)
-        check_retention(lock, new, context.now(), may_bypass=bypass)
+        if not may_change(lock, new, context.now(), may_bypass=bypass):
+            raise protected()
+        if not may_change(lock, new, _EARLIEST, may_bypass=bypass):
+            _require_trusted_clock(context)
         return new
 
     return await _change(context, request, change)

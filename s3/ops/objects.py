@@ -20,7 +20,13 @@ from s3.acl import allows
 from s3.bodies.checksums import ALGORITHMS, encode_value
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import in_bucket, protected_by, settings_of
-from s3.conditions import check_read, size_condition, time_condition, write_conditions
+from s3.conditions import (
+    check_read,
+    last_modified,
+    size_condition,
+    time_condition,
+    write_conditions,
+)
 from s3.encrypted_objects import decrypted, encrypted_object, with_key
 from s3.errors import S3Error
 from s3.messages import Response, http_date
@@ -120,7 +126,7 @@ async def get_object(context: Context, request: S3Request) -> Response:
 
 async def _get_object(context: Context, request: S3Request) -> Response:
     bucket, found = await find_for_request(context, request)
-    start, stop, headers, status = await _selection(request, bucket, found)
+    start, stop, headers, status = await _selection(request, bucket, found, context.now())
     size = stop - start
     reader = await found.open(start, stop)
     if size <= _INLINE_RESPONSE_BYTES:
@@ -143,7 +149,7 @@ async def read_body(reader: Reader, size: int) -> bytes:
 async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
     bucket, found = await find_for_request(context, request)
-    start, stop, headers, status = await _selection(request, bucket, found)
+    start, stop, headers, status = await _selection(request, bucket, found, context.now())
     return Response(status=status, headers=headers, length=stop - start)
 
 
@@ -167,21 +173,21 @@ async def find_for_request(
         found = await decrypted(context, found, request.headers)
         version = found.version
     try:
-        check_read(request.headers, version.validator, version.mtime_ms)
+        check_read(request.headers, version, context.now())
     except S3Error as error:
         if error.code == "NotModified":
-            error.headers = tuple(_common_headers(bucket, version, {}))
+            error.headers = tuple(_common_headers(bucket, version, {}, context.now()))
         raise
     return bucket, found
 
 
 async def _selection(
-    request: S3Request, bucket: Bucket, found: Object
+    request: S3Request, bucket: Bucket, found: Object, now: float
 ) -> tuple[int, int, list[tuple[bytes, bytes]], int]:
     """Selects the bytes to send (start, stop), the response headers and the status. Raises S3Error."""
     version = found.version
     meta = decode(version.attributes)
-    headers = _common_headers(bucket, version, _overrides(request))
+    headers = _common_headers(bucket, version, _overrides(request), now)
     part = request.query.get("partNumber")
     wanted = request.headers.get(b"range")
     headers += expiry_headers(bucket, request.key, version)
@@ -265,11 +271,11 @@ def check_part_number(text: str) -> int:
 
 
 def _common_headers(
-    bucket: Bucket, version: Version, overrides: dict[str, str]
+    bucket: Bucket, version: Version, overrides: dict[str, str], now: float
 ) -> list[tuple[bytes, bytes]]:
     return [
         (b"ETag", quoted(version.validator)),
-        (b"Last-Modified", http_date(version.mtime_ms // 1000)),
+        (b"Last-Modified", last_modified(version, now)),
         *_headers_of(version.attributes, tuple(overrides.items())),
         *version_headers(bucket, version),
     ]
@@ -354,7 +360,7 @@ async def get_object_attributes(context: Context, request: S3Request) -> Respons
         xml += element("StorageClass", meta.storage_class or STANDARD)
     if "ObjectSize" in wanted:
         xml += element("ObjectSize", version.size)
-    modified = (b"Last-Modified", http_date(version.mtime_ms // 1000))
+    modified = (b"Last-Modified", last_modified(version, context.now()))
     return xml_response(
         "GetObjectAttributesResponse", xml, modified, *version_headers(bucket, version)
     )

@@ -333,3 +333,21 @@ def test_the_clock_only_rises():
     assert Ballot.unpack(first.pack()) == first
     assert (first.pack() < second.pack()) == (first < second)
     assert floor_at(5000) > first
+
+
+def test_time_goes_on_after_a_ballot_from_the_future():
+    now = [5000]
+    clock = HybridClock(lambda: now[0], 7)
+    clock.advance_past(Ballot(10**12, 0, 1))
+    now[0] += 60_000
+    assert clock.tick().hlc == pytest.approx(10**12 + 60_000, abs=1)
+
+
+def test_two_clocks_do_not_push_each_other_ahead():
+    now = [5000.0]  # their milliseconds begin at different moments
+    one, other = HybridClock(lambda: int(now[0]), 1), HybridClock(lambda: int(now[0] + 0.5), 2)
+    for _ in range(4000):
+        now[0] += 0.25
+        one.advance_past(other.tick())
+        other.advance_past(one.tick())
+    assert one.tick().hlc <= now[0] + 1

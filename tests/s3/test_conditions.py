@@ -3,12 +3,24 @@
 import pytest
 from hypothesis import given, strategies as st
 
+from cluster.clock import Ballot
 from cluster.objects.model import Absent, ModifiedAt, Present, ValidatorIn, ValidatorNotIn
-from s3.conditions import check_read, etags, http_seconds, time_condition, write_conditions
+from cluster.register.mutations import PutVersion, apply_mutation
+from cluster.register.records import KeyState
+from s3.conditions import (
+    check_read,
+    etags,
+    http_seconds,
+    last_modified,
+    time_condition,
+    write_conditions,
+)
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.messages import Headers, http_date
+from tests.register.test_mutations import version
 
 MTIME_MS = 784_111_777_500  # half a second behind the full one
+FOUND = version("abc", mtime_ms=MTIME_MS)
 AT = "Sun, 06 Nov 1994 08:49:37 GMT"
 BEFORE = "Sun, 06 Nov 1994 08:49:36 GMT"
 AFTER = "Sun, 06 Nov 1994 08:49:38 GMT"
@@ -20,9 +32,9 @@ def headers(**values: str) -> Headers:
     )
 
 
-def outcome(sent: Headers, prefix: bytes = b"") -> int:
+def outcome(sent: Headers, prefix: bytes = b"", found=FOUND, now=MTIME_MS / 1000 + 60) -> int:
     try:
-        check_read(sent, "abc", MTIME_MS, prefix=prefix)
+        check_read(sent, found, now, prefix=prefix)
     except S3Error as error:
         return error.status
     return 200
@@ -65,6 +77,41 @@ def test_reads(sent: dict[str, str], status: int) -> None:
 def test_sources_of_copies_are_never_304(sent: dict[str, str], status: int) -> None:
     prefixed = headers(**{f"x_amz_copy_source_{name}": value for name, value in sent.items()})
     assert outcome(prefixed, b"x-amz-copy-source-") == (412 if status == 304 else status)
+
+
+SECONDS = MTIME_MS // 1000
+ERRORS = st.sampled_from([0, 0, 20, -20, 7200, -7200, 400 * 86400, -3650 * 86400])
+
+
+@given(st.lists(ERRORS, min_size=2, max_size=5), st.sampled_from([60, 1000 * 86400]))
+def test_the_date_of_replaced_content_never_gives_304(errors, later):
+    """A key is written every three seconds, by clocks with these errors."""
+    state, dates = KeyState(), []
+    for number, error in enumerate(errors):
+        written = version(mtime_ms=(SECONDS + 3 * number + error) * 1000)
+        state = apply_mutation(PutVersion(version=written), state, Ballot(number + 1, 0, 1))
+        dates.append(state.live.mtime_ms // 1000)
+        assert abs(dates[-1] - written.mtime_ms // 1000) <= 30
+    # Dates have a resolution of one second: two clocks that differ by as much can give the same one.
+    for date in set(dates[:-1]) - {dates[-1] - 1, dates[-1]}:
+        sent = headers(if_modified_since=http_date(date).decode())
+        assert outcome(sent, found=state.live, now=SECONDS + later) == 200
+
+
+@pytest.mark.parametrize(
+    ("misdated", "since", "status"),
+    [(7200, 0, 304), (7200, 7200, 200), (7200, 7201, 304), (0, 0, 200), (None, 9000, 200)],
+)
+def test_dates_that_a_wrong_clock_has_left(misdated, since, status):
+    misdated_ms = 0 if misdated is None else MTIME_MS + 1000 * misdated
+    found = version(mtime_ms=MTIME_MS, misdated_ms=misdated_ms)
+    sent = headers(if_modified_since=http_date(SECONDS + since).decode())
+    assert outcome(sent, found=found, now=SECONDS + 8000) == status
+
+
+def test_last_modified_is_never_far_in_the_future():
+    assert last_modified(FOUND, SECONDS - 5) == AT.encode()
+    assert last_modified(FOUND, SECONDS - 3600) == http_date(SECONDS - 3600)
 
 
 def test_writes() -> None:

@@ -1,9 +1,9 @@
 """Object lock: no way leads around it, whoever asks and however."""
 
+import attrs
 import pytest
 
-from s3.errors import S3Error
-from s3.object_lock import Lock, check_retention, may_remove
+from s3.object_lock import Lock, may_change, may_remove
 from s3.policies.language import grants_of
 from tests.s3.buckets.test_lifecycle import OLD, document, expirer, rule
 from tests.s3.client import Client, md5_header
@@ -174,6 +174,23 @@ async def test_configurations_that_are_refused(client, query, body, code):
     assert (await client.refused("PUT", "/bkt", query, body=body)).code == code
 
 
+async def test_a_clock_in_doubt_ends_no_retention(client):
+    locked, plain = await put(client, **retained("COMPLIANCE")), await put(client)
+    governed, doubt = await put(client, **retained()), "the clock has jumped"
+    client.context = attrs.evolve(client.context, now=lambda: 1.8e9, clock_doubt=lambda: doubt)
+    query = f"versionId={locked}"
+    refused = await client.refused("DELETE", "/bkt/k", query)
+    assert (refused.code, doubt in refused.message) == ("AccessDenied", True)
+    weaker = retention("GOVERNANCE", LATEST)
+    refused = await client.refused("PUT", "/bkt/k", f"retention&{query}", body=weaker)
+    assert refused.code == "AccessDenied"
+    # What does not depend on the date is still possible.
+    await client("DELETE", "/bkt/k", f"versionId={plain}")
+    await client("DELETE", "/bkt/k", f"versionId={governed}", headers=BYPASS)
+    doubt = ""
+    assert (await client("DELETE", "/bkt/k", query)).status == 204
+
+
 NOW = 1000.0
 OPEN, G, C = Lock(), Lock("GOVERNANCE", 2_000_000), Lock("COMPLIANCE", 2_000_000)
 
@@ -200,9 +217,4 @@ def test_who_may_remove_what(lock, removes, removes_with_bypass):
 )  # fmt: skip
 def test_who_may_change_a_retention(old, new, changes, changes_with_bypass):
     for bypass, allowed in ((False, changes), (True, changes_with_bypass)):
-        try:
-            check_retention(old, new, NOW, may_bypass=bypass)
-        except S3Error:
-            assert not allowed
-        else:
-            assert allowed
+        assert may_change(old, new, NOW, may_bypass=bypass) is allowed

@@ -16,6 +16,7 @@ from tests.sim import (
     single_node,
     version_requests,
     versions,
+    wrong_clocks,
 )
 from tests.sim.run import simulate
 
@@ -26,6 +27,7 @@ def main():
         "": single_node.scenario,
         "cluster": cluster.scenario,
         "cluster-space": cluster.space_scenario,
+        "wrong-clocks": wrong_clocks.scenario,
         "changing": changing.scenario,
         "growing": growing.scenario,
         "self-growing": growing.self_growing_scenario,

@@ -329,7 +329,8 @@ class Pong(Wire, frozen=True, tag=7):
 
     states: dict[Bytes16, DriveState]
     watermarks: Watermarks
-    wall_ms: Uint63  # the node's clock, for people
+    wall_ms: Uint63  # the node's wall clock
+    jumped_ms: int  # see ClockReading
 
 
 class Gossiped(Wire, frozen=True, tag=10):

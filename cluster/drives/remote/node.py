@@ -11,6 +11,7 @@ import msgspec
 import trio
 
 from cluster.clock import HybridClock
+from cluster.clock_trust import ClockReading
 from cluster.drives.drive import DriveState
 from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
@@ -114,7 +115,7 @@ class RemoteNode:
         self._watermarks: rpc.Watermarks = {}
         self.is_up, self.reason = False, f"node {self.name} has not answered yet"
         self.outages = 0  # how often it has stopped to answer
-        self.clock_ahead_ms: int | None = None  # of ours, as the last ping found; None: not known
+        self.wall_clock: ClockReading | None = None  # by the last ping; None: it was not answered
         self._latency = SmoothedLatency()
         self._while_up: set[trio.CancelScope] = set()
         self._changed = trio.Event()
@@ -241,6 +242,9 @@ class RemoteNode:
         try:
             return Call(await self._transport.open_stream(self.peer, traffic))
         except PeerDownError as error:
+            wall_ms = error.wall_ms if isinstance(error, RefusedHereError) else None
+            now_ms = self._runtime.steady_ms()
+            self.wall_clock = None if wall_ms is None else ClockReading(wall_ms - now_ms)
             self._set_reachable(
                 is_up=False,
                 reason=f"node {self.name} cannot be reached: {error}",
@@ -366,9 +370,9 @@ class RemoteNode:
         settings = self.settings
         while True:
             self._called = trio.Event()
-            reason = ""
+            reason, is_undialled = "", False
             reply: rpc.NodeReply | None = None
-            asked_at, asked_ms = trio.current_time(), self._runtime.wall_ms()
+            asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
             with trio.move_on_after(settings.ping_timeout_seconds):
                 try:
                     async with self.open_call(
@@ -376,17 +380,22 @@ class RemoteNode:
                     ) as call:
                         reply = await self.receive(call)
                 except PeerDownError:
-                    reason = self.reason
+                    reason, is_undialled = self.reason, True
                 except CALL_ERRORS as error:
                     reason = f"node {self.name} does not answer: {error}"
             if isinstance(reply, rpc.Pong):
                 self._latency.add(trio.current_time() - asked_at)
                 # The peer looked at its clock about half way between.
-                self.clock_ahead_ms = reply.wall_ms - (asked_ms + self._runtime.wall_ms()) // 2
+                offset_ms = reply.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
+                self.wall_clock = ClockReading(offset_ms, reply.jumped_ms)
+                if reply.jumped_ms:
+                    self._pace.note_use()  # the status shows the end of the jump at once
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
                 self._merge_watermarks(reply)
                 self._set_reachable(is_up=True, reason="")
             else:
+                if not is_undialled:  # otherwise the refusal may have told the time
+                    self.wall_clock = None
                 reason = reason or f"node {self.name} does not answer"
                 self._set_reachable(is_up=False, reason=reason)
             self._operations.forget(trio.current_time() - settings.call_seconds)

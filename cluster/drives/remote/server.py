@@ -77,6 +77,7 @@ class DriveServer:
         is_excluded: Callable[[NodeId], bool] = lambda _: False,
         on_newer: Callable[[NodeId], None] = lambda _: None,
         on_ping: Callable[[NodeId], None] = lambda _: None,
+        jumped_ms: Callable[[], int] = lambda: 0,
         on_gossip: OnGossip | None = None,
         on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
@@ -84,10 +85,11 @@ class DriveServer:
     ) -> None:
         """`on_newer` gets each peer that has a newer layout, `on_ping` each one that pings this node.
 
-        `invalidate` gets the names of changed system documents.
+        `invalidate` gets the names of changed system documents. `jumped_ms`: see ClockReading.
         """
         self._is_member, self._on_newer, self._on_gossip = is_member, on_newer, on_gossip
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
+        self._jumped_ms = jumped_ms
         self.invalidate = invalidate
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
@@ -229,4 +231,4 @@ class DriveServer:
         watermarks = {
             bytes(i): drive.watermark for i, drive in drives.items() if drive.watermark is not None
         }
-        return rpc.Pong(states, watermarks, self._runtime.wall_ms())
+        return rpc.Pong(states, watermarks, self._runtime.wall_ms(), self._jumped_ms())

@@ -418,5 +418,5 @@ async def test_nobody_waits_for_the_status_of_a_drive_whose_node_is_away(pair):
 @between_two_nodes(ahead_ms=20_000)
 async def test_a_ping_tells_how_far_the_clock_of_a_peer_is_ahead(pair):
     await trio.sleep(2)
-    assert pair.node.clock_ahead_ms == pytest.approx(-20_000, abs=500)
+    assert pair.node.wall_clock.offset_ms == pytest.approx(-20_000, abs=500)
     assert len(pair.node.drives) == len(pair.bare)

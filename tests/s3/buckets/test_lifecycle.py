@@ -176,13 +176,13 @@ def test_rules_are_written_as_they_were_read(rules):
     assert parse_lifecycle(document(lifecycle_xml(rules))) == tuple(rules)
 
 
-def expirer(objects, now, events, **settings):
+def expirer(objects, now, events, *, doubt=str, hybrid=None, **settings):
     async def wait_running():
         pass
 
     return Expirer(
         objects=objects, settings=ExpirySettings(**settings), now=lambda: now, is_mine=lambda _: True, wait_running=wait_running,
-        emit=events.append, rng=random.Random(1),
+        emit=events.append, rng=random.Random(1), clock_doubt=doubt, hybrid_ms=lambda: int((hybrid or now) * 1000),
     )  # fmt: skip
 
 
@@ -223,6 +223,45 @@ async def test_a_round_removes_what_has_expired_and_nothing_else(autojump_clock)
     await expirer(client.objects, begun + 9 * DAY_SECONDS, events).run_once()
     assert (await client("GET", "/kept", "versions")).texts("Version/Key") == ["other"]
     assert (await client("GET", "/kept", "versions")).texts("DeleteMarker/Key") == []
+
+
+async def bucket_with_a_rule_an_object_and_an_upload():
+    client = Client()
+    await client("PUT", "/bkt")
+    await client("PUT", "/bkt", "lifecycle", body=document(rule()))
+    await client("PUT", "/bkt/k")
+    await client("POST", "/bkt/big", "uploads")
+    return client
+
+
+async def test_nothing_expires_until_the_clock_is_trusted_again(autojump_clock):
+    client, events, doubt = await bucket_with_a_rule_an_object_and_an_upload(), [], "it has jumped"
+    now = START_MS / 1000 + 9 * DAY_SECONDS
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(expirer(client.objects, now, events, doubt=lambda: doubt).run)
+        await trio.sleep(2000)
+        assert events == [ExpiryFailed(bucket="bkt", reason=doubt)]
+        doubt = ""
+        await trio.sleep(1000)  # long before midnight
+        assert events[1:] == [ObjectsExpired(bucket="bkt", versions=1, uploads=1)]
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_clock_in_doubt_aborts_no_upload_of_a_bucket_without_rules(autojump_clock):
+    client, now = Client(), START_MS / 1000 + 9 * DAY_SECONDS
+    await client("PUT", "/bkt")
+    await client("POST", "/bkt/big", "uploads")
+    assert not await expirer(client.objects, now, [], doubt=lambda: "it has jumped").run_once()
+    assert (await client("GET", "/bkt", "uploads")).texts("Upload/Key") == ["big"]
+
+
+async def test_what_was_written_while_the_clock_was_behind_does_not_expire_early(autojump_clock):
+    client, events = await bucket_with_a_rule_an_object_and_an_upload(), []
+    begun, error = START_MS / 1000, 3650 * DAY_SECONDS
+    for passed, expired in ((3600, 0), (9 * DAY_SECONDS, 1)):
+        now = begun + error + passed
+        await expirer(client.objects, now, events, hybrid=begun + passed).run_once()
+        assert events == [ObjectsExpired(bucket="bkt", versions=1, uploads=1)] * expired
 
 
 async def test_an_object_that_is_replaced_while_it_expires_stays(autojump_clock):

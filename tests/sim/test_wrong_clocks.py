@@ -1,0 +1,117 @@
+"""Wrong clocks cost no data and no service, and garbage goes neither early nor never."""
+
+from random import Random
+
+import pytest
+import trio
+
+from cluster.clock_watch import ClockInDoubt, ClockTrusted
+from tests.sim.cluster import NODES
+from tests.sim.content import put_request
+from tests.sim.quiet import QuietWorld, quiet_world
+from tests.sim.run import simulate
+from tests.sim.seeds import sweep
+from tests.sim.wrong_clocks import DAY_MS, HOUR_MS, WrongClocksWorld, scenario
+
+pytestmark = pytest.mark.sim
+FIRST, SECOND, THIRD = NODES
+
+
+class World(QuietWorld, WrongClocksWorld):
+    """No faults but those of the clocks."""
+
+
+def run(story):
+    async def main(rng, trace):
+        async with quiet_world(rng, trace, delay=0.001, commit=0.001, make_world=World) as made:
+            await story(*made)
+
+    simulate(main, seed=1)
+
+
+@pytest.mark.slow
+def test_seeds():
+    sweep(scenario, range(3), "wrong-clocks")
+
+
+@pytest.mark.long
+def test_many_seeds(request):
+    sweep(scenario, range(3, 3 + request.config.getoption("--seeds")), "wrong-clocks")
+
+
+async def overwrite(world, bucket):
+    """Writes a key twice, and returns the data id of the first body."""
+    store = world.processes[FIRST].store
+    old = await store.put(bucket, b"key", put_request((1, 50_000), Random(1)))
+    await store.put(bucket, b"key", put_request((2, 50_000), Random(2)))
+    await trio.sleep(2)
+    return old.parts[0].data_id
+
+
+async def shards_after_collection(world, data_id):
+    for drive in world.drives:
+        await drive.collect()
+    return sum(drive.disk.holds(data_id, place) for place, drive in enumerate(world.drives))
+
+
+def test_a_jump_shortens_no_grace_period():
+    async def story(world, bucket):
+        old = await overwrite(world, bucket)
+        world.set_clocks(NODES, 400 * DAY_MS)
+        assert await shards_after_collection(world, old) == 6
+        await trio.sleep(5)
+        assert await shards_after_collection(world, old) == 0
+
+    run(story)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_garbage_from_a_start_in_the_future_goes_after_its_grace_period(restarts):
+    async def story(world, bucket):
+        world.set_clocks(NODES, 3650 * DAY_MS)
+        await world.restart(NODES)
+        await world.settle()
+        old = await overwrite(world, bucket)
+        world.set_clocks(NODES, 0)
+        if restarts:
+            await world.restart(NODES)
+        assert await shards_after_collection(world, old) == 6
+        await trio.sleep(7)
+        assert await shards_after_collection(world, old) == 0
+
+    run(story)
+
+
+async def named(world):
+    """The nodes whose clocks are called wrong, on which all must agree, and which these must believe themselves."""
+    await trio.sleep(5)
+    watches = {node: process.core.clock_watch for node, process in world.processes.items()}
+    (found,) = {frozenset(watch.problems()) for watch in watches.values()}
+    assert found == {node for node, watch in watches.items() if watch.doubt()}
+    return found
+
+
+@pytest.mark.parametrize("error_ms", [2 * HOUR_MS, -400 * DAY_MS])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_every_node_names_the_one_whose_clock_is_wrong(error_ms, restarts):
+    async def story(world, bucket):
+        world.set_clocks([THIRD], error_ms)
+        if restarts:
+            await world.restart([THIRD])
+        assert await named(world) == {THIRD}
+        world.set_clocks([THIRD], 0)
+        assert await named(world) == set()
+        events = map(type, world.processes[THIRD].runtime.events)
+        assert [one for one in events if one in {ClockInDoubt, ClockTrusted}][-1] is ClockTrusted
+
+    run(story)
+
+
+def test_clocks_that_jump_together_wait_for_one_operator():
+    async def story(world, bucket):
+        world.set_clocks(NODES, 2 * HOUR_MS)
+        assert await named(world) == set(NODES)
+        await world.processes[SECOND].core.clock_watch.accept()
+        assert await named(world) == set()
+
+    run(story)

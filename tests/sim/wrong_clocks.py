@@ -1,0 +1,78 @@
+"""The cluster with clocks that are wrong by hours or years: one or all, ahead or behind, from a start on or later."""
+
+import trio
+
+from cluster.clock import BALLOT_ZERO
+from tests.sim.checkers import ViolationError
+from tests.sim.cluster import ClusterWorld
+
+HOUR_MS, DAY_MS = 3_600_000, 86_400_000
+ERRORS_MS = (100_000, 2 * HOUR_MS, 400 * DAY_MS, 3650 * DAY_MS)
+
+
+class WrongClocksWorld(ClusterWorld):
+    """Each node's drives go by its clock, and the error of a clock survives a restart."""
+
+    def __init__(self, rng, nursery, trace):
+        self.errors_ms = dict.fromkeys(self.nodes, 0)
+        super().__init__(rng, nursery, trace)
+
+    def start(self, node):
+        super().start(node)
+        runtime = self.processes[node].runtime
+        runtime.offset_ms += self.errors_ms[node]
+        for drive in self.drives:
+            if self.node_of(drive) == node:
+                drive._runtime = runtime
+                drive.crash()  # opens it again
+
+    def set_clocks(self, nodes, error_ms):
+        self.trace.say("clocks", error_ms, *nodes)
+        for node in nodes:
+            self.processes[node].runtime.jumped_ms += error_ms - self.errors_ms[node]
+            self.errors_ms[node] = error_ms
+
+    async def restart(self, nodes):
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(self.crash, node, 0.5)
+
+    async def mislead_clocks(self):
+        """Clocks go wrong and are corrected, each with or without a restart."""
+        rng = self.rng
+        while True:
+            nodes = rng.sample(self.nodes, rng.choice([1, 1, 2, 3, 3]))
+            for error_ms in (rng.choice((1, 1, -1)) * rng.choice(ERRORS_MS), 0):
+                await trio.sleep(rng.uniform(0.05, 1.5))
+                self.set_clocks(nodes, error_ms)
+                if rng.random() < 0.4:
+                    await self.restart(nodes)
+
+    async def check_ballots_rise(self):
+        """Once the nodes have heard each other, none draws a ballot at or below one that a drive holds."""
+        held = max((head.ballot for head in self.newest().values()), default=BALLOT_ZERO)
+        await trio.sleep(3)
+        for process in self.processes.values():
+            if process.core.clock.tick() <= held:
+                raise ViolationError(f"node {process.node} draws ballots below {held}")
+
+
+async def scenario(rng, trace):
+    """One seed: clients, wrong clocks and other faults; then right clocks, all checks, and no garbage is left."""
+    async with trio.open_nursery() as nursery:
+        world = WrongClocksWorld(rng, nursery, trace)
+        world.checks_space, world.harms_drives = True, False
+        trace.say("nasty", *world.nasty.turned)
+        with world.nasty.applied():
+            await world.settle()
+            faults = [world.mislead_clocks, *[world.chaos] * rng.choice([0, 1])]
+            await world.live_through(*faults, world.collect, world.look)
+            world.set_clocks(world.nodes, 0)
+            if rng.random() < 0.5:
+                await world.restart(world.nodes)
+                await world.settle()
+            await trio.sleep(4)
+            await world.check(world.processes[rng.choice(world.nodes)].store)
+            await world.check_ballots_rise()
+            nursery.cancel_scope.cancel()
+    return world
