@@ -7,6 +7,7 @@ import click
 
 from cli import exits, render_topology
 from cli.asking import ask, show, tell
+from cli.disks import workers_of
 from cli.drive_commands import NO_WAIT, YES, confirm
 from cli.drive_progress import follow
 from cli.exits import fail

@@ -1,6 +1,7 @@
 """Checks the conditions of reads (RFC 9110 section 13.2.2), and parses those of writes to preconditions."""
 
 import functools
+import math
 import re
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -66,7 +67,8 @@ def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes 
         since = headers.get(prefix + b"if-modified-since")
         seconds = http_seconds(since) if since is not None else None
         # A date in the future is invalid (RFC 2616, 14.25): a wrong clock may have given it to other content.
-        latest = now + MAX_SKEW_MS / 1000
+        # A copy is refused all the same, which misleads nobody.
+        latest = math.inf if prefix else now + MAX_SKEW_MS / 1000
         if seconds is not None and seconds <= latest and not _is_modified(version, seconds):
             changed = "If-Modified-Since"
     if changed is not None:

@@ -7,7 +7,7 @@ there is none at first: its record is on this drive, too. The walk over all data
 body. A check may arrive twice: it proves nothing, it only causes a question.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
