@@ -17,7 +17,7 @@ from cluster.ids import NodeId
 from cluster.supervision import Background
 from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
 from cluster.transport.greeting import Hello, say_hello
-from cluster.transport.identity import IdentityError, PeerName, ValidityError
+from cluster.transport.identity import IdentityError, ValidityError
 from cluster.transport.keyring import Keyring
 from cluster.transport.link import Link, Medium, OnStream
 from cluster.transport.mux_link import MuxLink
@@ -28,6 +28,7 @@ from cluster.transport.unix import dial_unix, socket_path
 
 DIAL_SECONDS = 2.0  # for each medium between machines
 _DIAL_SECONDS_HERE = 10.0  # a process that accepts nothing has closed its socket, or is busy
+_NOBODY = NodeId(0)  # the id of no node
 Preference = Literal["auto", "quic", "tcp"]
 _Dial = Callable[[Hello, str, OnStream], Awaitable[Link]]
 
@@ -116,23 +117,24 @@ class Dialler:
         self, stream: Stream, certificate: bytes | None, hello: Hello, address: str
     ) -> None:
         """Checks that the right node answers, and that it accepts this one. Raises RefusedHereError."""
-        objection = ""
         try:
             name = self._keyring.verify(certificate)
-        except ValidityError as error:  # greet it all the same, to learn what its clock shows
-            name, objection = error.name, f"node {hello.called} at {address}: {error}"
+        except ValidityError as error:
+            # The peer refuses a call for nobody, and its answer tells what its clock shows.
+            answer = await say_hello(stream, Hello(hello.caller, _NOBODY, hello.traffic))
+            wall_ms = answer.wall_ms if error.name.node == hello.called else None
+            raise RefusedHereError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
             raise RefusedHereError(f"whoever answers at {address}: {error}") from error
-        if name != PeerName(hello.caller.cluster, hello.called):
+        if name.node != hello.called:
             raise RefusedHereError(f"at {address} answers node {name.node}")
-        await _greet(stream, hello, objection)
+        await _greet(stream, hello)
 
 
-async def _greet(stream: Stream, hello: Hello, objection: str = "") -> None:
-    """Exchanges the greeting. Raises RefusedHereError if the peer refuses, or this node has an objection."""
+async def _greet(stream: Stream, hello: Hello) -> None:
     answer = await say_hello(stream, hello)
-    if objection or answer.refusal:
-        reason = objection or f"node {hello.called} refuses this node: {answer.refusal}"
+    if answer.refusal:
+        reason = f"node {hello.called} refuses this node: {answer.refusal}"
         raise RefusedHereError(reason, answer.wall_ms)
 
 

@@ -10,7 +10,7 @@ import trio
 
 from cluster.errors import ConfigError
 from cluster.ids import ClusterId
-from cluster.transport.base import PeerDownError, Traffic
+from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
 from cluster.transport.identity import make_authority
 from cluster.transport.link import Medium
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
@@ -355,3 +355,21 @@ async def test_a_node_that_is_cut_off_hears_nobody_until_that_ends():
         for way in ways:
             while not await is_heard(*way):  # noqa: ASYNC110
                 await trio.sleep(0.1)
+
+
+@both_ways
+@pytest.mark.parametrize("days", [-400, 400])
+@in_time
+async def test_nodes_that_a_date_keeps_apart_learn_the_time_of_the_other(prefer, days):
+    cluster = Cluster()
+    misdated = issue(cluster.authority, TWO, now_ms=NOW_MS + days * 86_400_000)
+    async with (
+        cluster.open(ONE, prefer=prefer) as one,
+        cluster.open(TWO, credentials=misdated, prefer=prefer) as two,
+    ):
+        for caller, called in ((one, TWO), (two, ONE)):
+            with pytest.raises(RefusedHereError, match="compare the clocks") as caught:
+                await caller.open_stream(called)
+            assert caught.value.wall_ms == NOW_MS
+            assert not one.statuses()
+            assert not two.statuses()

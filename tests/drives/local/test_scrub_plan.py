@@ -108,3 +108,12 @@ def test_the_plan_is_stored_as_a_whole():
     again = msgspec.msgpack.decode(msgspec.msgpack.encode(plan), type=ScrubPlan)
     assert again == plan
     assert plan.place[0] < OVER
+
+
+def test_a_walk_that_a_wrong_clock_has_dated_in_the_future_delays_no_other():
+    plan, now = ScrubPlan(), 100 * DAY
+    plan.begin(now + 3650 * DAY, 0, None, random.Random(1))
+    plan.finish()
+    plan.limit_to(now)
+    assert now < plan.next_ms(PERIOD) < now + DAY
+    assert plan.status(now, PERIOD).checked_ms == now
