@@ -86,7 +86,7 @@ def new_authority(drive: Path, state: Path | None) -> None:
     state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
-    from cli.machine import Machine  # noqa: PLC0415 - slow to load
+    from cli.machine import system_ms  # noqa: PLC0415 - slow to load
     from cluster.backup import create_authority  # noqa: PLC0415 - slow to load
     from cluster.drives.local.start_plan import inspect_folders  # noqa: PLC0415 - slow to load
 
@@ -95,7 +95,7 @@ def new_authority(drive: Path, state: Path | None) -> None:
     if found.format is None:
         fail(f"{drive} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG)
     with _exit_on_error():
-        path = create_authority(directory, found.format.cluster, int(Machine.now() * 1000))
+        path = create_authority(directory, found.format.cluster, system_ms())
     print(f"{path} is the new certificate authority of cluster {found.format.cluster.hex()[:8]}.")
     print("Copy it into the state directories of all other nodes, then start the nodes.")
     print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")

@@ -39,7 +39,8 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
     answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}
     survivors = Survivors(nodes=nodes, drives=rolled_back | answering, rolled_back=rolled_back)
     # The clock has merged those of all survivors, and these are past all ballots on their drives.
-    return plan_recovery(layout, survivors, core.clock.tick().hlc), statuses
+    now_ms = core.clock.tick().hlc
+    return plan_recovery(layout, survivors, now_ms, core.runtime.wall_ms()), statuses
 
 
 async def force_recovery(core: Core, planned: ForcedRecovery) -> None:

@@ -67,9 +67,12 @@ class ForcedRecovery(msgspec.Struct, frozen=True, kw_only=True):
     risks: Mapping[int, Risk]  # by set, including SYSTEM
 
 
-def plan_recovery(layout: Layout, survivors: Survivors, now_ms: int) -> ForcedRecovery:
+def plan_recovery(
+    layout: Layout, survivors: Survivors, now_ms: int, wall_ms: int
+) -> ForcedRecovery:
     """Makes the forced layout. `now_ms`: a hybrid time above all ballots that the survivors hold.
 
+    `wall_ms` is the date for the history.
     Raises QuorumExistsError, and other LayoutRefusedErrors where the recovery is not needed or not possible.
     """
     _refuse_needless(layout, survivors)
@@ -86,7 +89,7 @@ def plan_recovery(layout: Layout, survivors: Survivors, now_ms: int) -> ForcedRe
     check_layout(forced)
     return ForcedRecovery(
         survivors=survivors,
-        layout=add_to_history(layout, forced, now_ms),
+        layout=add_to_history(layout, forced, wall_ms),
         risks={set_id: _find_risk(layout, set_id, survivors) for set_id in _set_ids(layout)},
     )
 

@@ -41,7 +41,7 @@ def without(layout, *, nodes=(), drives=(), rolled_back=()):
 
 
 def force(layout, **losses):
-    return plan_recovery(layout, without(layout, **losses), NOW_MS)
+    return plan_recovery(layout, without(layout, **losses), NOW_MS, NOW_MS)
 
 
 def half(set_id):
@@ -142,7 +142,7 @@ def test_every_read_finds_every_value_that_has_survived(data, code):
         some & survivors.drives
         for some in quorums(voters_of(layout, 0), voters_of(layout, 0).electorate.accept[0])
     ]
-    planned = plan_recovery(layout, survivors, NOW_MS)
+    planned = plan_recovery(layout, survivors, NOW_MS, NOW_MS)
     assert all(values) == (planned.risks[0] is Risk.NONE)
     layout, values, copied = planned.layout, [set(value) for value in values if value], {}
     for position in data.draw(st.permutations(lost * 2)):
