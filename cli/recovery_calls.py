@@ -14,7 +14,7 @@ from cluster.healing.settings import span_of
 from cluster.healing.undecodable import Survey, Undecodable
 from cluster.ids import DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
-from cluster.layout.names import node_names
+from cluster.layout.names import group_workers, node_names
 from cluster.layout.votes import voters_of
 from cluster.node import Node
 from cluster.recovery_advice import list_remaining_steps
@@ -42,7 +42,8 @@ def _describe(node: Node, planned: ForcedRecovery, statuses: Mapping[DriveId, Dr
     drives = {
         ref.drive: {
             "drive": ref.drive.hex(),
-            "node": names[ref.node],
+            "node": ref.node,
+            "node_name": names[ref.node],
             "path": statuses[ref.drive].path,
             "reason": statuses[ref.drive].reason,
         }
@@ -50,9 +51,13 @@ def _describe(node: Node, planned: ForcedRecovery, statuses: Mapping[DriveId, Dr
     }
     return {
         "lost_nodes": [
-            {"node": peer, "name": names[peer], "reason": node.core.peers.node(peer).reason}
-            for peer in layout.members
-            if peer not in survivors.nodes
+            {
+                "name": names[first.node],
+                "workers": [entry.node for entry in (first, *others)],
+                "reason": node.core.peers.node(first.node).reason,
+            }
+            for first, *others in group_workers(layout.nodes)
+            if first.node in layout.members and first.node not in survivors.nodes
         ],
         "lost_drives": [row for drive, row in drives.items() if drive not in survivors.drives],
         "rolled_back_drives": [row for d, row in drives.items() if d in survivors.rolled_back],

@@ -105,11 +105,13 @@ def _confirm() -> None:
 
 def _show_plan(plan: dict[str, Any], undecodable: Iterator[dict[str, Any]]) -> None:
     for row in plan["lost_nodes"]:
-        paragraph(f"{row['name']} is excluded for good: {row['reason']}", mark="node ")
-    for name, fate in (("lost_drives", "is given up"), ("rolled_back_drives", "is taken back")):
-        for row in plan[name]:
-            path = f" ({row['path']}: {row['reason']})" if row["path"] != "-" else ""
-            paragraph(f"{short_id(row['drive'])} of {row['node']} {fate}{path}", mark="drive ")
+        paragraph(f"Node {row['name']} and its drives are given up for good: {row['reason']}")
+    excluded = {worker for row in plan["lost_nodes"] for worker in row["workers"]}
+    for row in plan["lost_drives"]:
+        if row["node"] not in excluded:
+            paragraph(f"{_name_drive(row)} is given up for good: {row['reason']}")
+    for row in plan["rolled_back_drives"]:
+        paragraph(f"{_name_drive(row)} was rolled back, and is taken back as it is.")
     click.echo()
     rows = [
         (
@@ -138,6 +140,10 @@ def _show_plan(plan: dict[str, Any], undecodable: Iterator[dict[str, Any]]) -> N
                 f"No drive of set {one['set']} is left: all its keys are lost, and cannot be listed. Requests for "
                 "them, and listings of their buckets, fail until the set has a new drive."
             )
+
+
+def _name_drive(row: dict[str, Any]) -> str:
+    return f"Drive {short_id(row['drive'])} of {row['node_name']} ({row['path']})"
 
 
 def _show_outcome(done: dict[str, Any]) -> None:

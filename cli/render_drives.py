@@ -92,6 +92,8 @@ def _replacement(planned: dict[str, Any]) -> None:
 
 
 def _meanwhile(set_id: int, now: int, then: int, *, new: str = "it is") -> str:
+    if then < 0:  # after a forced recovery
+        return f"Set {set_id} has its redundancy back when all its lost drives are replaced."
     if now < 0:
         return f"Set {set_id} serves no writes until the new drive votes, and may then lose {_count(then)}."
     return f"Until {new} filled, set {set_id} may lose {_count(now)}; then {then}."

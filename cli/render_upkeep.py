@@ -40,7 +40,7 @@ def heal_table(content: dict[str, Any]) -> None:
     if content["lost"]:
         print()
         paragraph(
-            "objects that cannot be read now, because too few shards are left or can be reached. They come back with their drives:",
+            "objects that cannot be read now, because too few shards are left or can be reached. They come back with their drives; if these are lost for good, upload them again or delete them:",
             mark="warning: ", colour="yellow",
         )  # fmt: skip
         lost = [

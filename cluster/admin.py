@@ -112,6 +112,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> dict[str, Any]:
         "machine": entry.machine,
         "drives": len(node.drives if peer is None else peer.drives),
         "is_asked": is_asked,
+        "is_excluded": entry.node in node.layout.excluded,
         "is_up": peer is None or peer.is_up,
         "in_maintenance": node.store.context.stop_notices.is_in_maintenance(
             entry.node, trio.current_time()

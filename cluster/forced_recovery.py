@@ -2,7 +2,7 @@
 
 There is one step that changes anything: the node adopts the forced layout. From there it spreads like any other
 layout, and the first node that reads the layout's register stores it there. So an interrupted recovery has either not
-begun, or finishes by itself.
+begun, or restores the quorum by itself.
 """
 
 import trio
@@ -10,6 +10,7 @@ import trio
 from cluster.core import Core, ask_status
 from cluster.drives.drive import ANSWERING, DriveStatus
 from cluster.errors import ConfigError, UnavailableError
+from cluster.healing.outdated_buckets import catch_up_with_fences
 from cluster.ids import DriveId
 from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
 from cluster.topology.forced_recovery import ForcedRecovery, Survivors, plan_recovery
@@ -44,27 +45,28 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
 
 
 async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
-    """Puts the forced layout in force, and waits until the survivors have stored it.
-
-    Raises UnavailableError if that takes too long; the recovery then goes on by itself.
-    """
+    """Puts the forced layout in force, and goes on as `finish_recovery`."""
     await core.agreement.adopt(encode_layout(planned.layout))
     await finish_recovery(core)
 
 
 async def finish_recovery(core: Core) -> None:
-    """Waits until the layout's register holds the forced layout, or a later one. Raises UnavailableError."""
+    """Waits until the survivors have stored the forced layout, and repairs the records of buckets that were undone.
+
+    It may be repeated at any time. Raises UnavailableError.
+    """
     problem = "the drives do not answer"
     with trio.move_on_after(_STORE_SECONDS):
         while True:
             try:
                 await core.agreement.refresh(core.table)
+                await catch_up_with_fences(core.table, core.layout)
             except UnavailableError as error:
                 problem = str(error)
                 await trio.sleep(_RETRY_SECONDS)
             else:
                 return
     raise UnavailableError(
-        f"the forced layout is in force on this node, but the survivors have not stored it yet ({problem}). "
+        f"the forced layout is in force on this node, but not on all survivors yet ({problem}). "
         "Run `storectl cluster recover` again"
     )

@@ -170,7 +170,7 @@ def _find_weak_sets(node: Node, retired: NodeId) -> list[WeakSet]:
             tolerates_then=set_tolerates(layout, one.set_id, down - dead).drives,
         )
         for one in layout.sets
-        if any(position.drive in dead for position in one.positions)
+        if any(position.drive in dead for position in one.positions) and not one.is_recovering
     ]
 
 

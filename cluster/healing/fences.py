@@ -30,7 +30,7 @@ _BUCKETS_AT_A_TIME = 10_000  # that one message may name
 
 async def copy_fences(copier: Copier, drive: Drive, peers: Sequence[Drive]) -> int:
     """Gives a drive the fences that its peers have and it lacks. Returns how many."""
-    mine, *theirs = await _fences_of(copier, (drive, *peers))
+    mine, *theirs = await read_fences(copier, (drive, *peers))
     if mine is None:
         return 0
     known = {fence[:3] for fence in mine}
@@ -40,7 +40,7 @@ async def copy_fences(copier: Copier, drive: Drive, peers: Sequence[Drive]) -> i
 
 async def fences_of_live_buckets(copier: Copier, drive: Drive) -> list[BucketFence]:
     """Lists the fences of buckets that the drive does not know to be deleted."""
-    (fences,) = await _fences_of(copier, (drive,))
+    (fences,) = await read_fences(copier, (drive,))
     return [f for f in fences or () if not f.dead and f.bucket != EVERY_BUCKET]
 
 
@@ -93,7 +93,10 @@ async def drop_fences(copier: Copier, vanished: VanishedBuckets) -> bool:
     return True
 
 
-async def _fences_of(copier: Copier, drives: Sequence[Drive]) -> list[Sequence[BucketFence] | None]:
+async def read_fences(
+    copier: Copier, drives: Sequence[Drive]
+) -> list[Sequence[BucketFence] | None]:
+    """Reads the fences of each drive; None in place of a drive that does not answer."""
     pages = await _pages_of(copier, drives)
     return [None if page is None else page.fences for page in pages]
 

@@ -20,6 +20,7 @@ from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
+from cluster.register.messages import StaleEpoch
 from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.growth import (
@@ -34,6 +35,7 @@ from cluster.topology.refusals import WrongStepError
 from cluster.topology.system_changes import begin_system_change
 
 _CHECK_SECONDS = 2.0  # between two checks for free drives
+_ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # until both nodes have the same layout
 
 
 class GrowthDriver:
@@ -88,10 +90,15 @@ class GrowthDriver:
         fresh: set[DriveId] = set()
 
         async def ask(ref: DriveRef) -> bool:
-            request = ListRows(
-                kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
-            )
-            reply = await copier.ask(self._layout_drives.drive(ref), request)
+            reply = None
+            for _ in range(_ADOPTION_TRIES):
+                request = ListRows(
+                    kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
+                )
+                reply = await copier.ask(self._layout_drives.drive(ref), request)
+                if not isinstance(reply, StaleEpoch):
+                    break
+                await trio.sleep(_ADOPTION_SECONDS)  # the layout has just changed
             if isinstance(reply, RowPage) and not reply.rows and reply.next is None:
                 fresh.add(ref.drive)
             return True

@@ -149,6 +149,11 @@ class Recovering(Spread):
                 await self.core.agreement.wait_changed()
 
 
+def _has_pairs(layout):
+    """Whether every set has the two drives that shards need."""
+    return all(len(one.positions) - one.lost >= 2 for one in layout.sets)
+
+
 def _is_whole(layout):
     positions = [position for one in layout.sets for position in one.positions]
     is_moving = layout.system_forced or layout.system_next or layout.system_previous
@@ -157,60 +162,58 @@ def _is_whole(layout):
 
 @attrs.frozen
 class Disaster:
-    """These nodes and drives of set 0 are lost for good."""
+    """These nodes, and the drives at these positions of the last set, are lost for good."""
 
     plan: Plan
     nodes: tuple[int, ...] = ()
     positions: tuple[int, ...] = ()
-    system_moves: bool = False  # to one drive of a lost node, at the moment of the loss
-    risk: Risk = Risk.NONE
+    risk: Risk | None = Risk.NONE  # None: it depends on how far the system set has moved
+    system_size: int = 0  # the system set moves to so many drives, of the last nodes, just before
 
 
+FOUR_NODES = Plan(profile=Profile(2, 2), nodes=4, sets=2)
 DISASTERS = {
     "one of two nodes": Disaster(Plan(profile=Profile(3, 3), nodes=2), nodes=(2,)),
     "three of six drives": Disaster(Plan(nodes=1), positions=(3, 4, 5)),
-    "two of four nodes, two sets": Disaster(
-        Plan(profile=Profile(2, 2), nodes=4, sets=2), nodes=(3, 4)
-    ),
+    "two of four nodes": Disaster(FOUR_NODES, nodes=(3, 4)),
+    "most of another set": Disaster(FOUR_NODES, positions=(1, 2, 3), risk=Risk.WRITES),
     "one side of a mirror": Disaster(Plan(profile=Profile(1, 1), nodes=2), nodes=(2,)),
     "two of three nodes": Disaster(Plan(), nodes=(2, 3), risk=Risk.WRITES),
-    "the next system drive": Disaster(Plan(), nodes=(3,), system_moves=True),
+    "the next system drive": Disaster(Plan(), nodes=(3,), system_size=1),
+    "most of a moving system set": Disaster(FOUR_NODES, nodes=(3, 4), system_size=3, risk=None),
 }
 
 
-def _survivors(world, disaster, drives):
-    return [
-        drive
-        for position, drive in enumerate(drives)
-        if position not in disaster.positions
-        and world.node_of(drive.drive_id) not in disaster.nodes
-    ]
+def _survivors(world, disaster):
+    """As many surviving drives of each set as a write quorum can do without."""
+    dead = [world.bare[-1][position] for position in disaster.positions]
+    for drives in world.bare:
+        left = [
+            d for d in drives if d not in dead and world.node_of(d.drive_id) not in disaster.nodes
+        ]
+        yield from left[: Quorum(len(drives)).read - 1]
 
 
 async def strike(world, disaster):
     """The last writes miss as many survivors as a quorum allows, and then the loss follows at once."""
-    rng, n = world.rng, disaster.plan.profile.n
+    rng, behind = world.rng, list(_survivors(world, disaster))
     for key in KEYS:
         assert await world.write(key)
     await trio.sleep(1)
-    behind = [
-        drive
-        for drives in world.bare
-        for drive in _survivors(world, disaster, drives)[: Quorum(n).read - 1]
-    ]
-    for drive in behind:
-        drive.faults.hung = True
-    for key in rng.sample(KEYS, 6):
-        await world.write(key, sizes=(100,))
-    if disaster.system_moves:
-        others = [
-            d.drive_id for d in world.bare[0] if world.node_of(d.drive_id) not in disaster.nodes
-        ]
-        await world.propose(partial(begin_system_change, size=1, avoid=others))
+    if disaster.system_size:
+        first_nodes = world.nodes[: -disaster.system_size]
+        others = [drive.drive_id for node in first_nodes for drive in world.drives_on(node)]
+        await world.propose(partial(begin_system_change, size=disaster.system_size, avoid=others))
+        await trio.sleep(rng.choice([0, 0.03, 0.1, 0.2, 2]) if disaster.risk is None else 0)
+    else:
+        for drive in behind:
+            drive.faults.hung = True
+        for key in rng.sample(KEYS, 6):
+            await world.write(key, sizes=(100,))
     for node in disaster.nodes:
         world.crash(node)
     for position in disaster.positions:
-        world.bare[0][position].fail("dead")
+        world.bare[-1][position].fail("dead")
     await trio.sleep(2)
     for drive in behind:
         drive.faults.hung = False
@@ -227,10 +230,10 @@ async def scenario(rng, trace, disaster=None):
         risk = await world.recover()
         if risk is Risk.WRITES:
             world.possible = {key: {None, *world.written[key]} for key in KEYS}
-        assert risk is disaster.risk or disaster.system_moves
+        assert disaster.risk in {risk, None}
         await world.check_all()
         assert await world.write(
-            KEYS[-1], sizes=(100,) if disaster.plan.profile.n == 2 else (20_000,)
+            KEYS[-1], sizes=(20_000 if _has_pairs(world.core.layout) else 100,)
         )
         if rng.random() < 0.5:
             restarted = rng.choice(world.living).node
@@ -245,13 +248,10 @@ async def scenario(rng, trace, disaster=None):
         await trio.sleep(5)
         await world.check_all()
         # The redundancy is back: as many of the survivors may die as a write quorum allows.
-        for drives in world.bare:
-            for drive in _survivors(world, disaster, drives)[: Quorum(len(drives)).read - 1]:
-                if (
-                    DriveRef(drive.drive_id, world.node_of(drive.drive_id))
-                    not in world.core.layout.system
-                ):
-                    drive.fail("dead")
+        system = {ref.drive for ref in world.core.layout.system}
+        for drive in _survivors(world, disaster):
+            if drive.drive_id not in system:
+                drive.fail("dead")
         await trio.sleep(2)
         await world.check_all()
         nursery.cancel_scope.cancel()

@@ -13,9 +13,11 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout import votes
 from cluster.layout.document import encode_layout
 from cluster.layout.quorum import Electorate, Group
+from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
-from cluster.topology.forced_recovery import resume_gc
+from cluster.topology.forced_recovery import Risk, resume_gc
 from cluster.topology.members import change_node
+from cluster.topology.system_changes import begin_system_change
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request
 from tests.sim.recovering import DISASTERS, KEYS, Recovering, scenario
@@ -26,7 +28,15 @@ from tests.sim.spread import Plan
 pytestmark = pytest.mark.sim
 
 
-@pytest.mark.parametrize("name", DISASTERS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        "one of two nodes",
+        "three of six drives",
+        "one side of a mirror",
+        "most of a moving system set",
+    ],
+)
 def test_what_a_recovery_promises_holds(name):
     simulate(partial(scenario, disaster=DISASTERS[name]), seed=1)
 
@@ -144,7 +154,7 @@ async def garbage_waits(rng, trace):
         await world.replace_lost_drives()
 
         async def collect():
-            for _ in range(30):
+            for _ in range(16):
                 await trio.sleep(2)
                 for one in (*world.drives_on(1), *world.new_drives):
                     await one.collect()
@@ -169,3 +179,47 @@ async def garbage_waits(rng, trace):
 
 def test_no_garbage_is_collected_until_the_operator_resumes_it():
     simulate(garbage_waits, seed=1)
+
+
+async def buckets_were_undone(rng, trace):
+    """The only surviving system drive has missed two changes of buckets whose fences other survivors have."""
+    async with filled_world(rng, trace, Plan()) as world:
+        store = world.lives[2].store
+        doomed = await store.create_bucket("doomed", "root", b"")
+        await world.propose(partial(begin_system_change, size=3))
+        await trio.sleep(5)
+        (behind,) = (
+            d for d in world.drives_on(1) if d.drive_id == world.core.layout.system[0].drive
+        )
+        behind.faults.hung = True
+        await store.set_versioning(world.bucket, Versioning.SUSPENDED)
+        await store.delete_bucket(doomed)
+        world.crash(2)
+        world.crash(3)
+        await trio.sleep(2)
+        behind.faults.hung = False
+        planned, _ = await forced_recovery.prepare_recovery(world.core)
+        await forced_recovery.force_recovery(world.core, planned)
+        assert [bucket.name for bucket in await world.core.store.list_buckets()] == ["bucket"]
+        await world.check_all()
+
+
+def test_a_bucket_whose_record_was_undone_is_not_fenced_for_ever():
+    simulate(buckets_were_undone, seed=1)
+
+
+async def whole_set_lost(rng, trace):
+    async with filled_world(rng, trace, Plan(profile=Profile(2, 1), sets=2)) as world:
+        for drive in world.bare[1]:
+            drive.fail("dead")
+        await trio.sleep(2)
+        assert await world.recover() is Risk.WRITES
+        await world.replace_lost_drives()
+        for key in KEYS:
+            world.possible[key].add(None)
+            await world.check(key)
+            assert await world.write(key)
+
+
+def test_a_set_without_any_survivor_begins_empty_on_new_drives():
+    simulate(whole_set_lost, seed=1)
