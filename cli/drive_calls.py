@@ -83,6 +83,7 @@ def _describe_plan(node: Node, planned: Replacement) -> Any:
         "old": _describe(node, planned.old),
         "new": _describe(node, planned.spare) if planned.spare is not None else None,
         "folder": str(planned.folder) if planned.folder is not None else None,
+        "is_local": planned.old.ref.node == node.core.me,
         "renews_index": planned.renews_index,
         "tolerates_drives": planned.tolerates,
         "tolerates_drives_then": planned.tolerates_then,

@@ -4,7 +4,7 @@ A replacement is planned first, without any change, so that the operator can be 
 keeps it: the new drive copies the records, votes, and gets its shards, whoever restarts meanwhile.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -39,12 +39,18 @@ class Replacement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def plan_replacement(
-    node: Node, old: str, new: str = "", *, force: bool = False, accept_data_loss: bool = False
+    node: Node,
+    old: str,
+    new: str = "",
+    *,
+    force: bool = False,
+    accept_data_loss: bool = False,
+    taken: Collection[DriveRef] = (),
 ) -> Replacement:
     """Chooses the new drive, and checks that it can take over. Changes nothing. Raises ConfigError, NotFoundError.
 
     `force`: also for a drive that works, for a folder that is no mount point, and where a machine would have too many
-    drives of the set.
+    drives of the set. `taken`: free drives that other plans use.
     """
     drives = await known_drives(node)
     dead = find_known_drive(drives, old, node.core.me)
@@ -63,7 +69,7 @@ async def plan_replacement(
         raise ConfigError(
             f"drive {learner.drive.hex()[:8]} is about to take the place of {dead.name}: name another one to change that"
         )
-    folder, spare = await _choose_new(node, drives, dead, new)
+    folder, spare = await _choose_new(node, [d for d in drives if d.ref not in taken], dead, new)
     change = partial(
         _give_place,
         place=dead.place,
@@ -97,11 +103,12 @@ async def plan_replacement(
 
 async def plan_replacements(node: Node) -> tuple[list[Replacement], dict[DriveId, str]]:
     """Plans the replacement of every dead drive. Also returns why some cannot be replaced."""
-    planned, refused = [], {}
+    planned, refused = list[Replacement](), {}
     for drive in await known_drives(node):
         if drive.place is not None and drive.status.state not in ANSWERING:
+            taken = {one.spare.ref for one in planned if one.spare is not None}
             try:
-                planned.append(await plan_replacement(node, drive.ref.drive.hex()))
+                planned.append(await plan_replacement(node, drive.ref.drive.hex(), taken=taken))
             except ConfigError as error:
                 refused[drive.ref.drive] = str(error)
     return planned, refused

@@ -1,7 +1,7 @@
 """Lets a member whose disks were all replaced join its cluster again.
 
 The votes and promises of a node are stored on its drives, so a node that has lost them all joins as a new member, and
-the old one is retired like any dead node. Empty drives may also be disks that are not mounted, and --seed and a token
+the old one is replaced like any dead node. Empty drives may also be disks that are not mounted, and --seed and a token
 may stay on a command line for ever. Therefore only a token that no earlier start has seen is taken as the operator's
 decision.
 """
@@ -48,7 +48,7 @@ def prepare_rejoin(
         former = record.node if record is not None else None
         name = former or "NODE"
         advice = (
-            f"when this node is ready, `storectl node retire {name}` fills its drives from the other nodes; "
+            "when this node is ready, `storectl drive replace` fills its drives from the other nodes; "
             f"then run `storectl node remove {name}`"
         )
         rejoins = NodeRejoins(former, count_workers(config, state.path), advice)

@@ -136,10 +136,14 @@ def _row_of(copy: _Copy) -> RowKey:
 
 
 def _row_holders(layout: Layout, set_id: int) -> set[DriveId]:
-    """The drives of a set's positions, and the former drive of a position whose new one has not copied all rows yet."""
+    """The drives of a set's positions, and the former drive of a position whose new one has not copied all rows yet.
+
+    A drive that a forced recovery has given up is not among them: the survivors have gone on without its writes.
+    """
     positions = layout.erasure_set(set_id).positions
-    former = {p.previous.drive for p in positions if p.previous is not None and not p.voting}
-    return {position.drive for position in positions} | former
+    present = {p.drive for p in positions if p.recovery != "lost"}
+    moving = [p for p in positions if not (p.voting or p.recovery)]
+    return present | {p.previous.drive for p in moving if p.previous is not None}
 
 
 def _read_floor(index: ReadOnlyIndex) -> Ballot:

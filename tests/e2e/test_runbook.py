@@ -3,6 +3,7 @@
 import contextlib
 import json
 import random
+import re
 import shutil
 import time
 from itertools import product
@@ -134,7 +135,7 @@ def test_without_any_secret_the_cluster_returns_with_all_plain_objects(tmp_path)
 
 @entry(NEW_DISKS)
 def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, workers=2) as cluster:
         fill(cluster)
         third = cluster.nodes[2]
         former = json.loads((third.state / "node.json").read_text())["node"]
@@ -149,8 +150,18 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
         third.arguments = (third.arguments[0], "--bootstrap=1")
         assert "let it rejoin" in refused(third)
 
-        Runbook(cluster, tmp_path / "usb", names={"3324865170": str(former)}).run(NEW_DISKS)
-        assert f"storectl node retire {former}" in third.log.read_text()
+        runbook = Runbook(cluster, tmp_path / "usb", names={"3324865170": str(former)})
+        *joining, replace, remove = read_entries()[NEW_DISKS]
+        for command in joining:
+            runbook.run_command(command)
+        deadline = time.monotonic() + READY_SECONDS
+        while third.storectl("drive", "list", "--json").stdout.count('"state": "free"') < 4:
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+        spares = re.findall(r"The free drive (\w+)", runbook.run_command(replace))
+        assert len(spares) == len(set(spares)) == 4
+        runbook.run_command(remove)
+        assert f"storectl node remove {former}" in third.log.read_text()
         cluster.nodes[1].kill()  # from now on every read needs the new disks
         verify(cluster.client(2))
 

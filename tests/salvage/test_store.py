@@ -100,6 +100,15 @@ def test_a_replaced_drive_brings_no_key_back(drives):
     assert drives.read() == {}
 
 
+def test_a_drive_that_a_forced_recovery_gave_up_brings_no_key_back(drives):
+    first, *others = drives.layout.sets[0].positions
+    lost = replace(first, voting=False, recovery="lost")
+    sets = (ErasureSet(0, (lost, *others)), drives.layout.sets[1])
+    drives.layout = replace(drives.layout, sets=sets)
+    drives.write([0], key("undone"), 10, b"value")
+    assert drives.read() == {}
+
+
 def test_the_former_drive_of_a_position_counts_until_the_new_one_votes(drives):
     first, *others = drives.layout.sets[0].positions
     moving = replace(first, voting=False, previous=DriveRef(drive_id(REPLACED), 1))
