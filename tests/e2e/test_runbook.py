@@ -12,13 +12,15 @@ import pytest
 
 from cli import exits
 from tests.e2e.client import Client
-from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, running_cluster
+from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, free_port, running_cluster
 from tests.e2e.node import NodeProcess, lose_folder, running_node
 from tests.e2e.runbook import TESTED, Runbook, entry, read_entries
+from tests.e2e.test_returning import fail_disks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 BACK_UP = "Before anything happens: make the backup"
+DRIVES_OUT = "More drives are out than the code has parity, and the disks work again"
 NEW_MACHINES = "The machines are lost, and the drives are not"
 SALVAGE = "The store cannot be started: copy the objects out"
 NO_BACKUP = "All state directories are lost, and there is no backup"
@@ -133,9 +135,23 @@ def test_without_any_secret_the_cluster_returns_with_all_plain_objects(tmp_path)
             assert client.ask("GET", "/data/new")[2] == b"secret"
 
 
+@entry(DRIVES_OUT)
+def test_a_stopped_node_readmits_all_its_drives(tmp_path):
+    with running_node(tmp_path / "node", drives=2) as node:
+        cluster = ClusterOfProcesses([node], [free_port()])
+        fill(cluster)
+        fail_disks(node, 1, 2)
+        assert node.stop() == 0
+        readmitted, _ = Runbook(cluster, tmp_path / "usb").run(DRIVES_OUT)
+        assert readmitted.count("readmitted") == 2
+        cluster.wait_ready()
+        verify(cluster.client(0))
+
+
 @entry(NEW_DISKS)
-def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
-    with running_cluster(tmp_path, workers=2) as cluster:
+@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path, workers):
+    with running_cluster(tmp_path, workers=workers) as cluster:
         fill(cluster)
         third = cluster.nodes[2]
         former = json.loads((third.state / "node.json").read_text())["node"]
@@ -154,12 +170,13 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
         *joining, replace, remove = read_entries()[NEW_DISKS]
         for command in joining:
             runbook.run_command(command)
+        cluster.wait_ready(2)
         deadline = time.monotonic() + READY_SECONDS
-        while third.storectl("drive", "list", "--json").stdout.count('"state": "free"') < 4:
+        while [row["state"] for row in ask(third, "drive", "list")].count("free") < 2 * workers:
             assert time.monotonic() < deadline
             time.sleep(0.1)
         spares = re.findall(r"The free drive (\w+)", runbook.run_command(replace))
-        assert len(spares) == len(set(spares)) == 4
+        assert len(spares) == len(set(spares)) == 2 * workers
         runbook.run_command(remove)
         assert f"storectl node remove {former}" in third.log.read_text()
         cluster.nodes[1].kill()  # from now on every read needs the new disks
