@@ -52,6 +52,8 @@ def _describe(node: Node, drive: KnownDrive) -> dict[str, Any]:
 def _state(drive: KnownDrive, position: Position | None) -> str:
     if drive.role in {"coming", "leaving"}:
         return drive.role
+    if position is not None and position.recovery == "lost":
+        return "lost"
     if position is None and drive.status.state is DriveState.REBUILDING:
         return "free"
     return drive.status.state.value

@@ -83,7 +83,7 @@ def _replacement(planned: dict[str, Any]) -> None:
     paragraph(f"{name(old)} is {old['state']}{reason}")
     what = f"The free {name(new)}" if new else f"The empty folder {folder}"
     if planned["renews_index"]:
-        what = f"The folder {folder} gets a new index, keeps its shards, and"
+        what = f"The folder {folder} gets a new index, keeps its shards of more than 16 KiB, and"
     where = f" of node {new['node_name']}" if new and new["node"] != old["node"] else ""
     paragraph(
         f"{what}{where} takes its place: position {old['position']} of set {old['set']}. "

@@ -15,7 +15,7 @@ def nodes(rows: list[dict[str, Any]]) -> None:
     cells = [
         (
             row["name"],
-            _state(row),
+            _node_state(row),
             row["drives"] if row["is_up"] else "-",
             "this node" if row["is_asked"] else _connections(row["connected_over"]),
             _clock(row["clock_ahead_ms"]),
@@ -154,7 +154,7 @@ def _time(wall_ms: int) -> str:
     return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
 
 
-def _state(row: dict[str, Any]) -> str:
+def _node_state(row: dict[str, Any]) -> str:
     if not row["is_up"]:
         return "excluded" if row["is_excluded"] else "DOWN"
     return "maintenance" if row["in_maintenance"] else "up"

@@ -96,6 +96,7 @@ class Node:
         self.waits: NodeWaits | None = None
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
+        slots.is_given_up = lambda one: one in core.layout.given_up
 
     @property
     def plan(self) -> Plan:

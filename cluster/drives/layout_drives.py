@@ -99,7 +99,7 @@ class LayoutDrives:
         if made_for is None or made_for[0] is not layout or made_for[1] is not own:
             self._made_for = layout, own
             self._lists.clear()
-            self._lost = {p.drive for s in layout.sets for p in s.positions if p.recovery == "lost"}
+            self._lost = layout.given_up
         return layout
 
     def _find(self, ref: DriveRef, set_id: int, position: int) -> Drive:

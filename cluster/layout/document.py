@@ -218,6 +218,11 @@ class Layout(_Document, frozen=True):
         """Whether no garbage of any kind may be removed."""
         return self.recovery is not None and self.recovery.gc_paused
 
+    @property
+    def given_up(self) -> set[DriveId]:
+        """The drives that a forced recovery has given up, until they are replaced. Made anew at every call."""
+        return {p.drive for one in self.sets for p in one.positions if p.recovery == "lost"}
+
     def takes_back(self, drive: DriveId) -> bool:
         """Whether the last forced recovery has made the drive refill with the rows that it has, even outdated ones."""
         return self.recovery is not None and any(

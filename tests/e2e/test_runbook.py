@@ -241,20 +241,30 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         fill(cluster)
         node.kill()
         for number in (1, 3, 5):
-            lose_folder(node.drive(number))
+            node.drive(number).rename(tmp_path / f"pulled{number}")
             node.drive(number).mkdir()
         node.start()
         refusal = node.storectl("drive", "replace", "--yes")
         assert "storectl cluster recover" in refusal.stderr
 
-        Runbook(cluster, tmp_path / "usb").run(LOST_DRIVES)
+        runbook = Runbook(cluster, tmp_path / "usb")
+        recover, *replace = read_entries()[LOST_DRIVES]
+        runbook.run_command(recover)
+        node.kill()
+        (tmp_path / "pulled5").replace(node.drive(5))  # one disk works again after all
+        node.start()
+        cluster.wait_ready()
+        assert [row["state"] for row in ask(node, "drive", "list")].count("lost") == 6
+        for command in replace:
+            runbook.run_command(command)
         report = json.loads((tmp_path / "usb/recovery.json").read_text())
         lost = {f"/{row['bucket']}/{row['key']}" for row in report["undecodable"]}
         assert lost == {path for path, (body, _) in OBJECTS.items() if len(body) > 4096}
         assert {one["may_undo"] for one in report["sets"]} == {"none"}
         assert all(row["is_complete"] for row in ask(node, "drive", "list"))
         with contextlib.closing(cluster.client(0)) as client:
-            for path in lost:
+            # The large objects are back with their shard files. The shards of the others were in the old index.
+            for path in (path for path in lost if len(OBJECTS[path][0]) < 100_000):
                 assert client.ask("GET", path)[0] == 503
                 assert client.ask("PUT", path, OBJECTS[path][0])[0] == 200
         for path in lost:

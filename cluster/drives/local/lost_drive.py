@@ -6,8 +6,8 @@ from cluster.drives.drive import Drive, DriveState, DriveStatus
 from cluster.drives.local.absent_drive import AbsentDrive
 
 _REASON = (
-    "the drive was given up by a forced recovery, and is not used even if it comes back: "
-    "`storectl drive replace` or `storectl node retire` gives its position to an empty drive"
+    "the drive was given up by a forced recovery, and does not return by itself: `storectl drive replace` gives its "
+    "position to an empty disk, or to its own directory with a new index"
 )
 
 

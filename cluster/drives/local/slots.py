@@ -61,6 +61,7 @@ class DriveSlots:
         self.search_seconds = search_seconds
         # Whether the drive's set needs it so much that it is not held out for flapping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
+        self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
         self.by_id: Mapping[DriveId, LocalDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
@@ -116,8 +117,10 @@ class DriveSlots:
         return [drive for drive, keeper in self.keepers.items() if keeper.fault in final]
 
     def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
-        """The drive with its fault, if it is faulty: then its own directory can become its replacement."""
+        """The drive with its fault, if it is faulty or given up: then its own directory can become its replacement."""
         keeper = self.keepers.get(drive) if drive is not None else None
+        if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
+            return {keeper.drive_id: "it was given up by a forced recovery"}
         if keeper is None or keeper.mark is None or keeper.fault is FaultKind.HANG:
             return {}
         return {keeper.drive_id: keeper.mark.reason}
@@ -138,13 +141,15 @@ class DriveSlots:
         The folder is empty, or holds the faulty drive `replacing`, whose index is then removed.
         """
         async with self._list_lock:
-            roots, faulty = self.find_open_roots(), self.find_reusable(replacing)
+            faulty = self.find_reusable(replacing)
+            roots = self.find_open_roots(without=replacing if faulty else None)
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")
             take_in = partial(take_in_folder, self.plan, path, drive_id, roots, self.files, faulty)
             with trio.CancelScope(shield=True):  # what the drives store must be known here
                 for former in faulty:
                     await self._stop(former)  # it must not be opened while it loses its index
+                    self.keepers[former].show()
                 try:
                     self.plan = await self._offload(take_in)
                 except ConfigError:
