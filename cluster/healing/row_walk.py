@@ -8,7 +8,7 @@ The pace follows the work (healing.walk_pace). A row is missed without a hint on
 not be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -33,6 +33,7 @@ from cluster.register.anti_entropy import (
     RowKind,
     RowPage,
 )
+from cluster.register.eras import ANY_EPOCH
 from cluster.register.keys import owner_row, part_upload
 from cluster.register.messages import Done, Learn, Query, Value
 from cluster.register.records import BOTTOM
@@ -151,6 +152,9 @@ async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None =
     A part is accepted only after its upload was read as open, and a closed upload stays closed. So where the owner's
     chosen state does not have the upload, no request reads the part's row any more, however young it is. The drive
     itself still needs the row until it knows that state to be chosen: it finds the upload's data by its parts.
+
+    The other drives that know this state drop the rows at the same time. Otherwise they would copy them back to this
+    one, and the rows could go from drive to drive forever.
     """
     page = await _list_rows(copier, drive, RowKind.STRAY_PART, start)
     if page is None:
@@ -159,6 +163,7 @@ async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None =
     for stray in page.rows:
         by_owner.setdefault(owner_row(stray.row), []).append(stray)
     unneeded: list[RowAt] = []
+    closed_at: dict[RowKey, Ballot] = {}  # by owner
 
     async def check_owner(owner: RowKey) -> bool:
         ref = healing_ref(owner, copier.set_id)
@@ -167,14 +172,42 @@ async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None =
         closed = [s for s in by_owner[owner] if part_upload(s.row) not in still_open]
         if closed and await _knows_chosen(copier, drive, ref, reading.ballot):
             unneeded.extend(closed)
+            closed_at[owner] = reading.ballot
         return True
 
     await for_each(list(by_owner), copier.settings.at_once, check_owner)
     if unneeded:
+        await _drop_on_others(copier, drive, unneeded, closed_at)
         reply = await copier.ask(drive, DropUnneeded(rows=unneeded, epoch=copier.epoch))
         if not isinstance(reply, Done):
             unneeded.clear()
     return Walked(len(unneeded), page.next)
+
+
+async def _drop_on_others(
+    copier: Copier, own: Drive, parts: Sequence[RowAt], closed_at: Mapping[RowKey, Ballot]
+) -> None:
+    """Drops parts on each other drive that holds the owner's state of this ballot, or a later one, as chosen."""
+
+    async def drop(drive: Drive) -> bool:
+        queries = [
+            (drive, Query(row=owner, epoch=copier.epoch, bucket_epoch=ANY_EPOCH))
+            for owner in closed_at
+        ]
+        known = {
+            owner
+            for owner, value in zip(closed_at, await copier.ask_each(queries), strict=True)
+            if isinstance(value, Value)
+            and (value.register.chosen or value.register == BOTTOM)
+            and value.register.ballot >= closed_at[owner]
+        }
+        if rows := [part for part in parts if owner_row(part.row) in known]:
+            await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
+        return True
+
+    members = copier.table.members_of(copier.set_id).drives
+    others = [one for one in members if one.drive_id != own.drive_id and one.state in VOTING]
+    await for_each(others, copier.settings.at_once, drop)
 
 
 async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: Ballot) -> bool:

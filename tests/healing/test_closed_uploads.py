@@ -55,7 +55,7 @@ async def test_a_part_that_came_after_its_upload_was_closed_goes(autojump_clock)
         await trio.sleep(1)  # until then the drives drop the upload's parts by themselves
         row = await put_part(w)
         assert await holders(w, row) == [0, 1, 2, 3]
-        assert await drop(w) == [1, 1, 1, 1]
+        assert await drop(w) == [1, 0, 0, 0]  # on all at once, or they would copy it back
         assert await holders(w, row) == []
         assert await drop(w) == [0, 0, 0, 0]
 
