@@ -29,7 +29,7 @@ class Filling:
 
     def describe(self, row: dict[str, Any], now: float) -> str:
         """One line about the drive."""
-        if row["state"] in {"hung", "faulty", "missing", "wrong"}:
+        if row["state"] in {"hung", "faulty", "missing", "exhausted", "wrong"}:
             return f"waits: the new drive is {row['state']}: {row['reason']}"
         if row["state"] == "coming":
             return "waits for its place"

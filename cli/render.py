@@ -18,6 +18,7 @@ _COLOURS = {
     "hung": "red",
     "faulty": "red",
     "missing": "red",
+    "exhausted": "red",
     "wrong": "red",
     "disabled": "red",
     "NO": "red",

@@ -8,6 +8,7 @@ from cli.table import paragraph, short_id, table
 COLOURS = {
     "active": "green", "slow": "yellow", "readonly": "yellow", "crowded": "yellow", "rebuilding": "yellow",
     "coming": "yellow", "leaving": "yellow", "hung": "red", "faulty": "red", "missing": "red", "wrong": "red",
+    "exhausted": "red",
 }  # fmt: skip
 
 

@@ -11,7 +11,7 @@ from cluster.layout.document import Layout
 from cluster.topology.changes import find_place
 from cluster.topology.tolerance import set_tolerates, tolerates
 
-_PASSING = frozenset({DriveState.HUNG, DriveState.MISSING})
+_PASSING = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
 
 
 def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool:

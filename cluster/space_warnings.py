@@ -1,4 +1,4 @@
-"""Warns about sets whose drives differ in size, and about full drives that cannot be repaired."""
+"""Warns about drives of unequal size, full drives that cannot be repaired, and unused sets that lack drives."""
 
 from collections.abc import Iterator, Sequence
 
@@ -6,7 +6,7 @@ import msgspec
 import trio
 
 from cluster.core import Core, ask_status
-from cluster.drives.drive import FULL, DriveStatus
+from cluster.drives.drive import ANSWERING, FULL, DriveStatus
 from cluster.ids import DriveId
 from cluster.joining.worker_folders import disk_of
 from cluster.layout.document import ErasureSet, Layout
@@ -29,6 +29,11 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
         members = [by_id[p.drive] for p in erasure_set.positions if p.drive in by_id]
         if unequal := describe_unequal(members):
             yield unequal
+        if not erasure_set.is_used and any(drive.state not in ANSWERING for drive in members):
+            yield (
+                f"set {erasure_set.set_id} lacks drives, but holds no data yet. If it is not wanted, run "
+                f"`storectl layout remove {erasure_set.set_id}`"
+            )
         for drive in members:
             if drive.state in FULL and drive.heal_debt:
                 yield (

@@ -31,6 +31,9 @@ class DriveState(enum.Enum):
     HUNG = "hung"  # a call has timed out: out of service until its calls succeed again
     FAULTY = "faulty"  # an I/O error, corruption or a rollback: out until verified or replaced
     MISSING = "missing"  # the folder is gone, empty or unmounted
+    EXHAUSTED = (
+        "exhausted"  # not even the index can be written: out of service until there is space
+    )
     WRONG = "wrong"  # the folder holds something else, for example another drive
 
     # Each request asks dozens of times whether a drive's state is in a set, and Enum's own hash is a call of Python.

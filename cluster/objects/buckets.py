@@ -9,6 +9,7 @@ import attrs
 import msgspec
 
 from cluster.clock import Ballot
+from cluster.drives.drive import ANSWERING
 from cluster.errors import (
     BucketDeletedError,
     ExistsError,
@@ -99,7 +100,7 @@ class Buckets:
         creator: str = "",
     ) -> Bucket:
         """Creates a bucket, whose keys have their registers on today's sets that have room. Raises ExistsError."""
-        sets = tuple(s.set_id for s in self._layout().sets)
+        sets = tuple(s.set_id for s in self._layout().sets if s.is_used or self._is_up(s.set_id))
         with_room = tuple(s for s in sets if self._table.members_of(s).takes_records)
         if not all(one.is_used for one in self._layout().sets):
             # Many programs create their bucket at each start: that must not take new sets into use.
@@ -119,6 +120,11 @@ class Buckets:
         except PreconditionError:
             raise ExistsError(f"bucket {name} exists") from None
         return _bucket(name, record, self._era)
+
+    def _is_up(self, set_id: int) -> bool:
+        """Whether most drives of a set answer. A new set whose nodes were stopped again stays unused, and removable."""
+        drives = self._table.members_of(set_id).drives
+        return 2 * sum(drive.state in ANSWERING for drive in drives) > len(drives)
 
     async def get(self, name: str) -> Bucket:
         """Finds a bucket, linearizable.

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import trio
 
-from cluster.drives.drive import FULL, STAGING, Drive, DriveError
+from cluster.drives.drive import FULL, STAGING, Drive, DriveError, DriveState
 from cluster.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.layout.placement import sibling_sets
@@ -36,7 +36,7 @@ class FreeSpaceMeter:
         full = 0
         for position, drive in enumerate(drives):
             state, drive_id = drive.state, drive.drive_id
-            if state in FULL:
+            if state in FULL or state is DriveState.EXHAUSTED:
                 self._full.add(drive_id)
             elif state in STAGING:
                 self._full.discard(drive_id)

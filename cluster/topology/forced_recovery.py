@@ -83,7 +83,10 @@ def plan_recovery(
     forced = replace(
         _force_system_set(layout, survivors),
         epoch=epoch,
-        sets=tuple(_force_set(layout, one, survivors, epoch) for one in layout.sets),
+        # The lost side may have taken a set into use without the survivors' knowledge.
+        sets=tuple(
+            replace(_force_set(layout, one, survivors, epoch), is_used=True) for one in layout.sets
+        ),
         recovery=Recovery(epoch, now_ms, (*layout.excluded, *lost)),
     )
     check_layout(forced)

@@ -99,6 +99,19 @@ def test_a_new_bucket_takes_the_set_into_use_and_one_that_exists_does_not():
     run(work, grown())
 
 
+def test_a_new_set_whose_drives_are_gone_gets_no_bucket_and_can_be_removed():
+    async def work(world):
+        core, _ = await old_bucket(world)
+        for drive in world.bare[1]:
+            drive.vanish()
+        await trio.sleep(2)
+        assert (await core.store.create_bucket("new", "me", b"")).generation == (0,)
+        await core.agreement.propose(core.table, REMOVE)
+        assert core.describe_lost_quorum() == ""
+
+    run(work, grown())
+
+
 def race_with_a_removal(seed):
     """Two nodes use the new set while a third removes it and nodes are cut off. Returns whether it was removed."""
     outcome = []

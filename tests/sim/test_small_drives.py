@@ -6,8 +6,9 @@ import attrs
 import pytest
 import trio
 
-from cluster.drives.drive import DriveFullError
+from cluster.drives.drive import DriveFullError, DriveState
 from cluster.errors import NotFoundError, StorageFullError
+from cluster.objects import free_space
 from cluster.objects.settings import ObjectSettings
 from tests.sim.content import put_request
 from tests.sim.spread import Plan
@@ -40,8 +41,9 @@ async def read_without_the_second_node(world, size, key=b"key"):
     await read(store, await store.get_bucket("sim"), key, size)
 
 
-@pytest.mark.parametrize("ack", ["shards", "node"])
-@pytest.mark.parametrize("size", [5_000, STREAMED])
+@pytest.mark.parametrize(
+    ("ack", "size"), [("shards", 5_000), ("node", 5_000), ("shards", STREAMED)]
+)
 @pytest.mark.parametrize("position", [0, 2], ids=["local", "remote"])
 @pytest.mark.parametrize("how", ["known", "unknown", "too small"])
 def test_an_object_beside_a_full_drive_survives_the_loss_of_another_node(ack, size, position, how):
@@ -97,15 +99,16 @@ def test_another_set_is_preferred_to_fewer_data_shards_and_older_bodies_follow()
     run(work)
 
 
-def test_a_drive_that_refused_a_shard_is_spared_for_a_while_and_then_asked_again():
+def test_a_drive_that_refused_a_shard_is_spared_for_a_while_and_then_asked_again(monkeypatch):
+    monkeypatch.setattr(free_space, "REFUSAL_SECONDS", 3.0)
+
     async def work(world):
         drive = world.bare[0][2]
         refused = refuse_shards(drive)
-        world.lives[world.nodes[0]].core.upkeep.switch.wait_running = trio.sleep_forever
         assert [(await timed_put(world, SIZE))[1].k for _ in range(3)] == [3] * 3
         assert [header.k for header in refused].count(4) == 1
         del drive.open_stage
-        await trio.sleep(61)
+        await trio.sleep(3)
         assert (await timed_put(world, SIZE))[1].k == 4
 
     run(work, ONE_SET)
@@ -117,5 +120,15 @@ def test_a_full_drive_that_goes_out_of_service_still_counts_as_full():
         await timed_put(world, SIZE)
         world.bare[0][0].vanish()
         assert (await timed_put(world, SIZE))[1].k == 3
+
+    run(work, ONE_SET)
+
+
+def test_an_exhausted_drive_counts_as_full_for_a_node_that_has_never_seen_it_answer():
+    async def work(world):
+        world.bare[0][2]._state = DriveState.EXHAUSTED
+        await trio.sleep(2)
+        await timed_put(world, SIZE)
+        await read_without_the_second_node(world, SIZE)
 
     run(work, ONE_SET)

@@ -181,7 +181,7 @@ class LocalDrive:
     def _handle_commit_failure(self, reason: str) -> None:
         """Take the drive out: as FAULTY, unless its file system was full or the process lacked something."""
         if self.folder.is_out_of_space:
-            self.health.take_out(DriveState.MISSING, f"{NO_ROOM}: {reason}")
+            self.health.take_out(DriveState.EXHAUSTED, f"{NO_ROOM}: {reason}")
         elif self.folder.may_retry:
             self.health.take_out(DriveState.MISSING, f"{reason}: it is opened again")
         else:

@@ -10,12 +10,12 @@ from pathlib import Path
 import msgspec
 import trio
 
-from cluster.drives.drive import FULL, DriveError, DriveFullError, DriveState
+from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.ids import DriveId
 from cluster.supervision import Emit
 
-_OUT = frozenset({DriveState.HUNG, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG})
+_OUT = frozenset(DriveState) - ANSWERING
 
 
 class DriveTakenOut(msgspec.Struct, frozen=True):

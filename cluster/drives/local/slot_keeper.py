@@ -374,7 +374,7 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
         return replace(slot, state=DriveState.WRONG, reason=reason)
     code = error.errno if isinstance(error, OSError) else None
     if classify_error(error) is ErrorClass.FULL:
-        return replace(slot, state=DriveState.MISSING, reason=f"{NO_ROOM}: {reason}")
+        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_ROOM}: {reason}")
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
         return replace(
             slot, state=DriveState.WRONG, reason=f"{reason}: let storectl read and write there"

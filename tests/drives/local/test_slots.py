@@ -127,18 +127,18 @@ async def test_a_drive_without_room_for_its_index_comes_back_when_there_is_some(
         monkeypatch.setattr(Index, "apply", out_of_room)
         replies = []
         slots.drives[1].submit(Fence(bucket=BucketId(bytes(16)), bucket_epoch=2), replies.append)
-        await until(slots, "active", "missing", "active")
+        await until(slots, "active", "exhausted", "active")
         assert isinstance(replies[0], Failed)
         assert "no room even for deletions" in (await slots.drives[1].status()).reason
         await trio.sleep(0.1)
-        await until(slots, "active", "missing", "active")
+        await until(slots, "active", "exhausted", "active")
         is_full = False
         await until(slots, "active", "active", "active")
         is_full = True
         slots.drives[1].submit(Fence(bucket=BucketId(bytes(16)), bucket_epoch=2), replies.append)
-        await until(slots, "active", "missing", "active")
+        await until(slots, "active", "exhausted", "active")
     async with machine.open() as slots:  # nor does the next start hold it against the drive
-        await until(slots, "active", "missing", "active")
+        await until(slots, "active", "exhausted", "active")
         is_full = False
         await until(slots, "active", "active", "active")
 
