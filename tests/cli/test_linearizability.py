@@ -195,6 +195,16 @@ def with_any_id(history):
     ]
 
 
+def guesses_an_id(history):
+    """Whether a deletion names a version before any response has shown it. The checker excludes that."""
+    shown = [(name, one.end) for one in history if one.is_definite for name, _ in one.sightings()]
+    return any(
+        min((end for name, end in shown if name == one.version_id), default=one.start) > one.start
+        for one in history
+        if isinstance(one, Remove)
+    )
+
+
 def compare_with_all_orders(seed):
     """Checks a linearizable history, and then the same with one operation left out or moved."""
     rng = Random(seed)
@@ -205,7 +215,8 @@ def compare_with_all_orders(seed):
         history.remove(changed)
     elif changed is not history[-1]:
         changed.start, changed.end = changed.start + 40, changed.end + 40
-    assert (find_violation(history) is None) == explains(frozenset(with_any_id(history))), seed
+    if not guesses_an_id(history):
+        assert (find_violation(history) is None) == explains(frozenset(with_any_id(history))), seed
 
 
 @pytest.mark.sim

@@ -36,8 +36,9 @@ MAX_STATES = 200_000  # of one search: about a minute, and some hundred MB
 def find_violation(history: Iterable[Operation], max_states: int = MAX_STATES) -> str | None:
     """Describe why no order of the operations explains what the clients were told; None: some order does.
 
-    The key must have been empty before, and the history must end with a complete listing: that is how the checker
-    learns the ids of versions whose responses were lost. A search that exceeds `max_states` counts as a violation.
+    The key must have been empty before, and clients may delete only ids that a response has shown. The history must
+    end with a complete listing: that is how the checker learns the ids of versions whose responses were lost. A search
+    that exceeds `max_states` counts as a violation.
     """
     search = _Search(_prepare(list(history)))
     pending: list[tuple[int, State]] = [(0, ())]

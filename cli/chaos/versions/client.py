@@ -217,7 +217,7 @@ class KeyClient:
         if after is not None:
             query += f"&key-marker={name}&version-id-marker={after}"
         reply = await self._send(Request("GET", f"/{BUCKET}", query))
-        self._end(listing, _outcome(reply))
+        self._end(listing, Outcome.OK if reply.status == 200 else Outcome.FAILED)
         if listing.outcome is Outcome.OK:
             listing.entries, listing.is_truncated = documents.parse_versions(reply.body)
             self._key.known |= reversed(listing.entries)
