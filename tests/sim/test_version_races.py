@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 import trio
 
-from cluster.errors import NotFoundError, UnavailableError
+from cluster.errors import NotEmptyError, NotFoundError, UnavailableError
 from cluster.metadata.table import Table
 from cluster.objects import spilled
 from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning
@@ -211,3 +211,20 @@ def test_attributes_of_a_deleted_null_version_move_nothing_back(monkeypatch):
         return was_paused
 
     at_every_access(race, Versioning.UNVERSIONED)
+
+
+def test_a_bucket_is_not_empty_while_its_last_versions_move_back():
+    async def race(key, pause_at):
+        await key.put(3)
+
+        async def delete_bucket():
+            with pytest.raises(NotEmptyError):
+                await key.other.delete_bucket(key.bucket)
+
+        async def delete_newest():
+            await key.slow.delete(key.bucket, KEY, version_id=key.ids[2])
+            assert (await key.other.get(key.bucket, KEY)).version.version_id == key.ids[1]
+
+        return await interleave(key.slow, pause_at, delete_newest, delete_bucket)
+
+    at_every_access(race)
