@@ -23,8 +23,9 @@ from cluster.metadata.table import Table
 from cluster.register.anti_entropy import ListMissing, MissingRows
 from cluster.register.messages import StaleEpoch
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.changes import Evidence, PositionRef, activate, position_at, refill_sources
+from cluster.topology.changes import Evidence, PositionRef, activate, position_at
 from cluster.topology.moves import continue_move
+from cluster.topology.refilling import refill_sources
 from cluster.topology.system_changes import finish_system_change, switch_system_set
 
 PAGES = (
@@ -50,7 +51,7 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
                 continue
             place = PositionRef(erasure_set.set_id, number)
             if position.recovery:
-                sources, needed = refill_sources(layout, place)
+                sources, needed = refill_sources(erasure_set, number)
                 found.append(Rebuild(place, position, tuple(sources), needed))
                 continue
             sources = [other.ref for other in erasure_set.positions if other.voting]

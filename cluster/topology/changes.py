@@ -17,8 +17,7 @@ A drive that takes over a position goes through three layouts:
 For 2 and 3 only drives count that *voted* then: a coordinator of an old epoch needs no answer of a rebuilding drive, so
 a rebuilding drive's epoch proves nothing.
 
-A drive that takes over a position after a forced recovery is refilling instead: it counts in the quorums at once, and
-each read asks one drive more until it is activated (cluster.layout.votes). It needs only condition 1.
+After a forced recovery another rule applies: see cluster.topology.refilling.
 """
 
 from collections.abc import Collection, Mapping
@@ -37,6 +36,7 @@ from cluster.layout.document import (
 from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
 from cluster.topology.formation import CrowdedNodeError
+from cluster.topology.refilling import require_refilled
 from cluster.topology.refusals import (
     ChangeInFlightError,
     DataLossError,
@@ -217,7 +217,8 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
     if old.voting:
         raise WrongStepError(f"{place} votes already: only its data may be incomplete")
     if old.recovery:
-        _require_refilled(layout, place, evidence)
+        erasure_set = layout.erasure_set(place.set_id)
+        require_refilled(erasure_set, place.position, evidence.synced, evidence.epochs)
         voting = replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
         return _with_position(layout, place, voting)
     quorum = Quorum(layout.code_of(place.set_id).n)
@@ -249,35 +250,6 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
             f"{quorum.accept} must: bring their nodes back, or vouch that the old drive is gone"
         )
     return _with_position(layout, place, replace(old, voting=True, vote_since=layout.epoch + 1))
-
-
-def refill_sources(layout: Layout, place: PositionRef) -> tuple[list[DriveRef], int]:
-    """The drives from which a refilling drive copies rows, and of how many it needs all rows.
-
-    These are Qr drives that vote. Where there are fewer, any row may be on only one drive, so it needs all drives.
-    """
-    others = _others(layout, place)
-    voters, needed = [p.ref for p in others if p.voting], Quorum(len(others) + 1).read
-    if len(voters) >= needed:
-        return voters, needed
-    everyone = [p.ref for p in others if p.recovery != "lost"]
-    return everyone, len(everyone)
-
-
-def _require_refilled(layout: Layout, place: PositionRef, evidence: Evidence) -> None:
-    position = position_at(layout, place)
-    if position.recovery == "lost":
-        raise WrongStepError(f"the drive at {place} is lost: replace it")
-    sources, needed = refill_sources(layout, place)
-    synced = sum(
-        ref.drive in evidence.synced.get(position.drive, ())
-        and evidence.epochs.get(ref.drive, 0) >= position.since
-        for ref in sources
-    )
-    if position.drive not in evidence.synced or synced < needed:
-        raise NotSyncedError(
-            f"{place} has the rows of {synced} other drives, and needs those of {needed}: wait for its sync"
-        )
 
 
 def complete_data(layout: Layout, place: PositionRef) -> Layout:

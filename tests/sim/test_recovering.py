@@ -102,8 +102,8 @@ def test_old_members_that_return_change_nothing(monkeypatch):
     simulate(old_members_return, seed=1)
     usual = forced_recovery.plan_recovery
 
-    def next_epoch_and_no_exclusion(layout, survivors, now_ms):
-        planned, epoch = usual(layout, survivors, now_ms), layout.epoch + 1
+    def next_epoch_and_no_exclusion(layout, *arguments):
+        planned, epoch = usual(layout, *arguments), layout.epoch + 1
         positions = tuple(replace(p, vote_since=1) for p in planned.layout.sets[0].positions)
         forced = replace(
             planned.layout, epoch=epoch, sets=(replace(layout.sets[0], positions=positions),),

@@ -15,12 +15,12 @@ from cluster.topology.changes import (
     activate,
     begin_move,
     begin_replacement,
-    refill_sources,
     switch_move,
 )
 from cluster.topology.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
 from cluster.topology.growth import find_system_size
 from cluster.topology.members import add_node
+from cluster.topology.refilling import refill_sources
 from cluster.topology.refusals import LayoutRefusedError, NotSyncedError
 from cluster.topology.system_changes import begin_system_change
 from tests.topology.layouts import drive_ref, make_layout
@@ -117,7 +117,7 @@ def test_a_position_that_was_moving_keeps_the_drive_that_has_its_shards():
     refilling = begin_replacement(forced, place, drive_ref(1, 8))
     old = ONE.sets[0].positions[0].ref
     assert refilling.sets[0].positions[0].previous == old
-    assert old not in refill_sources(refilling, place)[0]
+    assert old not in refill_sources(refilling.sets[0], 0)[0]
 
 
 def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
@@ -157,7 +157,7 @@ def test_every_read_finds_every_value_that_has_survived(data, code):
                 continue
         else:
             layout = begin_replacement(layout, place, new)
-            sources, needed = refill_sources(layout, place)
+            sources, needed = refill_sources(layout.sets[0], position)
             chosen = data.draw(st.permutations(sources))[:needed]
             copied[new.drive] = {ref.drive for ref in chosen}
             values = [v | {new.drive} if v & copied[new.drive] else v for v in values]
