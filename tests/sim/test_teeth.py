@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 def test_a_body_that_is_named_before_enough_shards_are_durable(monkeypatch):
     for module in (put, staging):
-        monkeypatch.setattr(module, "durable_shards", lambda k, n: 1)
+        monkeypatch.setattr(module, "needed_shards", lambda *_: 1)
     find_violation(cluster.scenario, range(20), "I4")
 
 
