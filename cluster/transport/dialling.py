@@ -105,10 +105,11 @@ class Dialler:
         link = await dial_quic(self._keyring.engine(), host, port, self._background)
         try:
             await self._check_and_greet(link, link.core.peer_certificate, hello, address)
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            link.close("the handshake failed")
+            raise PeerDownError(f"the handshake failed: {error}") from error
         except BaseException as error:
             link.close(f"the connection was given up: {error}")
-            if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
-                raise PeerDownError(f"the handshake failed: {error}") from error
             raise
         # All streams share one of QUIC: its own cost three times as much, and the engine fails where one ends late.
         return MuxLink(link, on_stream, dialled=True)
