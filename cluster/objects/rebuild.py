@@ -13,13 +13,14 @@ from typing import TypeAlias
 import attrs
 import trio
 
-from cluster.drives.drive import Blob, Drive, DriveError, LocalShard, Stage
+from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.shard_files import room_for_pages
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
 from cluster.ids import RowKey
+from cluster.layout.document import Layout
 from cluster.objects.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.context import StoreContext
 from cluster.objects.settings import SMALL_WORK
@@ -160,18 +161,25 @@ async def _compute(
     return code() if is_quick else await context.runtime.offload(code), digests
 
 
+def _is_needed(layout: Layout, part: Part, position: int) -> bool:
+    """False if the body was coded to do without this position, and no new drive waits to become complete there."""
+    has_parity = part.staged.bit_count() - part.k >= layout.code_of(part.set_id).m
+    is_complete = layout.erasure_set(part.set_id).positions[position].data_complete
+    return bool(part.staged >> position & 1) or not has_parity or not is_complete
+
+
 def _open_stages(
     context: StoreContext, owner: RowKey, home: int, part: Part, positions: Collection[int]
 ) -> list[_LostShard]:
     drives, lost = context.drives_of(part.set_id), []
-    # A body that was coded to do without some drives has all its parity: it takes none of their reserve.
-    has_parity = part.staged.bit_count() - part.k >= context.layout().code_of(part.set_id).m
     for position in positions:
         header = ShardHeader(
             data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
             block=part.block, codec=part.codec, home=None if part.set_id == home else home,
         )  # fmt: skip
-        is_owed = bool(part.staged >> position & 1) or not has_parity
+        # The last half of a drive's reserve is kept for its index, and for shards that are needed.
+        is_crowded = drives[position].state is DriveState.CROWDED
+        is_owed = not is_crowded or _is_needed(context.layout(), part, position)
         try:
             stage = drives[position].open_stage(header, part.size // part.k + 1, is_owed=is_owed)
         except DriveError:
