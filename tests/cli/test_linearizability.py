@@ -123,6 +123,14 @@ def test_hundreds_of_concurrent_deletions_need_no_search():
     )
 
 
+def test_writes_whose_responses_were_all_lost_need_no_search():
+    contents = [*range(10), *[MARKER] * 10]
+    puts = [Put(start=at, content=content) for at, content in enumerate(contents)]
+    entries = [(str(at), content) for at, content in enumerate(contents)]
+    Random(1).shuffle(entries)
+    assert find_violation([*puts, listed(30, *entries)], max_states=100) is None
+
+
 def test_a_search_that_is_cut_short_is_no_success():
     puts = [put(0, number, str(number), end=1) for number in range(9)]
     assert find_violation([*puts, listed(2)], max_states=100).startswith(

@@ -7,6 +7,7 @@ with all later ones. These reductions keep histories of thousands of operations 
 - An operation that changes nothing is placed as soon as it fits.
 - A version id is never used again. So a deletion by id must follow every operation that saw the version, and can be
   placed as soon as it does. Batches of deletions then cause no branching.
+- Versions never change their order. So a version is created only after those that a listing shows below it.
 - A write of unknown outcome matters only where somebody saw what it wrote. Equal ones, such as delete markers, are
   interchangeable, so they are placed in the order in which they started.
 """
@@ -14,7 +15,8 @@ with all later ones. These reductions keep histories of thousands of operations 
 import functools
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 
 import attrs
 
@@ -94,6 +96,7 @@ class _Search:
         self.operations = sorted(operations, key=lambda op: (_deadline(op), op.start))
         self._definite = (1 << sum(op.is_definite for op in operations)) - 1
         self._open_at = functools.cache(self._find_open)
+        self._older = _older_neighbours(operations)
         witnesses: dict[str, int] = defaultdict(int)
         self._reads = self._conditional = 0
         for at, op in enumerate(self.operations):
@@ -140,8 +143,15 @@ class _Search:
         for at in self._candidates(done):
             op = self.operations[at]
             for after in op.apply(state) if not self._reads >> at & 1 else ():
-                if op.is_definite or after != state:
+                if (op.is_definite or after != state) and self._is_in_order(state, after):
                     yield done | 1 << at, after
+
+    def _is_in_order(self, state: State, after: State) -> bool:
+        """Whether a version that a write has added, if any, finds its older neighbours in place."""
+        if len(after) <= len(state):
+            return True
+        ids = {version.version_id for version in state}
+        return ids.issuperset(self._older.get(after[0].version_id, ()))
 
     def _candidates(self, done: int) -> list[int]:
         """The operations that no other missing operation has to precede."""
@@ -155,6 +165,16 @@ class _Search:
         """The operations from `first` on that started before it ended."""
         operations, end = self.operations, self.operations[first].end
         return [at for at in range(first, len(operations)) if operations[at].start <= end]
+
+
+def _older_neighbours(operations: Iterable[Operation]) -> Mapping[str, set[str]]:
+    """For each named version, the named versions that some listing shows right below it."""
+    older: dict[str, set[str]] = defaultdict(set)
+    for op in operations:
+        if isinstance(op, Listing):
+            for newer, below in pairwise(name for name, _ in op.entries if name != NULL):
+                older[newer].add(below)
+    return older
 
 
 def _deadline(operation: Operation) -> float:

@@ -27,7 +27,7 @@ _METHODS: tuple[Literal["GET", "HEAD"], ...] = ("GET", "HEAD")
 _RIVALS: tuple[Rival | None, ...] = (None, "complete", "abort")
 _SIZE_BASES = (0, 0, 5_000)  # objects that lie in their record, and objects with shards
 _YEAR_2200 = 7_258_118_400  # no wrong clock reaches the end of a retention
-_PAGE = 7
+_PAGE_SIZES = (7, 7, 25)  # a long page spans several registers
 # These limits bound the time of the checker for one key.
 _MAX_OPERATIONS, _MAX_UNKNOWN_WRITES = 1000, 12
 
@@ -103,7 +103,7 @@ class Workload:
 
     async def _remove_page(self, client: KeyClient, after: str | None) -> None:
         """Delete a page of the listing, as tools do that empty a bucket."""
-        page = await client.list(_PAGE, after)
+        page = await client.list(self._rng.choice(_PAGE_SIZES), after)
         if page.entries:
             ids = [version_id for version_id, _ in page.entries]
             await client.remove_batch(ids, bypass=self._rng.random() < 0.8)
