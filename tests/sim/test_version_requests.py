@@ -31,7 +31,7 @@ RARE_BUGS = {
     "a deletion misses a version that has moved back": (
         spilled.change_version, "continue  # it has just moved back", "return _no_such_version(state)  #", UNEXPLAINED,
     ),
-    "a retention can be shortened": (object_lock.put_retention, "may_bypass=bypass", "may_bypass=True", UNEXPLAINED),
+    "a retention can be shortened": (object_lock.put_retention, "may_bypass(request, request.key)", "True", UNEXPLAINED),
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
     ),
