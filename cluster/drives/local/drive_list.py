@@ -25,7 +25,7 @@ from cluster.drives.local.format import (
     store_fault,
     write_format,
 )
-from cluster.drives.local.start_plan import Plan, Slot, complete_folders, inspect_folders
+from cluster.drives.local.start_plan import Plan, Slot, inspect_folders
 from cluster.errors import ConfigError
 from cluster.ids import DriveId
 
@@ -111,7 +111,6 @@ def take_in_folder(
         if former is not None:
             _drop_index(path, former, damaged[former], files)
         write_format(path, form, files)
-        complete_folders(path, files)
     except OSError as error:
         raise ConfigError(f"{path} cannot be formatted: {error}") from error
     _require_stored(changed, others, files)

@@ -16,13 +16,16 @@ from cluster.drives.local.ballast import Ballast
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.folder_guard import DriveLock, FolderGuard
 from cluster.drives.local.format import SYSTEM_ENTRIES
-from cluster.drives.local.shard_files import skip_empty_folders
+from cluster.drives.local.shard_files import make_folders, skip_empty_folders
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows.layout_copy import restart_commits_at
 from cluster.ids import DriveId
 
 RECONCILED = "reconciled"  # the control value with the next folder of shards to reconcile
 SCRUB = "scrub"  # the control value with the plan of the check of all data
+# Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
+# new one, and would vote as if it had promised nothing.
+_OPENED_FILE = "opened"
 _READ_BYTES = 1 << 20
 NO_ROOM = "there is no room even for deletions: make some on its file system"
 
@@ -72,7 +75,8 @@ class DriveFolder:
             if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
                 self.writer.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
                 self.durable = restart
-            if check_index and not acknowledged and self.writer.value("clean") is None:
+            was_opened = _was_opened(root, drive)
+            if was_opened and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
             # Why the drive must stay out of service: an earlier start found that it was rolled back. Empty: it was not.
             self.rollback = (self.writer.value(ROLLBACK) or b"").decode()
@@ -81,10 +85,13 @@ class DriveFolder:
                 self.rollback = lost
                 self.writer.apply(Batch(ctl={ROLLBACK: lost.encode()}))
             self.scrub = self.writer.value(SCRUB)
+            make_folders(root, files)  # a file system check may have dropped some
             # After a crash any folder may hold files without a row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_folders(root, int(reconciled or 0))
             self.writer.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
+            if not was_opened:  # needs no sync: if a crash loses it, the next opening writes it
+                (root / _OPENED_FILE).write_text(drive.hex())
             self.checkpointer = Index(root, vfs=vfs)
             on_error.callback(self.checkpointer.close)
             self.guard = FolderGuard(root, drive)
@@ -147,6 +154,13 @@ class DriveFolder:
     def release(self) -> None:
         """Unlock the folder for other processes. Never blocks."""
         self._lock.release()
+
+
+def _was_opened(root: Path, drive: DriveId) -> bool:
+    try:
+        return (root / _OPENED_FILE).read_bytes() == drive.hex().encode()
+    except FileNotFoundError:
+        return False
 
 
 def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:

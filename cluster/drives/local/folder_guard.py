@@ -6,7 +6,9 @@ import os
 from pathlib import Path
 
 from cluster.drives.drive import DriveState
+from cluster.drives.index.sqlite import INDEX_FILE
 from cluster.drives.local.format import inspect_folder
+from cluster.drives.local.shard_files import find_missing_folders
 from cluster.drives.os_errors import is_shortage
 from cluster.errors import ConfigError
 from cluster.ids import DriveId
@@ -70,4 +72,7 @@ class FolderGuard:
             )
         if found.format.drive != self._drive:
             return DriveState.WRONG, f"{self._root} carries another drive's identity"
+        # The next opening makes the directories anew, and finds out what has become of the index.
+        if not (self._root / INDEX_FILE).exists() or find_missing_folders(self._root):
+            return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
         return None

@@ -40,6 +40,7 @@ from cluster.erasure.shard_format import (
 from cluster.ids import ClusterId, DataId
 
 FANOUT = 256
+_FOLDER_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
 REPAIR_SUFFIX = ".repair"  # of a file that will take the place of a bad one
 _BLOCKS_AT_A_TIME = 16  # of a file that is read through
 
@@ -49,14 +50,23 @@ def shard_path(root: Path, data_id: DataId, position: int) -> Path:
     return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
 
 
-def make_folders(root: Path, files: FileOps) -> None:
-    """Create the fan-out folders of a new drive, durably."""
+def find_missing_folders(root: Path) -> list[Path]:
+    """The directories for shards that a drive lacks, each after its parent. Raises OSError."""
     shards = root / "shards"
-    shards.mkdir()
-    for number in range(FANOUT):
-        (shards / f"{number:02x}").mkdir()
-    files.sync_directory(shards)
-    files.sync_directory(root)
+    try:
+        present, missing = {entry.name for entry in shards.iterdir()}, []
+    except FileNotFoundError:
+        present, missing = set(), [shards]
+    return missing + [shards / name for name in _FOLDER_NAMES if name not in present]
+
+
+def make_folders(root: Path, files: FileOps) -> None:
+    """Create the directories for shards that a drive lacks, durably. Raises OSError."""
+    if missing := find_missing_folders(root):
+        for folder in missing:
+            folder.mkdir()
+        files.sync_directory(root / "shards")
+        files.sync_directory(root)
 
 
 class ShardWriter:

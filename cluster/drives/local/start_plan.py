@@ -390,20 +390,8 @@ def format_drives(plan: Plan, files: FileOps) -> None:
         )
         write_format(slot.path, form, files)
     for slot in plan.slots:
-        if slot.state is DriveState.ACTIVE:
-            complete_folders(slot.path, files)
-
-
-def complete_folders(root: Path, files: FileOps) -> None:
-    """Make the folders for shards, if they are missing or incomplete. Raises OSError."""
-    shards = root / "shards"
-    if (shards / "ff").is_dir():
-        return
-    if shards.is_dir():
-        for folder in shards.iterdir():
-            folder.rmdir()  # raises if the folder is not empty: then this is no interrupted formatting
-        shards.rmdir()
-    make_folders(root, files)
+        if plan.forming and slot.state is DriveState.ACTIVE:
+            make_folders(slot.path, files)
 
 
 def mark_formed(plan: Plan, files: FileOps) -> None:

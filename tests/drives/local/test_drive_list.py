@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.local.drive_list import (
     check_new_folder,
     drop_from_list,
@@ -12,6 +13,7 @@ from cluster.drives.local.drive_list import (
     take_in_folder,
 )
 from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.folder import DriveFolder
 from cluster.drives.local.format import inspect_folder, store_fault
 from cluster.drives.local.start_plan import format_drives
 from cluster.errors import ConfigError
@@ -76,6 +78,9 @@ def test_an_interruption_leaves_the_old_list_or_the_new_one(formed, ids, tmp_pat
         store_list(again, formed, FILES)
         assert states(again) == ["active"] * len(again.slots)
         if drive in drives_of(again):
+            opened = DriveFolder(path, drive, FILES, CHECKSUM_VFS, ballast_bytes=0)
+            opened.close()
+            opened.release()
             assert (path / "shards" / "ff").is_dir()
             drop_from_list(again, drive, formed, FILES)
         else:

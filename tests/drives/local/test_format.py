@@ -69,6 +69,7 @@ def test_one_process_holds_a_drive(formed):
 
 
 def test_the_guard_notices_another_folder_in_its_place(formed, tmp_path):
+    (formed[0] / "meta.db").touch()
     guard = FolderGuard(formed[0], inspect_folder(formed[0]).format.drive)
     assert guard.check() is None
     formed[0].rename(tmp_path / "away")

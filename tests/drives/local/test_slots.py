@@ -245,3 +245,37 @@ async def test_a_dead_drive_can_be_let_go(machine):
     async with machine.open() as slots:
         await until(slots, "active", "active", "active")
         assert new in slots.by_id
+
+
+@pytest.mark.parametrize("lost", ["shards", "shards/3a", "shards/ff"])
+async def test_lost_directories_for_shards_are_made_anew(machine, lost):
+    kept, directory = machine.folder(0) / "shards/00/kept", machine.folder(0) / lost
+    async with machine.open() as slots:
+        shutil.rmtree(directory)
+        with trio.fail_after(60):
+            while not machine.count(DriveReturned):  # noqa: ASYNC110 - drives tell nobody
+                await trio.sleep(0.01)
+        assert len(list(machine.folder(0).glob("shards/*"))) == 256
+        kept.touch()
+    shutil.rmtree(directory)
+    async with machine.open() as slots:
+        await until(slots, "active", "active", "active")
+    assert len(list(machine.folder(0).glob("shards/*"))) == 256
+    assert kept.exists() == (lost != "shards")
+
+
+@pytest.mark.parametrize("while_open", [False, True])
+async def test_a_drive_whose_index_was_deleted_does_not_vote_with_an_empty_one(machine, while_open):
+    def delete_index():
+        for file in machine.folder(1).glob(f"{INDEX_FILE}*"):
+            file.unlink()
+
+    async with machine.open() as slots:
+        if while_open:
+            delete_index()
+            await until(slots, "active", "faulty", "active")
+    delete_index()
+    for _ in range(2):
+        async with machine.open() as slots:
+            await until(slots, "active", "faulty", "active")
+            assert slots.find_damaged() == [slots.drives[1].drive_id]
