@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 
+import attrs
 import trio
 
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
@@ -36,11 +37,13 @@ CUTS = 4
 async def fail_and_return(root, form, log, fault):
     """Record the error, and the work after it. Returns whether the drive came back into service."""
     files = RecordingFiles(log)
+    # A checkpoint would save the commits that the disk is to forget.
+    settings = attrs.evolve(SETTINGS, checkpoint_bytes=1 << 30) if fault.forgets else SETTINGS
 
     def open_drive(**checks):
         runtime = Runtime(Random(1))
         return open_local_drive(
-            root, form.cluster, form.me, runtime, settings=SETTINGS, files=files, **checks
+            root, form.cluster, form.me, runtime, settings=settings, files=files, **checks
         )
 
     async with open_drive() as drive:

@@ -9,6 +9,7 @@ missing altogether. A sync can be made to fail: then the real file stands for th
 import errno
 import os
 import shutil
+from collections import deque
 from pathlib import Path
 from random import Random
 
@@ -17,6 +18,8 @@ import attrs
 
 from cluster.drives.local.file_ops import FileOps
 
+# More than one, because the last may be of background work, which acknowledges nothing.
+FORGOTTEN_SYNCS = 4
 SECTOR = 512
 
 
@@ -37,7 +40,7 @@ class SyncFault:
 
     suffix: str
     landed: float = 0.0
-    forgets: bool = False  # the disk also loses what the sync before had made durable
+    forgets: bool = False  # the disk also loses what the last few syncs had made durable
 
 
 class Log:
@@ -151,7 +154,8 @@ class _File:
     pending: list = attrs.field(factory=list)
     entry_durable: bool = False
     replaced: "_File | None" = None  # what the name means until the folder is synced
-    before_sync: bytes = b""  # what was durable before the last sync
+    # What was durable before each of the last syncs.
+    before_syncs: deque = attrs.field(factory=lambda: deque([b""], maxlen=FORGOTTEN_SYNCS))
 
     def record(self, io: Io):
         """Follow a write, a truncation or a sync."""
@@ -160,11 +164,12 @@ class _File:
         elif io.kind in {"sync", "failed-sync"}:
             landed, self.pending = self.pending, []
             if io.fault is None:
-                self.before_sync = bytes(self.durable) if landed else self.before_sync
+                if landed:
+                    self.before_syncs.append(bytes(self.durable))
             else:
                 landed = landed[: int(len(landed) * io.fault.landed)]
                 if io.fault.forgets:
-                    self.durable = bytearray(self.before_sync)
+                    self.durable = bytearray(self.before_syncs[0])
             for entry in landed:
                 self.apply(entry)
 
