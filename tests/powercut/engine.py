@@ -153,7 +153,9 @@ async def verify(root, form, acks):
                 except DriveError as error:
                     raise AssertionError(f"shard {number}: {error!r}") from error
                 assert b"".join(blocks) == body_of(number, size)
-                assert await drive.stat_shard(header_of(number).data_id, 0) == size
+                assert await drive.stat_shard(header_of(number).data_id, 0) == size, (
+                    f"shard {number} has lost its row"
+                )
 
 
 def mutate(mutant):
