@@ -244,7 +244,10 @@ class _Running:
             )
             self._say("few_workers", workers=own, other_nodes=most, advice=advice)
         elif node.plan.is_new and not self._config.workers and fitting > 1:
-            advice = f"one worker uses one or two of them: start all nodes with --workers {fitting}"
+            advice = (
+                f"one worker uses one or two of them: start all nodes with --workers {fitting}. "
+                "The number of workers can never be lowered again"
+            )
             self._say("idle_cores", cores=cores, advice=advice)
 
     def _say(self, what: str, **facts: object) -> None:
