@@ -58,7 +58,9 @@ def _judge(status: dict[str, Any]) -> int:
     """The exit status of `cluster status`."""
     if not status["has_quorum"]:
         return exits.UNAVAILABLE
-    return exits.OK if status["ready"] and not status["unreadable"]["objects"] else exits.FAILED
+    # After a forced recovery a set may have its quorum, and still too few drives to decode its objects.
+    is_readable = status["tolerates"]["read_drives"] != -1 and not status["unreadable"]["objects"]
+    return exits.OK if status["ready"] and is_readable else exits.FAILED
 
 
 for _command in (
