@@ -170,7 +170,9 @@ def leaving(node: str, planned: list[dict[str, Any]]) -> None:
         counts = weak["tolerates"], weak["tolerates_then"]
         paragraph(_meanwhile(set_id, *counts, new="the new drives are"))
     if places and not weak_sets:
-        paragraph("Its drives serve their data until the new ones have all of it.")
+        paragraph(
+            "Those of its drives that are in service serve their data until the new ones have all of it."
+        )
 
 
 def node_retirement(left: dict[str, Any]) -> str:

@@ -19,7 +19,7 @@ from cluster.drives.drive import (
 from cluster.errors import NotFoundError, StorageFullError, UnavailableError
 from cluster.ids import DriveId, NodeId
 from cluster.joining.worker_folders import disk_of
-from cluster.layout.document import Code, ErasureSet, NodeEntry
+from cluster.layout.document import EXCLUDED, REMOVED, Code, ErasureSet, NodeEntry
 from cluster.layout.names import name_of, node_names
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
@@ -215,6 +215,11 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
 def _list_warnings(
     node: Node, drives: Sequence[DriveStatus], sets: Sequence[dict[str, Any]]
 ) -> list[str]:
+    # A former member sees all others as down, and any advice about that would be wrong.
+    if node.core.excluded.is_set():
+        return [EXCLUDED]
+    if node.is_removed:
+        return [REMOVED]
     warnings = [*node.core.clock_watch.problems().values()]
     warnings += list_outage_warnings(node.core, drives)
     warnings += [

@@ -37,7 +37,7 @@ from cluster.joining.optional import enter_if_wanted, open_member_if_reachable
 from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
-from cluster.layout.document import EXCLUDED, Layout, NodeEntry as LayoutNode
+from cluster.layout.document import EXCLUDED, REMOVED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node_drives import NodeDrives
 from cluster.objects.settings import AckPolicy, ObjectSettings
@@ -123,6 +123,11 @@ class Node:
         """The layout in force."""
         return self.core.layout
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether `storectl node remove` has ended this node's membership."""
+        return all(entry.node != self.plan.node for entry in self.layout.nodes)
+
     def looks_after(self, number: int) -> bool:
         """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""
         up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
@@ -135,11 +140,21 @@ class Node:
             self.member.open(self.core.vault.key)
         return pair
 
+    async def keep_key_shares(self) -> None:
+        """Give drives that are added or replaced a share of the master key. Runs until cancelled."""
+        while True:
+            drives = self.slots.by_id
+            await self.keyring.renew_shares()
+            if self.slots.by_id is drives:
+                await self.slots.wait_changed()
+
     def set_waiting(self, error: Exception) -> None:
         """Answer clients with 503 until the cause of a failed start is gone."""
         match error:
             case _ if self.core.excluded.is_set():
                 what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
+            case _ if self.is_removed:
+                what, error = "the operator: this node was removed", ConfigError(REMOVED)
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
             case SealedError():
@@ -157,9 +172,7 @@ class Node:
         """One public line about why this node serves nothing, whatever its peers do; empty: it does serve."""
         if self.waits is not None:
             return f"waiting for {self.waits.what}"
-        if all(entry.node != self.plan.node for entry in self.layout.nodes):
-            return "this node was removed from the cluster"
-        return ""
+        return "this node was removed from the cluster" if self.is_removed else ""
 
     async def stop_when_excluded(self) -> None:
         """Stop serving clients once a peer says that a forced recovery has excluded this node."""
@@ -249,6 +262,7 @@ async def open_node(
         start = _Start(node, state, runtime, files, options.bootstrap, admission)
         services: dict[str, Callable[[], Awaitable[object]]] = {
             "root credentials": keyring.follow,
+            "key shares": node.keep_key_shares,
             "exclusion": node.stop_when_excluded,
             "drives that left": node_drives.follow_layout,
             "unequal drives": partial(log_unequal_drives, core, runtime),

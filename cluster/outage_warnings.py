@@ -11,8 +11,6 @@ from cluster.layout.names import group_workers, node_names
 
 def list_outage_warnings(core: Core, drives: Sequence[DriveStatus]) -> list[str]:
     """One line for each node that is down or in maintenance, and for each other drive that is not active."""
-    if core.excluded.is_set():
-        return []  # the others are not down: they refuse this node
     layout, warnings = core.layout, []
     names, notices = node_names(layout.nodes), core.store.context.stop_notices
     for workers in group_workers([one for one in layout.nodes if one.node not in layout.excluded]):

@@ -109,7 +109,9 @@ class StopGate:
         if whole and all(p.voting and p.data_complete for s in layout.sets for p in s.positions):
             return Obstacle(f"{whole}, even with all other drives in service", is_permanent=True)
         causes = list(dict.fromkeys(absences.values()))[:3]
-        if any(not p.data_complete for one in layout.sets for p in one.positions):
+        if any(
+            not p.data_complete and p.recovery != "lost" for s in layout.sets for p in s.positions
+        ):
             causes.append("a new drive is still being filled")
         return Obstacle(f"{shortfall} ({'; '.join(causes)})" if causes else shortfall)
 

@@ -63,6 +63,8 @@ class ClusterKeys:
     )  # a key that all nodes have; blocking
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
+    _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
+    _shared: bytes | None = attrs.field(default=None, init=False, repr=False)
 
     async def open(self, *, may_make: bool = True, has_peers: bool = False) -> None:
         """Reads the sealing key and the root key pair; makes them where the cluster has none.
@@ -129,6 +131,12 @@ class ClusterKeys:
                 await self._save(self._credentials.root)
             await changed.wait()
 
+    async def renew_shares(self) -> None:
+        """Writes new shares of the master key if an open drive lacks one. Does nothing before the key is known."""
+        async with self._sharing:
+            if self._shares is not None and self._shared is not None:
+                await self._shares.keep(self._shared)
+
     async def _make(self) -> tuple[bytes, KeyPair]:
         if self.folder.has_key:  # an earlier start was interrupted
             key = await self._runtime.offload(self.folder.read_key)
@@ -194,8 +202,8 @@ class ClusterKeys:
             await self._table.write_document(HANDED_ON, sealed, expect=expect)
 
     async def _share(self, key: bytes) -> None:
-        if self._shares is not None:
-            await self._shares.keep(key)
+        self._shared = key
+        await self.renew_shares()
 
     async def _keep(self, key: bytes) -> None:
         await self._runtime.offload(partial(self.folder.write_key, key))

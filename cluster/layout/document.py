@@ -35,6 +35,10 @@ SYSTEM_SIZES = (1, 3, 5, 7)
 # Instead of a set's id: the registers of the cluster itself. As `system_set`: `system` names the drives that hold them.
 SYSTEM = -1
 _SET_ID = attrgetter("set_id")
+REMOVED = (
+    "the node was removed from the cluster (`storectl node remove`). Stop it. It can only join again as a new node, "
+    "with empty drives and a new state directory"
+)
 # What the members tell a node that a forced recovery has shut out. It must fit into the answer to a greeting.
 EXCLUDED = (
     "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It can "

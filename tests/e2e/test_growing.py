@@ -9,6 +9,7 @@ import pytest
 
 from cli import exits
 from cluster.config import Config
+from cluster.layout.document import REMOVED
 from tests.e2e.cluster import ClusterOfProcesses, free_port, is_ready
 from tests.e2e.node import running_node
 from tests.e2e.test_cluster import ask, body
@@ -143,6 +144,7 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         said(second, "node", "remove", names[guest], "--yes")
         assert [row["node"] for row in said(first, "node", "list")] == [own, other]
         wait_for(lambda: not is_ready(third))
+        assert third.status()["warnings"] == [REMOVED]
         assert is_ready(first)
 
         second.kill()

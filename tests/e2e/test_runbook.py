@@ -224,6 +224,7 @@ def test_one_of_two_nodes_is_replaced_after_a_forced_recovery(tmp_path):
         second.start()  # the exclusion outlasts a restart, and the removal of the node
         first.start()
         second.wait_logged("was excluded by a forced recovery")
+        assert "last resort" not in warnings_of(second)
         with contextlib.closing(cluster.client(1)) as client:
             assert client.ask("GET", "/data/plain100")[0] == 503
         cluster.wait_ready(0, 2)
@@ -250,6 +251,9 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         runbook = Runbook(cluster, tmp_path / "usb")
         recover, *replace = read_entries()[LOST_DRIVES]
         runbook.run_command(recover)
+        assert (
+            node.storectl("cluster", "status").returncode == exits.FAILED
+        )  # ready, but too few shards
         node.kill()
         (tmp_path / "pulled5").replace(node.drive(5))  # one disk works again after all
         node.start()

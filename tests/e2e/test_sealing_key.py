@@ -74,6 +74,15 @@ def test_a_lost_state_folder_heals_from_the_drives(node, tmp_path):
     assert ask(node, keys, "GET", "/kept/key") == (200, BODY)
 
 
+def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
+    node.drive(7).mkdir()
+    done(node, "drive", "add", str(node.drive(7)), "--yes")
+    deadline = time.monotonic() + 60
+    while not (node.drive(7) / "key-share").exists():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
 def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
     node.wait_logged("back this up")
     ann = json.loads(done(node, "key", "create", "ann", "--json"))
