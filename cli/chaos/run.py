@@ -67,9 +67,9 @@ class ChaosRun:
         try:
             start_cluster(self._cluster.nodes)
             with self._clients() as clients, self._version_clients() as version_clients:
-                begun = time.monotonic()
                 time.sleep(_QUIET_SECONDS)
                 self._cluster.learn_usual()
+                begun = time.monotonic()
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
                     order = order or self._rng.sample(kinds, len(kinds))
