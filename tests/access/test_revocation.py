@@ -15,7 +15,7 @@ from tests.sim.seeds import find_violation, sweep
 pytestmark = pytest.mark.sim
 BATCHES = 5
 SHARE = 8  # of --seeds: a run takes as long as eight of a single node
-WATCHED = 8  # the first seeds are looked at until they have met everything
+WATCHED = 32  # the first seeds are looked at until they have met everything
 
 
 def in_world(**options):
