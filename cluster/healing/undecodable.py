@@ -19,7 +19,7 @@ from cluster.ids import BucketId, DataId, DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
-from cluster.objects.bucket_records import BucketRecord, bucket_name
+from cluster.objects.bucket_records import bucket_name, decode_bucket
 from cluster.register.anti_entropy import FindLacking, Lacking, ShardDebt, Sync, SyncPage, SyncRow
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
@@ -53,7 +53,7 @@ class Survey:
                 name, live = bucket_name(row.row), decode_state(row.encoded).live
                 body = live.body if name and live is not None else None
                 if body is not None and (data := await self._read_body(SYSTEM, row, body)):
-                    names[msgspec.msgpack.decode(data, type=BucketRecord).bucket_id] = name
+                    names[decode_bucket(data).bucket_id] = name
         return names
 
     async def check_page(

@@ -325,9 +325,12 @@ def decode_layout(data: bytes) -> Layout:
     return layout
 
 
+_decoder = msgspec.msgpack.Decoder(Layout)
+
+
 def _decode(data: bytes) -> Layout:
     try:
-        layout = msgspec.msgpack.decode(data, type=Layout)
+        layout = _decoder.decode(data)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
         raise LayoutError(f"not a layout: {error}") from error
     check_layout(layout)

@@ -51,6 +51,9 @@ def encode_heartbeat(heartbeat: Heartbeat) -> bytes:
     return _VERSION + msgspec.msgpack.encode(heartbeat)
 
 
+_decoder = msgspec.msgpack.Decoder(Heartbeat)
+
+
 def decode_heartbeat(data: bytes) -> Heartbeat:
     """Inverse of encode_heartbeat. Raises HeartbeatError on anything else."""
     if len(data) > MAX_HEARTBEAT_BYTES:
@@ -58,7 +61,7 @@ def decode_heartbeat(data: bytes) -> Heartbeat:
     if data[:1] != _VERSION:
         raise HeartbeatError(f"unknown version {data[:1].hex() or 'missing'} of a heartbeat")
     try:
-        heartbeat = msgspec.msgpack.decode(memoryview(data)[1:], type=Heartbeat)
+        heartbeat = _decoder.decode(memoryview(data)[1:])
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError) as error:
         raise HeartbeatError(f"not a heartbeat: {error}") from error
     pairs = [(o.node, o.incarnation) for o in heartbeat.opinions]

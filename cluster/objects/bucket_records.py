@@ -38,6 +38,14 @@ def record_ref(table: Table, name: str) -> RegisterRef:
     return table.system_ref(_PREFIX + name.encode())
 
 
+_decoder = msgspec.msgpack.Decoder(BucketRecord)
+
+
+def decode_bucket(data: bytes) -> BucketRecord:
+    """Decodes the document in a bucket's register. Raises msgspec.DecodeError."""
+    return _decoder.decode(data)
+
+
 def bucket_name(row: RowKey) -> str:
     """The name of the bucket whose register this is; empty: it is another register."""
     prefix = system_row(_PREFIX)
@@ -49,7 +57,7 @@ async def read_bucket(table: Table, name: str) -> tuple[BucketRecord, Ballot]:
     found = await table.read_document(_PREFIX + name.encode())
     if found is None:
         raise NotFoundError("bucket", name)
-    return msgspec.msgpack.decode(found[0], type=BucketRecord), found[1].stamp
+    return decode_bucket(found[0]), found[1].stamp
 
 
 async def write_bucket(
@@ -73,7 +81,7 @@ async def recorded_buckets(table: Table) -> set[BucketId]:
     for name, _ in await recorded_names(table):
         found = await table.read_document(_PREFIX + name.encode())
         if found is not None:
-            ids.add(msgspec.msgpack.decode(found[0], type=BucketRecord).bucket_id)
+            ids.add(decode_bucket(found[0]).bucket_id)
     return ids
 
 

@@ -6,12 +6,11 @@ from collections.abc import Iterator
 from itertools import repeat
 
 import attrs
-import msgspec
 
 from cluster.errors import ConfigError, CorruptError
 from cluster.ids import BucketId
 from cluster.layout.document import SYSTEM, Layout
-from cluster.objects.bucket_records import BucketRecord, bucket_name
+from cluster.objects.bucket_records import bucket_name, decode_bucket
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards
@@ -131,7 +130,7 @@ class OfflineStore:
                 data = register.read_document()
                 self._unreadable_buckets |= data is None
                 if data is not None:
-                    yield msgspec.msgpack.decode(data, type=BucketRecord).bucket_id, name
+                    yield decode_bucket(data).bucket_id, name
 
     def _find_name(self, bucket: BucketId) -> str:
         """Returns the name of a bucket; empty: it is deleted."""
