@@ -223,3 +223,37 @@ async def whole_set_lost(rng, trace):
 
 def test_a_set_without_any_survivor_begins_empty_on_new_drives():
     simulate(whole_set_lost, seed=1)
+
+
+async def replaced_body_is_named_again(rng, trace):
+    """The drives of another set have queued a body as garbage, and the write that replaced it is undone."""
+    plan = Plan(profile=Profile(2, 1), sets=2, grace_ms=60_000)
+    async with filled_world(rng, trace, plan) as world:
+        store, (behind, *lost) = world.core.store, world.bare[1]
+        key = next(k for k in KEYS if store.context.key_ref(world.bucket, k).set_id == 1)
+        behind.faults.full = True
+        await trio.sleep(2)
+        version = await store.put(world.bucket, key, put_request((1000, 20_000), rng))
+        (part,) = version.parts
+        assert part.set_id == 0
+        await trio.sleep(2)
+        behind.faults.full, behind.faults.hung = False, True
+        await store.delete(world.bucket, key)
+        await trio.sleep(30)
+        assert all(part.data_id in drive.disk.index.garbage for drive in world.bare[0])
+        for drive in lost:
+            drive.fail("dead")
+        await trio.sleep(2)
+        behind.faults.hung = False
+        await trio.sleep(2)
+        assert await world.recover() is Risk.WRITES
+        await world.propose(resume_gc)
+        await trio.sleep(70)
+        for drive in world.bare[0]:
+            await drive.collect()
+        world.possible[key] = {(1000, 20_000)}
+        await world.check(key)
+
+
+def test_garbage_that_a_recovered_record_names_again_is_kept():
+    simulate(replaced_body_is_named_again, seed=1)

@@ -84,6 +84,8 @@ class Batch:
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
     garbage: dict[DataId, int] = attrs.field(factory=dict)
     drop_garbage: list[DataId] = attrs.field(factory=list)
+    # After all other changes, each body that has a reference check leaves the garbage, and its check becomes due.
+    recheck_garbage: bool = False
     fences: dict[BucketId, tuple[int, bool] | None] = attrs.field(factory=dict)  # None: delete
     checks: dict[tuple[int, DataId], CheckRow] = attrs.field(factory=dict)  # by kind and body
     # What a note was when it was dealt with, and what is left of it. Written before `notes`.

@@ -19,8 +19,8 @@ from cluster.register.messages import CHOSEN
 (
     _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
     _DROP_SHARD, _PUT_DEBT, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
-    _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE,
-) = range(23)  # fmt: skip
+    _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE,
+) = range(24)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # writes and deletions of small objects have the kinds up to this one
 _EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i)"  # one change names up to nine rows
 _TRIGGERS = {
@@ -48,6 +48,11 @@ _TRIGGERS = {
     _DROP_GARBAGE: (
         "DELETE FROM garbage WHERE data_id=new.a; DELETE FROM heal WHERE data_id=new.a; "
         f"DELETE FROM note WHERE kind={CheckKind.OWN:d} AND data_id=new.a"
+    ),
+    _RECHECK_GARBAGE: (
+        f"UPDATE note SET due_ms=0 WHERE kind={CheckKind.OWN:d} AND data_id IN (SELECT data_id FROM garbage); "
+        "DELETE FROM garbage WHERE EXISTS "
+        f"(SELECT 1 FROM note WHERE kind={CheckKind.OWN:d} AND note.data_id=garbage.data_id)"
     ),
     _REPLACE_CHECK: (
         "UPDATE note SET due_ms=new.d, rank=new.e, packed=new.f "
@@ -156,6 +161,8 @@ def _list_changes(batch: Batch) -> Iterator[_Change]:
     for data_id in batch.drop_garbage:
         yield _DROP_GARBAGE, data_id
     yield from _list_check_changes(batch)
+    if batch.recheck_garbage:
+        yield (_RECHECK_GARBAGE,)
     for bucket, fence in batch.fences.items():
         yield (_DROP_FENCE, bucket) if fence is None else (_PUT_FENCE, bucket, *fence)
     for name, value in batch.ctl.items():

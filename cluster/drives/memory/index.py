@@ -108,6 +108,10 @@ class MemoryIndex:
         for key, row in batch.checks.items():
             if key not in self.checks or row.rank >= self.checks[key].rank:
                 self.checks[key] = row
+        for data_id in list(self.garbage) if batch.recheck_garbage else ():
+            if (check := self.checks.get((CheckKind.OWN, data_id))) is not None:
+                self.checks[CheckKind.OWN, data_id] = replace(check, due_ms=0)
+                del self.garbage[data_id]
 
     # -- reading
 

@@ -1,6 +1,7 @@
 """A drive keeps a copy of the layout, durable together with the epoch by which its acceptor refuses requests."""
 
 from collections.abc import Callable
+from contextlib import suppress
 
 from cluster.clock import floor_at
 from cluster.drives.drive import VOTING, DriveError, DriveState
@@ -39,6 +40,10 @@ class LayoutCopy:
             return  # a newer layout is being written, and must not be overtaken
         self._newest = epoch
         commits.batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
+        # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
+        with suppress(LayoutError):
+            recovery = decode_layout(data).recovery
+            commits.batch.recheck_garbage |= recovery is not None and recovery.epoch > control.epoch
         seq = commits.seq
         commits.schedule()
         if not await commits.committed(seq):

@@ -188,6 +188,7 @@ def some_batch(rng, rowids):
         hints=some(keys, lambda: rng.randrange(3)),
         garbage=some(data, lambda: rng.randrange(9)),
         drop_garbage=list(some(data, lambda: 0)),
+        recheck_garbage=rng.random() < 0.2,
         replaced_checks=some(checks, lambda: (bytes([rng.randrange(3)]), rng.choice([None, check()]))),
         checks=some(checks, check),
         fences=some([BUCKET, BucketId(b"x" * 16)], lambda: rng.choice([None, (rng.randrange(9), True)])),
