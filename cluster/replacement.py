@@ -91,8 +91,9 @@ async def plan_replacement(
     if renews_index and tolerates < 0 and not (accept_data_loss or is_given_up):
         raise ConfigError(
             f"the index of {dead.name} would be removed, and too few drives of set {dead.place.set_id} are in service to "
-            "rebuild it. Bring others back first (`storectl drive readmit --all`); if they are lost for good, copy "
-            "the objects out with `storectl salvage`, and then give --accept-data-loss"
+            "rebuild it. Bring others back first (`storectl drive readmit --all`; if they were rolled back, "
+            "`storectl cluster recover`); if they are lost for good, copy the objects out with `storectl salvage`, and "
+            "then give --accept-data-loss"
         )
     return Replacement(
         old=dead, place=dead.place, folder=folder, spare=spare, change=change,

@@ -143,13 +143,17 @@ def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
 
 
 def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
-    """Whether new drives would pass the activation rule. For that, the nodes of the old ones must let them go."""
+    """Whether new drives would pass the activation rule. For that, the nodes of the old ones must let them go.
+
+    A drive that was rolled back is not replaced in such a set: its index may hold small shards that objects need.
+    """
     erasure_set = layout.erasure_set(set_id)
     refs = [ref for p in erasure_set.positions for ref in (p.ref, p.previous) if ref is not None]
     return (
         not erasure_set.is_recovering
         and _can_read(layout, set_id, survivors)
         and all(ref.node in survivors.nodes for ref in refs)
+        and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
     )
 
 

@@ -78,6 +78,7 @@ def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, wh
         (ONE, {"rolled_back": half(0), "drives": [(0, 3)]}, [Risk.WRITES, Risk.WRITES]),
         (TWO_SETS, {"nodes": [4, 5, 6]}, [Risk.NONE, Risk.NONE, Risk.NONE]),
         (TWO_SETS, {"drives": [*half(1), (1, 3)]}, [Risk.NONE, Risk.NONE, Risk.WRITES]),
+        (TWO_SETS, {"rolled_back": half(1)}, [Risk.NONE, Risk.NONE, Risk.DELETIONS]),
         (TWO_SETS, {"nodes": [1, 2]}, [Risk.WRITES, Risk.NONE, Risk.NONE]),
     ],
 )
