@@ -104,6 +104,12 @@ class SetChoice:
             return home
         plans = (self._plan(one.set_id) for one in self._layout.sets if one.set_id != self._home)
         others = {plan.set_id: plan for plan in plans if plan is not None}
+        # A set that cannot do without a node that is about to stop is no better than fewer data shards.
+        others = {
+            set_id: plan
+            for set_id, plan in others.items()
+            if home is None or not self._find_leaving(set_id) & ~plan.avoid
+        }
         whole = [set_id for set_id, plan in others.items() if plan.k == plan.code.k]
         if whole:
             siblings = self._context.free_space.siblings(self._layout, self._home)

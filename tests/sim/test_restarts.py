@@ -6,6 +6,7 @@ import attrs
 import pytest
 import trio
 
+from cluster.erasure.profile import Profile
 from cluster.errors import UnavailableError
 from cluster.objects.stop_notices import NOTICE_SECONDS
 from tests.sim.content import Bytes, content, put_request
@@ -229,3 +230,18 @@ def test_an_object_that_is_lost_already_does_not_keep_the_gate_shut():
         assert await core_of(world, world.nodes[0]).maintenance.enter() is None
 
     run(work, THREE)
+
+
+def test_no_body_leaves_its_home_set_for_one_that_depends_on_a_stopping_node():
+    async def work(world):
+        client, first = await Client(world).begin(), world.nodes[0]
+        await core_of(world, first).maintenance.enter(force=True)
+        homes = set()
+        while len(homes) < 2:
+            part = await client.put()
+            home = client.store.context.key_ref(client.bucket, client.keys[-1]).set_id
+            assert part.set_id == home
+            homes.add(home)
+
+    # The only drive of the second set is on the first node.
+    run(work, attrs.evolve(TWO_SETS, later_profile=Profile(1, 0)))
