@@ -1,5 +1,7 @@
 """The layout document names the nodes and the drives of each erasure set. Every change raises its epoch by one (I18).
 
+Only a forced recovery raises it by more (ADR 21).
+
 It is stored and sent as `SCLY` ‖ version ‖ msgpack. The form is canonical: equal layouts have equal bytes, and
 decode_layout refuses bytes that encode_layout would not write.
 """
