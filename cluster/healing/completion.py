@@ -19,7 +19,7 @@ from cluster.errors import ClusterError
 from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.healing.undecodable import Survey
-from cluster.ids import DataId, DriveId, NodeId
+from cluster.ids import DataId, DriveId, NodeId, data_id_hlc
 from cluster.layout.document import Layout, Position
 from cluster.layout.quorum import fewest_shards
 from cluster.metadata.table import Table
@@ -137,19 +137,20 @@ class Completion:
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return True
         copier = Copier(self._table, place.set_id, self._settings)
-        if self._agreement.current.recovery is not None:
-            return await self._can_get_more(copier, drive, unnamed)
+        if (recovery := self._agreement.current.recovery) is not None:
+            return await self._can_get_more(copier, drive, unnamed, recovery.floor_ms)
         request = ListDebts(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
         return not isinstance(page, DebtPage) or any(d.data_id not in unnamed for d in page.debts)
 
     async def _can_get_more(
-        self, copier: Copier, drive: HostedDrive, unnamed: Collection[DataId]
+        self, copier: Copier, drive: HostedDrive, unnamed: Collection[DataId], recovered_ms: int
     ) -> bool:
         """Whether the drive lacks a shard that can be computed. Raises ClusterError if a drive is away.
 
         The drives that a forced recovery has given up never come back, so a body with too few shards is lost. It must
-        not keep the position incomplete: it may be locked against deletion.
+        not keep the position incomplete: it may be locked against deletion. A body that was written after the
+        recovery, at the hybrid time `recovered_ms`, is never given up: a former drive that is away may have its shard.
         """
         layout, table = self._agreement.current, self._table
         positions = layout.erasure_set(copier.set_id).positions
@@ -165,7 +166,10 @@ class Completion:
             if not isinstance(page, DebtPage):
                 return True
             for debt in page.debts:
-                if debt.data_id not in unnamed and not await survey.is_lost(debt, copier.set_id):
+                if debt.data_id in unnamed:
+                    continue
+                is_newer = data_id_hlc(debt.data_id) > recovered_ms
+                if is_newer or not await survey.is_lost(debt, copier.set_id):
                     return True
             after = page.next
         return False

@@ -11,16 +11,17 @@ from cluster import forced_recovery
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout import votes
-from cluster.layout.document import encode_layout
+from cluster.layout.document import DriveRef, encode_layout
 from cluster.layout.quorum import Electorate, Group
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
+from cluster.topology.changes import PositionRef, begin_replacement
 from cluster.topology.forced_recovery import Risk, resume_gc
 from cluster.topology.members import change_node
 from cluster.topology.system_changes import begin_system_change
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request
-from tests.sim.recovering import DISASTERS, KEYS, Recovering, scenario
+from tests.sim.recovering import DISASTERS, KEYS, NEW_NODE, Recovering, scenario
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, sweep
 from tests.sim.spread import Plan
@@ -257,3 +258,37 @@ async def replaced_body_is_named_again(rng, trace):
 
 def test_garbage_that_a_recovered_record_names_again_is_kept():
     simulate(replaced_body_is_named_again, seed=1)
+
+
+async def replaced_while_away(rng, trace):
+    """Long after a recovery, a drive is replaced while it is away, and a newer body needs its shard."""
+    async with filled_world(rng, trace, Plan(profile=Profile(2, 2), nodes=4)) as world:
+        world.crash(3)
+        world.crash(4)
+        await trio.sleep(3)
+        await world.recover()
+        spare = world._drive(5, 0)
+        await world.replace_lost_drives()
+        await world.propose(resume_gc)
+        version = await world.core.store.put(world.bucket, b"new", put_request((1000, 20_000), rng))
+        await trio.sleep(5)
+        for drive in world.new_drives:
+            for shard in [key for key in drive.disk.shards if key[0] == version.parts[0].data_id]:
+                del drive.disk.shards[shard], drive.disk.index.shards[shard]
+        world.crash(2)
+        world.crash(NEW_NODE)
+        world.new_drives.append(spare)
+        world.layout = world.core.layout
+        world.start(NEW_NODE)
+        new = DriveRef(spare.drive_id, NEW_NODE)
+        await world.propose(
+            partial(begin_replacement, place=PositionRef(0, 1), new=new, force=True)
+        )
+        await trio.sleep(60)
+        position = world.core.layout.sets[0].positions[1]
+        assert position.voting
+        assert position.previous is not None
+
+
+def test_a_past_recovery_does_not_give_up_the_shards_of_newer_bodies():
+    simulate(replaced_while_away, seed=1)
