@@ -68,10 +68,12 @@ def _free(node: Node, layout: Layout, names: NodeNames) -> list[dict[str, Any]]:
 
 
 async def _plan(node: Node, arguments: Arguments) -> Any:
+    await node.core.peers.refresh_drives()
     return _growth(node, await node.core.healing.growth.plan(_profile(arguments)))
 
 
 async def _apply(node: Node, arguments: Arguments) -> Any:
+    await node.core.peers.refresh_drives()
     return _growth(node, await node.core.healing.growth.apply(_profile(arguments)))
 
 

@@ -126,7 +126,7 @@ def applied(content: dict[str, Any]) -> None:
 def _sets(content: dict[str, Any]) -> str:
     drives = sum(len(row["drives"]) for row in content["drives"])
     count = content["sets"]
-    return f"{count} new set{'' if count == 1 else 's'} of {drives} drives ({content['code']})"
+    return f"{count} new set{'' if count == 1 else 's'} of {drives // count} drives ({content['code']})"
 
 
 def _say_rest(content: dict[str, Any]) -> None:

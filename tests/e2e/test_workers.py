@@ -101,7 +101,7 @@ def test_a_node_of_two_workers_is_one_to_clients_and_operators(tmp_path):
         check(node, "some")
         shown = node.storectl("cluster", "status").stdout
         assert shown.count(str(tmp_path)) == 6  # a line for each disk
-        assert "also after the loss of 2 more drives" in shown
+        assert "can tolerate the loss of 2 more drives" in shown
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)
         assert len(status["sets"]) == 2
         inspected = node.storectl("object", "inspect", "some", f"large-{KEYS[0]}").stdout
@@ -134,6 +134,17 @@ def test_maintenance_is_that_of_all_workers(tmp_path):
             for _ in range(4):  # new clients are dealt out in turn
                 with client_of(node) as client:
                     assert client.ask("GET", "/-/ready")[0] == status
+
+
+def test_drives_that_were_just_added_form_sets_of_all_workers(tmp_path):
+    with running_node(tmp_path, arguments=TWO) as node:
+        disks = [node.drive(number) for number in (7, 8, 9)]
+        for disk in disks:
+            disk.mkdir()
+        added = said(node, "drive", "add", *map(str, disks), "--yes")
+        assert added["plan"]["spare_drives"] == 6
+        formed = node.storectl("layout", "apply", "--erasure", "2+1").stdout
+        assert "2 new sets of 3 drives (2+1) formed" in formed
 
 
 def count_clients(pid: int) -> int:

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from itertools import count
 
@@ -258,6 +258,13 @@ class RemoteNode:
             async with self.open_call(request, seconds=self.settings.call_seconds) as call:
                 return await self.receive(call)
         raise TransportError(f"node {self.name} did not answer in time")
+
+    async def refresh_drives(self) -> None:
+        """Learn the peer's drives now instead of at the next ping. Without an answer, the last ones stay."""
+        with suppress(*CALL_ERRORS), trio.move_on_after(self.settings.ping_timeout_seconds):
+            reply = await self.ask(rpc.Ping(self._watermarks))
+            if isinstance(reply, rpc.Pong):
+                self._states = {DriveId(drive): state for drive, state in reply.states.items()}
 
     async def invalidate_documents(self, names: Sequence[bytes]) -> None:
         """Tell the peer that these system documents have changed: it reads them again. Raises CALL_ERRORS."""

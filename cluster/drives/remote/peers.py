@@ -44,6 +44,13 @@ class Peers:
         for node in self.known():
             node.ping_if_down()
 
+    async def refresh_drives(self) -> None:
+        """Ask all peers that are up for their drives, to see those that were added since the last ping."""
+        async with trio.open_nursery() as nursery:
+            for node in self.known():
+                if node.is_up:
+                    nursery.start_soon(node.refresh_drives)
+
     async def run(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
         """Start and end clients as the layout changes; `wait_changed` waits for its next change."""
         self._scopes.clear()
