@@ -311,6 +311,11 @@ def refuse_in_flight(layout: Layout) -> None:
         for number, position in enumerate(erasure_set.positions):
             if position.learner is not None or not position.voting:
                 place = PositionRef(erasure_set.set_id, number)
+                if position.recovery == "lost" and position.learner is None:
+                    raise ChangeInFlightError(
+                        f"{place} has no drive since a forced recovery: give it one first, by "
+                        "`storectl drive replace` or `storectl node retire`"
+                    )
                 raise ChangeInFlightError(f"{place} is changing: wait until that has ended")
     if layout.system_next or layout.system_previous:
         raise ChangeInFlightError("the system set is changing: finish or cancel that first")

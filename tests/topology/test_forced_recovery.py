@@ -15,6 +15,7 @@ from cluster.topology.changes import (
     activate,
     begin_move,
     begin_replacement,
+    refuse_in_flight,
     switch_move,
 )
 from cluster.topology.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
@@ -125,6 +126,11 @@ def test_a_drive_that_votes_is_not_replaced_under_reduced_quorums():
     forced = force(ONE, drives=half(0)).layout
     with pytest.raises(LayoutRefusedError, match="reduced quorums"):
         begin_replacement(forced, PositionRef(0, 5), drive_ref(3, 7))
+
+
+def test_a_change_that_lost_positions_prevent_names_the_way_out():
+    with pytest.raises(LayoutRefusedError, match="storectl drive replace"):
+        refuse_in_flight(force(ONE, drives=half(0)).layout)
 
 
 def quorums(voters, group):
