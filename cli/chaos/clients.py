@@ -6,7 +6,7 @@ import re
 import threading
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
 from xml.sax.saxutils import unescape
@@ -32,8 +32,8 @@ class ClientConnection:
     """A connection to one node."""
 
     def __init__(self, endpoint: str, keys: KeyPair) -> None:
-        self._host, self._keys = urlsplit(endpoint).netloc, keys
-        self._connection = http.client.HTTPConnection(self._host, timeout=30)
+        self.host, self._keys = urlsplit(endpoint).netloc, keys
+        self._connection = http.client.HTTPConnection(self.host, timeout=30)
 
     def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
         """Status and body of an answer. Raises OSError, HTTPException."""
@@ -43,7 +43,7 @@ class ClientConnection:
     def send(self, request: Request) -> Reply:
         """Sign a request and send it once. Raises OSError, HTTPException."""
         method, path, query, body, headers = request
-        headers = {"host": self._host, **headers}
+        headers = {"host": self.host, **headers}
         head = RequestHead(
             method=method, path=quote(path).encode(), query=query.encode(),
             headers=Headers((name.encode(), value.encode()) for name, value in headers.items()), remote="",
@@ -75,18 +75,23 @@ class Felt:
     operations: Counter[str] = attrs.field(factory=Counter)
     errors: Counter[str] = attrs.field(factory=Counter)  # that were left after all tries
     longest_seconds: float = 0.0  # of one operation, with its tries
+    failed_first: int = 0  # operations whose first attempt has failed
 
     def reset(self) -> None:
         """Begin to count anew."""
         self.operations, self.errors, self.longest_seconds = Counter(), Counter(), 0.0
+        self.failed_first = 0
 
     def copy(self) -> "Felt":
         """Copy the counts."""
-        return Felt(self.operations.copy(), self.errors.copy(), self.longest_seconds)
+        return Felt(
+            self.operations.copy(), self.errors.copy(), self.longest_seconds, self.failed_first
+        )
 
-    def add(self, kind: str, seconds: float, error: str) -> None:
+    def add(self, kind: str, seconds: float, error: str, tries: int = 1) -> None:
         """Count an operation."""
         self.operations[kind] += 1
+        self.failed_first += bool(error) or tries > 1
         self.longest_seconds = max(self.longest_seconds, seconds)
         if error:
             self.errors[f"{kind}: {error}"] += 1
@@ -96,11 +101,17 @@ class ChaosClient(threading.Thread):
     """One client with keys of its own. It asks another node where one does not answer."""
 
     def __init__(
-        self, number: int, endpoints: Sequence[str], keys: KeyPair, seed: int, felt: Sequence[Felt]
+        self,
+        number: int,
+        endpoints: Sequence[str],
+        keys: KeyPair,
+        seed: int,
+        felt: Sequence[Felt],
+        drained: Container[str] = (),
     ) -> None:
-        """`felt`: where each operation is counted."""
+        """`felt`: where each operation is counted. `drained`: the addresses that get no requests now."""
         super().__init__(name=f"chaos-client-{number}", daemon=True)
-        self._number, self._felt = number, felt
+        self._number, self._felt, self._drained = number, felt, drained
         self._rng = random.Random(f"{seed}-{number}")  # noqa: S311 - no secret
         self._nodes = [ClientConnection(endpoint, keys) for endpoint in endpoints]
         self._names = [0] * _KEYS  # the present name of each key
@@ -163,6 +174,16 @@ class ChaosClient(threading.Thread):
             found = _LISTED.findall(body)
             self.records.check_listing({unescape(key.decode()): int(size) for key, size in found})
 
+    def _connect(self, turn: int) -> ClientConnection:
+        """Choose among the nodes that are not drained, and close the connections to the others."""
+        usable = []
+        for node in self._nodes:
+            if node.host in self._drained:
+                node.close()
+            else:
+                usable.append(node)
+        return usable[turn % len(usable)]
+
     def _ask(
         self, kind: str, method: str, path: str, body: bytes = b"", query: str = ""
     ) -> tuple[int, bytes, int]:
@@ -171,9 +192,7 @@ class ChaosClient(threading.Thread):
         status, data, error, tries = 0, b"", "", 0
         for tries in range(1, _TRIES + 1):
             try:
-                status, data = self._nodes[(at + tries) % len(self._nodes)].ask(
-                    method, path, body, query
-                )
+                status, data = self._connect(at + tries).ask(method, path, body, query)
                 is_expected = status in {200, 204} or (status == 404 and method == "GET")
                 error = "" if is_expected else f"status {status}"
             except (OSError, http.client.HTTPException) as problem:
@@ -183,5 +202,5 @@ class ChaosClient(threading.Thread):
             time.sleep(pause * (0.5 + self._rng.random()))
             pause = min(2 * pause, _LONGEST_PAUSE)
         for felt in self._felt:
-            felt.add(kind, time.monotonic() - begun, error)
+            felt.add(kind, time.monotonic() - begun, error, tries)
         return status, data, tries

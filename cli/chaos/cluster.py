@@ -48,6 +48,7 @@ class ChaosCluster:
             for number in range(NODES)
         ]  # fmt: skip
         self.wrong: list[Wrong] = []  # objects that a fault has checked itself, and missed
+        self.drained: set[str] = set()  # S3 addresses to which a load balancer would send nothing
         self._usual: Any = None  # the losses that the whole store tolerates
         self._checks_before: dict[str, int] | None = (
             None  # None: all damage that was done has been looked for

@@ -27,6 +27,7 @@ def describe(verdict: Verdict) -> dict[str, Any]:
                 "whole_after_seconds": None if fault.whole_seconds is None else round(fault.whole_seconds, 1),
                 "operations": fault.felt.operations.total(),
                 "errors": fault.felt.errors.total(),
+                "failed_first_attempts": fault.felt.failed_first,
                 "longest_stall_seconds": round(fault.felt.longest_seconds, 2),
             }
             for fault in verdict.faults
@@ -57,6 +58,10 @@ def show_verdict(verdict: Verdict) -> None:
     paragraph(f"errors that were left after retries: {felt.errors.total()}")
     for what, count in felt.errors.most_common():
         paragraph(f"  {count} × {what}")
+    for fault in verdict.faults:
+        if fault.is_planned:
+            failed = fault.felt.failed_first
+            paragraph(f"requests that failed at the first attempt in a {fault.what}: {failed}")
     outcomes = ", ".join(
         f"{n} {outcome}" for outcome, n in sorted(verdict.version_outcomes.items())
     )

@@ -30,6 +30,12 @@ class Fault:
     seconds: float  # that it lasted
     whole_seconds: float | None  # from its end until the store was whole again; None: it never was
     felt: Felt
+    is_planned: bool = False  # see Scenario
+
+    @property
+    def is_good(self) -> bool:
+        """Whether the store became whole again, and no client has noticed a planned fault."""
+        return self.whole_seconds is not None and not (self.is_planned and self.felt.failed_first)
 
 
 @attrs.define
@@ -46,8 +52,8 @@ class Verdict:
 
     @property
     def is_good(self) -> bool:
-        """Whether nothing was lost, and the store became whole after each fault."""
-        return not self.wrong and all(fault.whole_seconds is not None for fault in self.faults)
+        """Whether nothing was lost, and the store has passed each fault."""
+        return not self.wrong and all(fault.is_good for fault in self.faults)
 
 
 class ChaosRun:
@@ -97,7 +103,7 @@ class ChaosRun:
             first.ask("PUT", f"/{BUCKET}")
         felt = [self.verdict.felt, self._felt]
         clients = [
-            ChaosClient(number, endpoints, keys, self.verdict.seed, felt)
+            ChaosClient(number, endpoints, keys, self.verdict.seed, felt, self._cluster.drained)
             for number in range(CLIENTS)
         ]
         for client in clients:
@@ -133,5 +139,6 @@ class ChaosRun:
             "  whole again after " + (f"{whole - ended:.0f} s" if whole else "no time: it is not")
         )
         return Fault(
-            kind, target, ended - begun, None if whole is None else whole - ended, self._felt.copy()
-        )
+            kind, target, ended - begun, None if whole is None else whole - ended, self._felt.copy(),
+            scenario.is_planned,
+        )  # fmt: skip

@@ -10,6 +10,7 @@ from cli.admin_client import change_at_node, read_from_node
 from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
 from cli.chaos.full_drive import fill_drive
+from cli.chaos.rolling_restart import restart_all_nodes
 from cli.local_cluster import DRIVES
 
 _CLOCK_ERRORS_MS = (10 * 60_000, 2 * 3_600_000, 400 * 86_400_000)
@@ -21,6 +22,7 @@ class Scenario(NamedTuple):
 
     scope: Literal["drive", "node", "cluster"]
     inject: Inject
+    is_planned: bool = False  # no request may fail, not even its first attempt
 
     def target(self, drive: ChaosDrive) -> str:
         """Name what the fault hits, for the verdict."""
@@ -123,4 +125,5 @@ SCENARIOS: Mapping[str, Scenario] = {
     "clock jumps": Scenario("cluster", _jump_clocks),
     "kill node": Scenario("node", _kill_node),
     "cut off node": Scenario("node", _cut_off_node),
+    "rolling restart": Scenario("cluster", restart_all_nodes, is_planned=True),
 }

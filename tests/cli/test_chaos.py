@@ -86,6 +86,15 @@ def test_a_store_that_never_becomes_whole_is_no_success():
     assert not Verdict(1, faults=[Fault("wipe drive", "", 1.0, None, Felt())]).is_good
 
 
+def test_a_retry_fails_a_planned_fault_alone():
+    felt = Felt()
+    felt.add("get", 0.2, "", tries=2)
+    assert Verdict(1, faults=[Fault("kill node", "", 1.0, 1.0, felt.copy())]).is_good
+    assert not Verdict(
+        1, faults=[Fault("rolling restart", "", 1.0, 1.0, felt.copy(), True)]
+    ).is_good
+
+
 @pytest.mark.parametrize("command", [["drive", "wipe", "d1"], ["node", "kill"]])
 def test_a_store_of_somebody_else_is_left_alone(tmp_path, command):
     state = tmp_path / "state"

@@ -1,0 +1,40 @@
+"""The fault "rolling restart": every node is restarted as the operator's guide says, and no request may fail."""
+
+import subprocess
+import sys
+import time
+
+from cli.chaos.cluster import ChaosCluster, ChaosDrive
+from cli.chaos.records import Wrong
+from cli.local_cluster import LocalNode
+
+_GATE_SECONDS = 180  # a gate that does not open under load fails the run
+_BALANCER_SECONDS = 2.0  # for the requests that were sent to the node to end
+_REBOOT_SECONDS = 5.0
+
+
+def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
+    """Restart one node after the other, and wait for nothing but `node maintenance on` in between."""
+    for node in cluster.nodes:
+        gate = subprocess.run(  # noqa: S603
+            [sys.executable, "-m", "cli.main", "node", "maintenance", "on", "--timeout", str(_GATE_SECONDS),
+             "--state", str(node.state)],
+            check=False, capture_output=True, text=True,
+        )  # fmt: skip
+        if gate.returncode:
+            cluster.wrong.append(Wrong(f"node {node.number}", gate.stderr.strip().splitlines()[-1]))
+            return
+        cluster.drained.add(node.s3)
+        time.sleep(_BALANCER_SECONDS)
+        assert node.process is not None
+        node.process.terminate()
+        node.process.wait()
+        time.sleep(_REBOOT_SECONDS)
+        node.start()
+        if not _wait_until_ready(cluster, node):
+            return  # the run finds that the store does not become whole
+        cluster.drained.discard(node.s3)
+
+
+def _wait_until_ready(cluster: ChaosCluster, node: LocalNode) -> bool:
+    return cluster.wait(lambda _status: node.is_ready()) is not None
