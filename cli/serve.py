@@ -354,7 +354,7 @@ def _expirer(config: Config, node: Node, machine: Machine, log: Log) -> Expirer:
         clock_doubt=node.core.clock_watch.doubt,
         hybrid_ms=lambda: node.core.clock.tick().hlc,
         is_mine=lambda bucket: node.looks_after(int.from_bytes(bucket.bucket_id[:4], "big")),
-        wait_running=node.core.upkeep.switch.wait_running,
+        wait_running=node.core.wait_until_expiry_runs,
         emit=log,
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
     )

@@ -241,6 +241,16 @@ class Core:
         self.credentials.invalidate(names)
         self.upkeep.invalidate(names)
 
+    async def wait_until_expiry_runs(self) -> None:
+        """Waits while background work or garbage collection is paused.
+
+        A forced recovery may have undone a legal hold or the removal of a lifecycle rule, so nothing expires until the
+        operator has checked the store.
+        """
+        await self.upkeep.switch.wait_running()
+        while self.layout.is_gc_paused:
+            await self.agreement.wait_changed()
+
     async def wait_quorum(self, seconds: float) -> None:
         """Wait until peers answer without whom a set has no quorum, at most so long.
 

@@ -13,6 +13,7 @@ from cluster.node import Node
 
 _FAULTS_SHOWN = 4
 _YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # for how long an answer of the stop gate is given again
+_PAUSE_FACTOR = 3
 
 
 class NodeHealth:
@@ -41,10 +42,13 @@ class NodeHealth:
         """See Health. Callers that come during a check share its result."""
         core = self._node.core
         async with self._asking:
-            if trio.current_time() >= self._known_until:
+            begun = trio.current_time()
+            if begun >= self._known_until:
                 self._can_stop = await core.stop_gate.check(core.maintenance.workers) is None
-                seconds = _YES_SECONDS if self._can_stop else _NO_SECONDS
-                self._known_until = trio.current_time() + seconds
+                now = trio.current_time()
+                # Strangers must not be able to keep the search of long repair queues running.
+                pause = max(_NO_SECONDS, _PAUSE_FACTOR * (now - begun))
+                self._known_until = now + (_YES_SECONDS if self._can_stop else pause)
         if self._can_stop:
             return True, "this node can be stopped"
         return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"

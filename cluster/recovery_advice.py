@@ -55,7 +55,7 @@ def list_remaining_steps(layout: Layout) -> list[str]:
         steps.append(f"node {name} was excluded by a forced recovery: {todo}")
     if layout.is_gc_paused:
         steps.append(
-            "garbage collection is paused since a forced recovery, so deletions free no space: when you have checked "
-            "the data, run `storectl cluster resume-gc`"
+            "garbage collection is paused since a forced recovery, so deletions free no space, nothing expires, and "
+            "new drives may stay incomplete: when you have checked the data, run `storectl cluster resume-gc`"
         )
     return steps

@@ -17,6 +17,7 @@ from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
 from cluster.ids import NodeId, RowKey
 from cluster.layout.document import ErasureSet, Layout
+from cluster.layout.placement import equally_safe_sets
 from cluster.layout.quorum import durable_shards
 from cluster.objects.moving import Mover
 from cluster.objects.store import ObjectStore
@@ -84,13 +85,11 @@ class FullSets:
 
     async def _has_roomy_set(self, full: int) -> bool:
         layout = self._layout()
-        for erasure_set in layout.sets:
-            if erasure_set.set_id != full:
-                drives = self._context.drives_of(erasure_set.set_id)
-                code = layout.code_of(erasure_set.set_id)
-                needed = durable_shards(code.k, code.n)
-                if not is_full(drives) and is_roomy(await _measure(drives), needed):
-                    return True
+        for set_id in sorted(equally_safe_sets(layout, full) - {full}):
+            drives, code = self._context.drives_of(set_id), layout.code_of(set_id)
+            needed = durable_shards(code.k, code.n)
+            if not is_full(drives) and is_roomy(await _measure(drives), needed):
+                return True
         return False
 
     async def _relieve(self, erasure_set: ErasureSet, own: Drive) -> None:

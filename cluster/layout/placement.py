@@ -56,19 +56,21 @@ def choose_set(free: Mapping[int, int], roll: float) -> int:
 def sibling_sets(layout: Layout, home: int) -> frozenset[int]:
     """The sets over which the bodies of a home set are spread, including itself.
 
-    Sets of workers with another number lie on the same disks, and so add no space. A set that the loss of one machine
-    makes unreadable gets no bodies from a set that survives it.
+    Sets of workers with another number lie on the same disks, and so add no space.
     """
-    workers, machines = layout.workers, layout.machines
+    workers = layout.workers
+    worker = workers[layout.erasure_set(home).positions[0].node]
+    own = {one.set_id for one in layout.sets if workers[one.positions[0].node] == worker}
+    return equally_safe_sets(layout, home) & own
+
+
+def equally_safe_sets(layout: Layout, home: int) -> frozenset[int]:
+    """The sets that survive the loss of a machine if the home set does, including itself."""
+    machines = layout.machines
 
     def survives_a_machine(one: ErasureSet) -> bool:
         on_machine = Counter(machines[position.node] for position in one.positions)
         return max(on_machine.values()) <= layout.code_of(one.set_id).m
 
-    own = layout.erasure_set(home)
-    worker, is_safe = workers[own.positions[0].node], survives_a_machine(own)
-    return frozenset(
-        one.set_id
-        for one in layout.sets
-        if workers[one.positions[0].node] == worker and (not is_safe or survives_a_machine(one))
-    )
+    is_safe = survives_a_machine(layout.erasure_set(home))
+    return frozenset(one.set_id for one in layout.sets if not is_safe or survives_a_machine(one))

@@ -114,6 +114,8 @@ def _revise(mutation: PutVersion, begun: Layout, context: StoreContext) -> PutVe
 
 def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
     """Leaves out the shards of a new part on drives that were replaced since `begun`. Raises UnavailableError."""
+    if begun.find_set(part.set_id) is None:  # a long move has met a set that was formed meanwhile
+        raise UnavailableError(f"set {part.set_id} was formed while the body was stored")
     before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
     same = sum(1 << p for p in range(len(now)) if before[p].drive == now[p].drive)
     staged = part.staged & same

@@ -14,7 +14,7 @@ import trio
 from cluster.drives.drive import FULL, STAGING, Drive
 from cluster.errors import QuorumError, StorageFullError, UnavailableError
 from cluster.layout.document import Code
-from cluster.layout.placement import choose_set, spread_body
+from cluster.layout.placement import choose_set, equally_safe_sets, spread_body
 from cluster.layout.quorum import Quorum, data_shards
 from cluster.objects.context import StoreContext
 
@@ -104,12 +104,14 @@ class SetChoice:
             return home
         plans = (self._plan(one.set_id) for one in self._layout.sets if one.set_id != self._home)
         others = {plan.set_id: plan for plan in plans if plan is not None}
-        # A set that cannot do without a node that is about to stop is no better than fewer data shards.
-        others = {
-            set_id: plan
-            for set_id, plan in others.items()
-            if home is None or not self._find_leaving(set_id) & ~plan.avoid
-        }
+        if home is not None and others:
+            # Fewer data shards are better than a set that needs one machine, or a node that is about to stop.
+            safe = equally_safe_sets(self._layout, self._home)
+            others = {
+                set_id: plan
+                for set_id, plan in others.items()
+                if set_id in safe and not self._find_leaving(set_id) & ~plan.avoid
+            }
         whole = [set_id for set_id, plan in others.items() if plan.k == plan.code.k]
         if whole:
             siblings = self._context.free_space.siblings(self._layout, self._home)

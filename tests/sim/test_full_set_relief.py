@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveUsage
+from cluster.erasure.profile import Profile
 from cluster.errors import NotFoundError, UnavailableError
 from cluster.healing.full_sets import is_roomy
 from cluster.healing.settings import HealingSettings
@@ -221,3 +222,18 @@ def test_nothing_moves_to_a_set_that_will_soon_be_full_itself():
     assert is_roomy([roomy] * 5, 5)
     assert not is_roomy([roomy] * 4, 5)
     assert not is_roomy([*[roomy] * 5, nearly_full], 5)
+
+
+def test_one_full_drive_sends_no_body_to_a_set_that_needs_one_machine():
+    async def work(world):
+        store, bucket, key = await bucket_in_the_first_set(world)
+        world.nursery.start_soon(upkeep, world)
+        old, new = key(), key()
+        await store.put(bucket, old, put_request((1, SIZE), Random(1)))
+        world.bare[0][0].faults.full = True
+        await trio.sleep(30)
+        await store.put(bucket, new, put_request((1, SIZE), Random(1)))
+        parts = [*await parts_of(store, bucket, old), *await parts_of(store, bucket, new)]
+        assert [(part.set_id, part.k) for part in parts] == [(0, 4), (0, 3)]
+
+    run(work, Plan(sets=2, later_profile=Profile(1, 0), healing=PLAN.healing))
