@@ -7,7 +7,7 @@ import click
 STATE = click.option(
     "--state",
     envvar="STORECTL_STATE",
-    type=click.Path(path_type=Path),
+    type=click.Path(path_type=Path, readable=False),  # the commands have better advice than click
     help="The node's state folder (or STORECTL_STATE).",
 )
 JSON = click.option("--json", "as_json", is_flag=True, help="For scripts: JSON on standard output.")

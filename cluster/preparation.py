@@ -34,7 +34,7 @@ from cluster.topology.formation import assign_positions
 
 def open_state_folder(path: Path) -> StateFolder:
     """Create the state folder, if it is missing. Raises ConfigError if this user cannot write to it."""
-    advice = "Give this user the directory, or name another one with --state"
+    advice = "Give it to this user (chown -R), or name another one with --state"
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]

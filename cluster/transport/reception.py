@@ -185,7 +185,11 @@ class Reception:
             raise GreetingError(f"this is node {me.node}")
         if not self._is_member(caller.node):
             why = self._why_refused(caller.node)
-            raise GreetingError(why or f"node {caller.node} is not in the layout")
+            raise GreetingError(
+                why
+                or f"node {caller.node} is not in the layout. If `storectl node remove` has removed it, it needs no "
+                "recovery: stop it, or empty its drives and its state directory and let it join as a new node"
+            )
 
 
 def join_address(host: str, port: int) -> str:
