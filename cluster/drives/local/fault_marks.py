@@ -3,13 +3,17 @@
 The marks are kept in the state directory, because a drive that has failed cannot store anything, and all drives of a
 node may fail together. A lost mark costs no more safety than a power cut does: every opening reads the write-ahead log
 from the medium, and peers compare the commit number with their watermarks.
+
+The same file has a recent commit number of every drive. It reveals a snapshot that was put back while no peer was running.
 """
 
 import enum
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.drives.os_errors import INDEX_DAMAGED
 from cluster.errors import ConfigError
@@ -78,6 +82,16 @@ class FaultMarksNotStored(msgspec.Struct, frozen=True):
     reason: str
 
 
+class _MarksFile(msgspec.Struct, frozen=True):
+    """The content of MARKS_FILE. The keys are drive ids in hex."""
+
+    faults: dict[str, FaultMark] = {}
+    watermarks: dict[str, int] = {}
+
+
+_decoder = msgspec.json.Decoder(_MarksFile)
+
+
 class FaultMarks:
     """The marks of the drives of one worker."""
 
@@ -85,9 +99,9 @@ class FaultMarks:
         """Read the marks from a state directory. Blocking. Raises ConfigError."""
         self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
         try:
-            self._marks = msgspec.json.decode(self._path.read_bytes(), type=dict[str, FaultMark])
+            self._stored = _decoder.decode(self._path.read_bytes())
         except FileNotFoundError:
-            self._marks = {}
+            self._stored = _MarksFile()
         except (OSError, msgspec.DecodeError) as error:
             raise ConfigError(
                 f"{self._path} cannot be read ({error}): remove it, and the drives are opened as after a power cut"
@@ -95,14 +109,29 @@ class FaultMarks:
 
     def get(self, drive: DriveId) -> FaultMark | None:
         """The mark of a drive, if it has one."""
-        return self._marks.get(drive.hex())
+        return self._stored.faults.get(drive.hex())
+
+    def acknowledged(self, drive: DriveId) -> int:
+        """The highest commit number that the drive is known to have reported as durable; 0: none."""
+        mark = self.get(drive)
+        return max(mark.acknowledged if mark else 0, self._stored.watermarks.get(drive.hex(), 0))
 
     async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
         """Set or clear a mark at once, and wait briefly until that is durable. Errors become events."""
         if mark == self.get(drive):
             return
-        others = {name: one for name, one in self._marks.items() if name != drive.hex()}
-        self._marks = others if mark is None else others | {drive.hex(): mark}
+        others = {name: one for name, one in self._stored.faults.items() if name != drive.hex()}
+        faults = others if mark is None else others | {drive.hex(): mark}
+        await self._store(replace(self._stored, faults=faults), emit)
+
+    async def put_watermarks(self, commits: Mapping[DriveId, int], emit: Emit) -> None:
+        """Store the numbers of commits that all the node's drives have reported as durable. See `put`."""
+        watermarks = {drive.hex(): number for drive, number in commits.items()}
+        if watermarks != self._stored.watermarks:
+            await self._store(replace(self._stored, watermarks=watermarks), emit)
+
+    async def _store(self, content: _MarksFile, emit: Emit) -> None:
+        self._stored = content
         problem = "its disk does not answer"
         with trio.move_on_after(_WRITE_SECONDS) as scope:
             scope.shield = True  # a node that is being stopped needs the mark when it starts
@@ -114,4 +143,4 @@ class FaultMarks:
         emit(FaultMarksNotStored(str(self._path), problem))
 
     def _write(self) -> None:
-        write_private(self._path, msgspec.json.format(msgspec.json.encode(self._marks)) + b"\n")
+        write_private(self._path, msgspec.json.format(msgspec.json.encode(self._stored)) + b"\n")

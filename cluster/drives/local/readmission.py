@@ -100,7 +100,7 @@ async def readmit_stopped(
         elif slot.path not in answering:
             problem = f"{slot.path} {NO_ANSWER}"
         else:
-            mark, problem = _verify(slot, before)
+            mark, problem = _verify(slot, before, marks.acknowledged(drive))
             await marks.put(drive, mark, emit)
         if problem:
             results.append(name("refused", problem))
@@ -118,9 +118,8 @@ def _probe(root: Path) -> None:
         return
 
 
-def _verify(slot: Slot, mark: FaultMark | None) -> tuple[FaultMark | None, str]:
+def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
     """Open a drive as after an I/O error, and close it. Returns its new mark, and why it must stay out."""
-    acknowledged = mark.acknowledged if mark is not None else 0
     try:
         folder = DriveFolder(
             slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,

@@ -107,7 +107,7 @@ class SlotKeeper:
         self.mark = owner.marks.get(self.drive_id)
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
-        self._acknowledged = self.mark.acknowledged if self.mark is not None else 0
+        self._acknowledged = owner.marks.acknowledged(self.drive_id)
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = self._retry_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
@@ -118,6 +118,11 @@ class SlotKeeper:
     def fault(self) -> FaultKind | None:
         """Why the drive is out; None: it is in service, or merely missing."""
         return self.mark.kind if self.mark is not None else None
+
+    @property
+    def acknowledged(self) -> int:
+        """The commit number that the drive had reached when it last left service, or before the node's start."""
+        return self._acknowledged
 
     async def run(self) -> None:
         """Run until cancelled. Raises ConfigError, but only before `known` is set."""

@@ -32,6 +32,7 @@ from cluster.runtime import Runtime
 _T = TypeVar("_T")
 _SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
 OPEN_SECONDS = 10.0  # a start does not wait longer for a drive
+_WATERMARK_SECONDS = 30.0
 _SEARCH_SECONDS = 2.0  # between two searches for a missing folder
 
 
@@ -85,6 +86,20 @@ class DriveSlots:
     async def wait_changed(self) -> None:
         """Wait until a drive enters or leaves service, or is out for another reason."""
         await self._changed.wait()
+
+    async def store_watermarks(self) -> None:
+        """Note in the state directory how far each drive has come, so that the next start detects an older copy."""
+        commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
+        for drive in self.drives:
+            if isinstance(drive, LocalDrive) and drive.drive_id in commits:
+                commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
+        await self.marks.put_watermarks(commits, self.runtime.emit)
+
+    async def keep_watermarks(self) -> None:
+        """Store the watermarks periodically, in case the node is killed. Runs until cancelled."""
+        while True:
+            await trio.sleep(_WATERMARK_SECONDS)
+            await self.store_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[Path]:
         """The folders of the drives that are open, and so are certainly this node's."""
@@ -249,5 +264,7 @@ async def open_slots(
             if not known.is_set():
                 slots.start_without(slot)
                 known.set()
+        nursery.start_soon(slots.keep_watermarks)
         yield slots
+        await slots.store_watermarks()
         nursery.cancel_scope.cancel()

@@ -24,6 +24,7 @@ from cluster.drives.local.start_plan import format_drives, mark_formed, plan_dri
 from cluster.errors import ConfigError
 from cluster.ids import BucketId, DriveId
 from cluster.register.messages import Failed, Fence
+from tests.contracts.benches import ask
 from tests.objects.local_store import ThreadRuntime
 
 SETTINGS = DriveSettings(
@@ -279,3 +280,17 @@ async def test_a_drive_whose_index_was_deleted_does_not_vote_with_an_empty_one(m
         async with machine.open() as slots:
             await until(slots, "active", "faulty", "active")
             assert slots.find_damaged() == [slots.drives[1].drive_id]
+
+
+async def test_a_snapshot_that_is_put_back_while_the_node_is_stopped_does_not_vote(machine):
+    async with machine.open():
+        pass
+    shutil.copytree(machine.folder(1), machine.root / "snapshot")
+    async with machine.open() as slots:
+        fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
+        assert not isinstance(await ask(slots.drives[1], fence), Failed)
+    shutil.rmtree(machine.folder(1))
+    (machine.root / "snapshot").rename(machine.folder(1))
+    async with machine.open() as slots:
+        await until(slots, "active", "faulty", "active")
+        assert "commits were forgotten" in slots.drives[1].reason
