@@ -198,8 +198,8 @@ async def test_a_hung_disk_delays_one_read_and_is_avoided_by_the_next(
                 for _ in range(5):
                     assert await read_all(cached.local.store, cached.bucket, b"key") == data
             running = cached.drives[1].inner._threads.running
-            await until(lambda: running.count == 1)  # chores come and go
-            assert running.oldest(0.0)[1] == "a read of a file"
+            # Chores come and go, and may be older than the read.
+            await until(lambda: running.count == 1 and running.oldest(0.0)[1] == "a read of a file")
             assert len(opened) == 1
         finally:
             let_go.set()
