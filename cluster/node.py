@@ -37,7 +37,7 @@ from cluster.joining.optional import enter_if_wanted, open_member_if_reachable
 from cluster.joining.own_entry import keep_own_entry
 from cluster.joining.uses import add_uses
 from cluster.key_shares import KeyShares
-from cluster.layout.document import EXCLUDED, REMOVED, Layout, NodeEntry as LayoutNode
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.node_drives import NodeDrives
 from cluster.objects.settings import AckPolicy, ObjectSettings
@@ -125,8 +125,20 @@ class Node:
 
     @property
     def is_removed(self) -> bool:
-        """Whether `storectl node remove` has ended this node's membership."""
-        return all(entry.node != self.plan.node for entry in self.layout.nodes)
+        """Whether `storectl node remove` has ended this node's membership.
+
+        A node that missed the layout without it is never sent that layout. It can only tell from its peers: none of them
+        talks to it, and most refuse it as a stranger. A minority that does so may merely have an outdated layout.
+        """
+        if all(entry.node != self.plan.node for entry in self.layout.nodes):
+            return True
+        peers = self.core.peers.known()
+        if not any(NOT_A_MEMBER in peer.reason for peer in peers):
+            return False
+        workers = self.core.maintenance.workers
+        others = [peer for peer in peers if peer.peer not in workers]
+        refusals = sum(NOT_A_MEMBER in peer.reason for peer in others)
+        return 2 * refusals > len(others) and not any(peer.is_up for peer in others)
 
     def looks_after(self, number: int) -> bool:
         """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""

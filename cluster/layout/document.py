@@ -37,6 +37,9 @@ SYSTEM_SIZES = (1, 3, 5, 7)
 # Instead of a set's id: the registers of the cluster itself. As `system_set`: `system` names the drives that hold them.
 SYSTEM = -1
 _SET_ID = attrgetter("set_id")
+NOT_A_MEMBER = (
+    "is not in the layout"  # ends the refusal of a caller that the called node does not know
+)
 REMOVED = (
     "the node was removed from the cluster (`storectl node remove`). Stop it. It can only join again as a new node, "
     "with empty drives and a new state directory"

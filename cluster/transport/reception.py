@@ -9,6 +9,7 @@ import trio
 from trio.abc import Stream
 
 from cluster.ids import NodeId
+from cluster.layout.document import NOT_A_MEMBER
 from cluster.supervision import Background
 from cluster.transport.base import PeerDownError
 from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
@@ -185,11 +186,7 @@ class Reception:
             raise GreetingError(f"this is node {me.node}")
         if not self._is_member(caller.node):
             why = self._why_refused(caller.node)
-            raise GreetingError(
-                why
-                or f"node {caller.node} is not in the layout. If `storectl node remove` has removed it, it needs no "
-                "recovery: stop it, or empty its drives and its state directory and let it join as a new node"
-            )
+            raise GreetingError(why or f"node {caller.node} {NOT_A_MEMBER}")
 
 
 def join_address(host: str, port: int) -> str:

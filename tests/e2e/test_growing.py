@@ -143,8 +143,11 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         assert refused(second, "node", "remove", names[guest])[0] == exits.USAGE  # nobody confirms
         said(second, "node", "remove", names[guest], "--yes")
         assert [row["node"] for row in said(first, "node", "list")] == [own, other]
-        wait_for(lambda: not is_ready(third))
-        assert third.status()["warnings"] == [REMOVED]
+        wait_for(lambda: third.status()["warnings"] == [REMOVED])
+        assert not is_ready(third)
+        third.kill()
+        third.start()  # its drives may have a layout that still names it
+        wait_for(lambda: third.status()["warnings"] == [REMOVED])
         assert is_ready(first)
 
         second.kill()
