@@ -27,7 +27,7 @@ def test_the_loss_of_a_machine_is_the_loss_of_its_nodes():
 def test_a_drive_of_a_crowded_machine_is_refused_whatever_its_node():
     layout = on_machines(make_layout(6, 1, 4, 2), "a", "a", "b", "b", "c", "c")
     assert replace_drive(layout, PositionRef(0, 0), drive_ref(2, 7))
-    with pytest.raises(CrowdedNodeError, match="3 drives on machine b"):
+    with pytest.raises(CrowdedNodeError, match="3 drives on the machine of node 3"):
         replace_drive(layout, PositionRef(0, 0), drive_ref(3, 7))
 
 

@@ -54,7 +54,7 @@ async def test_drives_that_all_hang_return_when_their_calls_do(machine):
         for drive in slots.by_id:
             slots.pretend(drive, PretendedFault.HANG)
         await until(slots, "hung", "hung", "hung")
-        assert "returns by itself" in slots.drives[0].reason
+        await until_true(lambda: all("returns by itself" in one.reason for one in slots.drives))
         slots.is_needed = lambda _: True  # on a busy machine they may time out once more
         for drive in slots.by_id:
             slots.pretend(drive, PretendedFault.NONE)
