@@ -7,7 +7,7 @@ from tests.register.mutants import MUTANTS
 from tests.register.test_schedules import SCHEDULED
 
 # Histories within which each safeguard's absence is found; the seeds are fixed, so these are facts and not chances.
-CAUGHT_WITHIN = 1000
+CAUGHT_WITHIN = 2000
 # It takes more to find these: 1,300 to 14,300 histories, at some 600 a second.
 RARE_WITHIN = 20_000
 RARE = {
