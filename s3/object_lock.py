@@ -56,7 +56,7 @@ def may_remove(lock: Lock, now: float, *, may_bypass: bool) -> bool:
     return not lock.is_retained(now) or (lock.mode == GOVERNANCE and may_bypass)
 
 
-def may_change(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> bool:
+def may_change_lock(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> bool:
     """Whether a retention may be replaced now: it must not end early. `may_bypass`: as in `may_remove`."""
     is_weaker = new.until_ms < old.until_ms or (old.mode == COMPLIANCE and new.mode != COMPLIANCE)
     is_changed = new.mode != old.mode

@@ -13,7 +13,7 @@ from xml.sax.saxutils import unescape
 
 import attrs
 
-from cli.chaos.messages import Reply, Request
+from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import Records, body_of
 from cluster.secrets import KeyPair
 from s3.messages import Headers, RequestHead
@@ -37,10 +37,10 @@ class ClientConnection:
 
     def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
         """Status and body of an answer. Raises OSError, HTTPException."""
-        reply = self.send(Request(method, path, query, body))
+        reply = self.send(HttpRequest(method, path, query, body))
         return reply.status, reply.body
 
-    def send(self, request: Request) -> Reply:
+    def send(self, request: HttpRequest) -> HttpReply:
         """Sign a request and send it once. Raises OSError, HTTPException."""
         method, path, query, body, headers = request
         headers = {"host": self.host, **headers}
@@ -58,7 +58,7 @@ class ClientConnection:
             self._connection.request(method, target, body=body, headers=headers)
             answer = self._connection.getresponse()
             received = {name.lower(): value for name, value in answer.getheaders()}
-            return Reply(answer.status, answer.read(), received)
+            return HttpReply(answer.status, answer.read(), received)
         except (OSError, http.client.HTTPException):
             self._connection.close()
             raise

@@ -5,7 +5,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 
-class Request(NamedTuple):
+class HttpRequest(NamedTuple):
     """`path` is not percent-encoded yet; `query` is. The names of the headers are in lower case."""
 
     method: str
@@ -15,7 +15,7 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = MappingProxyType({})
 
 
-class Reply(NamedTuple):
+class HttpReply(NamedTuple):
     """Status 0 means that no complete response arrived. The names of the headers are in lower case."""
 
     status: int = 0

@@ -45,7 +45,7 @@ class Hello(msgspec.Struct, frozen=True):
         )
 
 
-class Answer(msgspec.Struct, frozen=True):
+class HelloAnswer(msgspec.Struct, frozen=True):
     """The called node's first message."""
 
     wall_ms: int
@@ -67,11 +67,11 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
     return Hello(PeerName(ClusterId(cluster), NodeId(caller)), NodeId(called), _TRAFFICS[traffic])
 
 
-async def say_hello(stream: Stream, hello: Hello) -> Answer:
+async def say_hello(stream: Stream, hello: Hello) -> HelloAnswer:
     """Sends the Hello, and receives the answer."""
     await stream.send_all(hello.pack())
     wall_ms, length = _ANSWER.unpack(await receive_exactly(stream, _ANSWER.size))
-    return Answer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
+    return HelloAnswer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
 
 
 async def hear_hello(stream: ReceiveStream) -> Hello:

@@ -15,7 +15,7 @@ from s3.object_lock import (
     Lock,
     date_text,
     defaults_xml,
-    may_change,
+    may_change_lock,
     may_remove,
     parse_defaults,
     parse_legal_hold,
@@ -142,9 +142,9 @@ async def put_retention(context: Context, request: S3Request) -> Response:
 
     def change(lock: Lock) -> Lock:
         new = Lock(mode, until_ms, lock.hold)
-        if not may_change(lock, new, context.now(), may_bypass=bypass):
+        if not may_change_lock(lock, new, context.now(), may_bypass=bypass):
             raise protected()
-        if not may_change(lock, new, _EARLIEST, may_bypass=bypass):
+        if not may_change_lock(lock, new, _EARLIEST, may_bypass=bypass):
             _require_trusted_clock(context)
         return new
 

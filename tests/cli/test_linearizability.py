@@ -7,7 +7,7 @@ import attrs
 import pytest
 
 from cli.chaos.versions.checker import find_violation
-from cli.chaos.versions.model import MARKER, Listing, Outcome, Put, Read, Remove, Update
+from cli.chaos.versions.model import MARKER, ListedVersions, Outcome, Put, Read, Remove, Update
 from cluster.objects.model import Versioning
 from s3.versions import NULL
 
@@ -36,7 +36,7 @@ def read(start, asked, found=None, **fields):
 
 
 def listed(start, *entries, **more):
-    return op(Listing, start, entries=entries, **more)
+    return op(ListedVersions, start, entries=entries, **more)
 
 
 A, B, C = ("1", "a"), ("2", "b"), ("3", "c")
@@ -155,7 +155,7 @@ def random_history(rng: Random):
             Remove(version_id=name, bypass=bypass, **times),
             Update(attribute=attribute, value=value, version_ids=(name,), is_current=bypass, **times),
             Read(version_id=name, found=found and (name, {attribute: getattr(found, attribute)}), **times),
-            Listing(entries=[version[:2] for version in state], **times),
+            ListedVersions(entries=[version[:2] for version in state], **times),
         ]  # fmt: skip
         chosen = rng.choice(choices[:2] if not learned else choices)
         for outcome in (Outcome.OK, Outcome.REFUSED):
@@ -165,7 +165,9 @@ def random_history(rng: Random):
         else:
             continue
         may_be_lost = sum(not one.is_definite for one in history) < 3  # keeps `explains` fast
-        is_lost = may_be_lost and not isinstance(chosen, Read | Listing) and rng.random() < 0.3
+        is_lost = (
+            may_be_lost and not isinstance(chosen, Read | ListedVersions) and rng.random() < 0.3
+        )
         state = state if is_lost and rng.random() < 0.5 else after
         if is_lost:
             chosen.outcome = Outcome.UNKNOWN

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from s3.object_lock import Lock, may_change, may_remove
+from s3.object_lock import Lock, may_change_lock, may_remove
 from s3.policies.language import grants_of
 from tests.s3.buckets.test_lifecycle import OLD, document, expirer, rule
 from tests.s3.client import Client, md5_header
@@ -217,4 +217,4 @@ def test_who_may_remove_what(lock, removes, removes_with_bypass):
 )  # fmt: skip
 def test_who_may_change_a_retention(old, new, changes, changes_with_bypass):
     for bypass, allowed in ((False, changes), (True, changes_with_bypass)):
-        assert may_change(old, new, NOW, may_bypass=bypass) is allowed
+        assert may_change_lock(old, new, NOW, may_bypass=bypass) is allowed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli.chaos.versions.model import Listing, Outcome, Put, Read, Remove
+from cli.chaos.versions.model import ListedVersions, Outcome, Put, Read, Remove
 from cluster.objects import attributes, multipart, spilled, spilled_listing
 from cluster.register import spill
 from s3.ops import acl, copying, delete_many, object_lock, tagging
@@ -63,7 +63,7 @@ def test_every_kind_of_operation_succeeds():
         operations = [op for key in world.clients.workload.keys for op in key.operations]
         return {(getattr(op, "attribute", type(op)), op.outcome) for op in operations}
 
-    kinds = (Put, Remove, Read, Listing, "tags", "acl", "retention", "hold")
+    kinds = (Put, Remove, Read, ListedVersions, "tags", "acl", "retention", "hold")
     wanted = {
         *((kind, Outcome.OK) for kind in kinds),
         (Remove, Outcome.REFUSED),

@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 
 from cli.chaos.versions.checker import find_violation
-from cli.chaos.versions.model import MARKER, Operation, Put
+from cli.chaos.versions.model import MARKER, KeyOperation, Put
 from cluster.objects.model import Version, Versioning
 from s3.versions import NULL, version_text
 from tests.sim.checkers import ViolationError
@@ -26,7 +26,7 @@ class ModeChange:
     acknowledged: float = math.inf
 
 
-def modes_of(op: Operation, changes: Sequence[ModeChange]) -> frozenset[Versioning]:
+def modes_of(op: KeyOperation, changes: Sequence[ModeChange]) -> frozenset[Versioning]:
     """The modes that a write may follow: none that a later change had ended before the write began.
 
     A write whose outcome is unknown follows the bucket for as long as it may still take effect.
@@ -68,7 +68,7 @@ class Observations:
 
 
 def check_versions(
-    history: Mapping[bytes, Sequence[Operation]], changes: Sequence[ModeChange]
+    history: Mapping[bytes, Sequence[KeyOperation]], changes: Sequence[ModeChange]
 ) -> None:
     """Raises ViolationError with the history of the first key that no order explains."""
     for key, operations in history.items():

@@ -9,7 +9,7 @@ from functools import partial
 
 import trio
 
-from cli.chaos.messages import Reply
+from cli.chaos.messages import HttpReply
 from cli.chaos.versions.client import CREATE_BUCKET
 from cli.chaos.versions.workload import Workload
 from cluster.errors import ClusterError
@@ -36,11 +36,11 @@ async def send(store, request):
         answer = await Client(store)(method, path, query, body=body, headers=headers)
     except S3Error as error:
         told = {name.decode().lower(): value.decode() for name, value in error.headers}
-        return Reply(error.status, f"{error.code}: {error.message}".encode(), told)
+        return HttpReply(error.status, f"{error.code}: {error.message}".encode(), told)
     except ClusterError:
-        return Reply()  # the body was broken off
+        return HttpReply()  # the body was broken off
     length = len(answer.body) if answer.length is None else answer.length
-    return Reply(answer.status, answer.body, {"content-length": str(length), **answer.headers})
+    return HttpReply(answer.status, answer.body, {"content-length": str(length), **answer.headers})
 
 
 async def send_until_answered(store, request):
@@ -60,7 +60,7 @@ class RequestClients:
 
     async def turn(self, store, name):
         async def impatient(request):
-            reply = Reply()
+            reply = HttpReply()
             with trio.move_on_after(self.rng.choice(PATIENCE)):
                 reply = await send(store, request)
             self.trace.say(name, request.method, request.query, reply.status)

@@ -11,7 +11,7 @@ from itertools import count
 
 import trio
 
-from cli.chaos.versions.model import MARKER, Listing, Outcome, Put, Read, Remove, Update
+from cli.chaos.versions.model import MARKER, ListedVersions, Outcome, Put, Read, Remove, Update
 from cluster.errors import (
     ClusterError,
     DeleteMarkerError,
@@ -142,7 +142,7 @@ class VersionClients:
             case "get" | "get-version":
                 return Read(start=start, version_id=None if kind == "get" else version_id)
             case _:
-                return Listing(start=start)
+                return ListedVersions(start=start)
 
     async def carry_out(self, kind, store, bucket, key, op):
         match op:
@@ -167,7 +167,7 @@ class VersionClients:
                 op.version_ids = (version_text(done.version_id),)
             case Read():
                 op.found = await self.look(store, bucket, key, op.version_id)
-            case Listing():
+            case ListedVersions():
                 op.entries = await self.listed(store, bucket, key)
 
     def note(self, key, value, version):
@@ -256,7 +256,7 @@ class VersionClients:
         bucket = await persist(lambda: store.get_bucket("sim"))
         for key in KEYS:
             listing = await self.record(
-                key, Listing, "entries", partial(self.listed, store, bucket, key)
+                key, ListedVersions, "entries", partial(self.listed, store, bucket, key)
             )
             for name, _ in listing.entries:
                 look = partial(self.look, store, bucket, key, name)

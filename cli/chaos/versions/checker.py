@@ -21,8 +21,8 @@ from itertools import pairwise
 import attrs
 
 from cli.chaos.versions.model import (
-    Listing,
-    Operation,
+    KeyOperation,
+    ListedVersions,
     Outcome,
     Put,
     Read,
@@ -35,7 +35,7 @@ from s3.versions import NULL
 MAX_STATES = 200_000  # of one search: about a minute, and some hundred MB
 
 
-def find_violation(history: Iterable[Operation], max_states: int = MAX_STATES) -> str | None:
+def find_violation(history: Iterable[KeyOperation], max_states: int = MAX_STATES) -> str | None:
     """Describe why no order of the operations explains what the clients were told; None: some order does.
 
     The key must have been empty before, and clients may delete only ids that a response has shown. The history must
@@ -60,7 +60,7 @@ def find_violation(history: Iterable[Operation], max_states: int = MAX_STATES) -
     return f"no order explains {search.operations[furthest]}"
 
 
-def _prepare(history: Sequence[Operation]) -> list[Operation]:
+def _prepare(history: Sequence[KeyOperation]) -> list[KeyOperation]:
     """Leave out the operations that cannot matter, and tell writes of unknown outcome which versions they may have hit."""
     seen: dict[tuple[str, Hashable], dict[str, None]] = defaultdict(dict)  # ordered sets of ids
     has_content: dict[str, bool] = defaultdict(bool)  # whether any response showed it
@@ -71,9 +71,11 @@ def _prepare(history: Sequence[Operation]) -> list[Operation]:
                 seen[field][version_id] = None
     claimed = {NULL, *(name for op in history if isinstance(op, Put) for name in op.version_ids)}
     unidentified = [name for name, is_shown in has_content.items() if not is_shown]
-    prepared: list[Operation] = []
+    prepared: list[KeyOperation] = []
     for op in history:
-        if op.outcome is Outcome.FAILED or (isinstance(op, Read | Listing) and not op.is_definite):
+        if op.outcome is Outcome.FAILED or (
+            isinstance(op, Read | ListedVersions) and not op.is_definite
+        ):
             continue
         if isinstance(op, Put) and not op.version_ids:
             unclaimed = [
@@ -92,7 +94,7 @@ def _prepare(history: Sequence[Operation]) -> list[Operation]:
 class _Search:
     """The steps of a search. `done` is a bitmap of the operations that are placed, which are ordered by their ends."""
 
-    def __init__(self, operations: Sequence[Operation]) -> None:
+    def __init__(self, operations: Sequence[KeyOperation]) -> None:
         self.operations = sorted(operations, key=lambda op: (_deadline(op), op.start))
         self._definite = (1 << sum(op.is_definite for op in operations)) - 1
         self._open_at = functools.cache(self._find_open)
@@ -100,7 +102,7 @@ class _Search:
         witnesses: dict[str, int] = defaultdict(int)
         self._reads = self._conditional = 0
         for at, op in enumerate(self.operations):
-            if isinstance(op, Read | Listing) or op.outcome is Outcome.REFUSED:
+            if isinstance(op, Read | ListedVersions) or op.outcome is Outcome.REFUSED:
                 self._reads |= 1 << at
             if isinstance(op, Put) and op.if_absent:
                 self._conditional |= 1 << at
@@ -167,17 +169,17 @@ class _Search:
         return [at for at in range(first, len(operations)) if operations[at].start <= end]
 
 
-def _older_neighbours(operations: Iterable[Operation]) -> Mapping[str, set[str]]:
+def _older_neighbours(operations: Iterable[KeyOperation]) -> Mapping[str, set[str]]:
     """For each named version, the named versions that some listing shows right below it."""
     older: dict[str, set[str]] = defaultdict(set)
     for op in operations:
-        if isinstance(op, Listing):
+        if isinstance(op, ListedVersions):
             for newer, below in pairwise(name for name, _ in op.entries if name != NULL):
                 older[newer].add(below)
     return older
 
 
-def _deadline(operation: Operation) -> float:
+def _deadline(operation: KeyOperation) -> float:
     return operation.end if operation.is_definite else math.inf
 
 

@@ -12,14 +12,14 @@ from typing import Any, Literal, TypeAlias, TypeVar
 
 import trio
 
-from cli.chaos.messages import Reply, Request
+from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import body_of
 from cli.chaos.versions import documents
 from cli.chaos.versions.model import (
     MARKER,
     Attribute,
-    Listing,
-    Operation,
+    KeyOperation,
+    ListedVersions,
     Outcome,
     Put,
     Read,
@@ -28,12 +28,14 @@ from cli.chaos.versions.model import (
 )
 from s3.xml import document, element, parse_xml
 
-BUCKET = "chaos-versions"
-CREATE_BUCKET = Request("PUT", f"/{BUCKET}", headers={"x-amz-bucket-object-lock-enabled": "true"})
-Send: TypeAlias = Callable[[Request], Awaitable[Reply]]
+VERSIONS_BUCKET = "chaos-versions"
+CREATE_BUCKET = HttpRequest(
+    "PUT", f"/{VERSIONS_BUCKET}", headers={"x-amz-bucket-object-lock-enabled": "true"}
+)
+Send: TypeAlias = Callable[[HttpRequest], Awaitable[HttpReply]]
 Rival: TypeAlias = Literal["complete", "abort"]
 _VERSION_ID = "x-amz-version-id"
-_O = TypeVar("_O", bound=Operation)
+_O = TypeVar("_O", bound=KeyOperation)
 
 
 class KeyHistory:
@@ -41,7 +43,7 @@ class KeyHistory:
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.operations: list[Operation] = []
+        self.operations: list[KeyOperation] = []
         self.anomalies: list[str] = []  # responses that are wrong in any order
         self.known: dict[str, Hashable] = {}  # content by id of the versions that probably exist
         self._ticks = count()  # the clients are tasks of one thread, so a counter orders all events
@@ -59,23 +61,23 @@ class KeyClient:
     """One client of a key in BUCKET. A version id of None names the current version."""
 
     def __init__(self, key: KeyHistory, send: Send) -> None:
-        self._key, self._send, self._path = key, send, f"/{BUCKET}/{key.name}"
+        self._key, self._send, self._path = key, send, f"/{VERSIONS_BUCKET}/{key.name}"
 
     # -- new versions
 
     async def put(self, size: int) -> None:
         """PutObject."""
-        await self._create(size, Request("PUT", self._path, body=self._key.body(size)))
+        await self._create(size, HttpRequest("PUT", self._path, body=self._key.body(size)))
 
     async def insert_marker(self) -> None:
         """DeleteObject without a version id."""
-        await self._create(MARKER, Request("DELETE", self._path))
+        await self._create(MARKER, HttpRequest("DELETE", self._path))
 
     async def copy(self, source: str, size: int) -> None:
         """CopyObject from a version of the same key: a read and a write, which need not happen at the same moment."""
         read = self._begin(Read, version_id=source)
         headers = self._copy_source(source) | {"x-amz-tagging-directive": "REPLACE"}
-        reply = await self._create(size, Request("PUT", self._path, headers=headers))
+        reply = await self._create(size, HttpRequest("PUT", self._path, headers=headers))
         self._end_read(read, reply, dict, "x-amz-copy-source-version-id")
 
     async def upload(self, size: int, source: str | None, rival: Rival | None) -> None:
@@ -83,14 +85,14 @@ class KeyClient:
 
         `rival`: a second request for the upload that races with its completion.
         """
-        opened = await self._send(Request("POST", self._path, "uploads"))
+        opened = await self._send(HttpRequest("POST", self._path, "uploads"))
         if opened.status != 200:
             return
         query = (
             f"uploadId={parse_xml(opened.body, 'InitiateMultipartUploadResult').get('UploadId')}"
         )
         body = self._key.body(size)
-        part = Request("PUT", self._path, f"partNumber=1&{query}", body)
+        part = HttpRequest("PUT", self._path, f"partNumber=1&{query}", body)
         if source is not None:
             part = part._replace(body=b"", headers=self._copy_source(source))
         if (await self._send(part)).status == 200:
@@ -99,12 +101,12 @@ class KeyClient:
 
     async def _complete(self, size: int, query: str, etag: str, rival: Rival | None) -> None:
         part = f"<Part>{element('PartNumber', 1)}{element('ETag', etag)}</Part>"
-        complete = Request("POST", self._path, query, document("CompleteMultipartUpload", part))
+        complete = HttpRequest("POST", self._path, query, document("CompleteMultipartUpload", part))
         put = self._begin(Put, content=size)
-        completions: list[Reply] = []
-        aborts: list[Reply] = []
+        completions: list[HttpReply] = []
+        aborts: list[HttpReply] = []
 
-        async def race(request: Request, replies: list[Reply]) -> None:
+        async def race(request: HttpRequest, replies: list[HttpReply]) -> None:
             replies.append(await self._send(request))
 
         async with trio.open_nursery() as nursery:
@@ -112,7 +114,7 @@ class KeyClient:
             if rival == "complete":
                 nursery.start_soon(race, complete, completions)
             elif rival == "abort":
-                nursery.start_soon(race, Request("DELETE", self._path, query), aborts)
+                nursery.start_soon(race, HttpRequest("DELETE", self._path, query), aborts)
         anomalies, is_aborted = self._key.anomalies, any(r.status == 204 for r in aborts)
         ids = {reply.headers[_VERSION_ID] for reply in completions if reply.status == 200}
         if len(ids) + is_aborted > 1:
@@ -124,13 +126,13 @@ class KeyClient:
         if is_aborted and not ids:
             put.outcome = Outcome.FAILED
 
-    async def _create(self, content: Hashable, request: Request) -> Reply:
+    async def _create(self, content: Hashable, request: HttpRequest) -> HttpReply:
         put = self._begin(Put, content=content)
         reply = await self._send(request)
         self._end_put(put, reply)
         return reply
 
-    def _end_put(self, put: Put, reply: Reply) -> None:
+    def _end_put(self, put: Put, reply: HttpReply) -> None:
         self._end(put, _outcome(reply))
         if put.outcome is Outcome.OK:
             put.version_ids = (reply.headers[_VERSION_ID],)
@@ -144,7 +146,7 @@ class KeyClient:
     async def remove(self, version_id: str, *, bypass: bool) -> Outcome:
         """DeleteObject with a version id."""
         remove = self._begin(Remove, version_id=version_id, bypass=bypass)
-        request = Request("DELETE", self._path, _query(version_id), headers=_bypass(bypass))
+        request = HttpRequest("DELETE", self._path, _query(version_id), headers=_bypass(bypass))
         self._end_remove(remove, _outcome(await self._send(request)))
         return remove.outcome
 
@@ -152,7 +154,9 @@ class KeyClient:
         """DeleteObjects. Each entry is an operation of its own."""
         removes = [self._begin(Remove, version_id=name, bypass=bypass) for name in version_ids]
         body = documents.delete_batch(self._key.name, version_ids)
-        reply = await self._send(_with_body("POST", f"/{BUCKET}", "delete", body, _bypass(bypass)))
+        reply = await self._send(
+            _with_body("POST", f"/{VERSIONS_BUCKET}", "delete", body, _bypass(bypass))
+        )
         outcomes = documents.parse_deleted(reply.body) if reply.status == 200 else {}
         for remove in removes:
             self._end_remove(remove, outcomes.get(remove.version_id, Outcome.UNKNOWN))
@@ -188,7 +192,7 @@ class KeyClient:
     async def get(self, version_id: str | None, method: Literal["GET", "HEAD"]) -> None:
         """GetObject or HeadObject. Both show the lock, too."""
         read = self._begin(Read, version_id=version_id)
-        reply = await self._send(Request(method, self._path, _query(version_id)))
+        reply = await self._send(HttpRequest(method, self._path, _query(version_id)))
 
         def fields() -> Mapping[str, Hashable]:
             size = int(reply.headers["content-length"])
@@ -201,7 +205,7 @@ class KeyClient:
     async def get_attribute(self, version_id: str | None, attribute: Attribute) -> None:
         """GetObjectTagging, GetObjectAcl, GetObjectRetention or GetObjectLegalHold."""
         read = self._begin(Read, version_id=version_id)
-        reply = await self._send(Request("GET", self._path, _query(version_id, attribute)))
+        reply = await self._send(HttpRequest("GET", self._path, _query(version_id, attribute)))
         if b"NoSuchObjectLockConfiguration" in reply.body:
             self._end(
                 read, Outcome.FAILED
@@ -210,13 +214,13 @@ class KeyClient:
             parse = documents.CODECS[attribute].parse
             self._end_read(read, reply, lambda: {attribute: parse(reply.body)})
 
-    async def list(self, limit: int = 1000, after: str | None = None) -> Listing:
+    async def list(self, limit: int = 1000, after: str | None = None) -> ListedVersions:
         """One page of ListObjectVersions."""
-        listing, name = self._begin(Listing, after=after), self._key.name
+        listing, name = self._begin(ListedVersions, after=after), self._key.name
         query = f"versions&prefix={name}&max-keys={limit}"
         if after is not None:
             query += f"&key-marker={name}&version-id-marker={after}"
-        reply = await self._send(Request("GET", f"/{BUCKET}", query))
+        reply = await self._send(HttpRequest("GET", f"/{VERSIONS_BUCKET}", query))
         self._end(listing, Outcome.OK if reply.status == 200 else Outcome.FAILED)
         if listing.outcome is Outcome.OK:
             listing.entries, listing.is_truncated = documents.parse_versions(reply.body)
@@ -224,7 +228,7 @@ class KeyClient:
         return listing
 
     def _end_read(
-        self, read: Read, reply: Reply, fields: Callable[[], Mapping[str, Hashable]],
+        self, read: Read, reply: HttpReply, fields: Callable[[], Mapping[str, Hashable]],
         id_header: str = _VERSION_ID,
     ) -> None:  # fmt: skip
         """Record what a response says about a version. `fields` parses a successful response."""
@@ -247,11 +251,11 @@ class KeyClient:
         self._key.operations.append(operation)
         return operation
 
-    def _end(self, operation: Operation, outcome: Outcome) -> None:
+    def _end(self, operation: KeyOperation, outcome: Outcome) -> None:
         operation.end, operation.outcome = self._key.tick(), outcome
 
 
-def _outcome(reply: Reply) -> Outcome:
+def _outcome(reply: HttpReply) -> Outcome:
     if reply.is_server_error:
         return Outcome.UNKNOWN
     if reply.status < 300:
@@ -268,7 +272,9 @@ def _bypass(is_wanted: bool) -> dict[str, str]:
     return {"x-amz-bypass-governance-retention": "true"} if is_wanted else {}
 
 
-def _with_body(method: str, path: str, query: str, body: bytes, headers: dict[str, str]) -> Request:
+def _with_body(
+    method: str, path: str, query: str, body: bytes, headers: dict[str, str]
+) -> HttpRequest:
     """A request with the Content-MD5 that S3 requires for an XML body."""
     digest = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
-    return Request(method, path, query, body, headers | {"content-md5": digest})
+    return HttpRequest(method, path, query, body, headers | {"content-md5": digest})

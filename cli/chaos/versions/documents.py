@@ -19,7 +19,7 @@ _PUBLIC_GRANTS = {
 ACLS = tuple(_PUBLIC_GRANTS)
 
 
-class Codec(NamedTuple):
+class DocumentCodec(NamedTuple):
     """How an attribute of a version is sent and received."""
 
     subresource: str
@@ -56,15 +56,15 @@ def _seconds(date: str | None) -> int:
     return int(datetime.fromisoformat(date).timestamp()) if date else 0
 
 
-CODECS: Mapping[Attribute, Codec] = {
-    "tags": Codec("tagging", _write_tags, _parse_tags),
-    "acl": Codec("acl", lambda canned: (b"", {"x-amz-acl": canned}), _parse_acl),
-    "retention": Codec(
+CODECS: Mapping[Attribute, DocumentCodec] = {
+    "tags": DocumentCodec("tagging", _write_tags, _parse_tags),
+    "acl": DocumentCodec("acl", lambda canned: (b"", {"x-amz-acl": canned}), _parse_acl),
+    "retention": DocumentCodec(
         "retention",
         _write_retention,
         lambda body: _seconds(parse_xml(body, "Retention").get("RetainUntilDate")),
     ),
-    "hold": Codec(
+    "hold": DocumentCodec(
         "legal-hold",
         lambda is_on: (document("LegalHold", element("Status", "ON" if is_on else "OFF")), {}),
         lambda body: parse_xml(body, "LegalHold").get("Status") == "ON",

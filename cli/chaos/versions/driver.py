@@ -10,7 +10,7 @@ from pathlib import Path
 import trio
 
 from cli.chaos.clients import ClientConnection
-from cli.chaos.messages import Reply, Request
+from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import Wrong
 from cli.chaos.versions.client import CREATE_BUCKET
 from cli.chaos.versions.workload import Workload
@@ -18,7 +18,7 @@ from cli.local_cluster import StartError
 from cluster.register.spill import MOST_VERSIONS
 from cluster.secrets import KeyPair
 
-CLIENTS = 4
+VERSION_CLIENTS = 4
 _LONGEST_PAUSE = 0.1  # seconds between the steps of a client
 _ERROR_PAUSE = 0.5  # seconds after a server error, so that an outage leaves few unknown outcomes
 _TRIES = 20  # of a request that may be repeated
@@ -67,7 +67,7 @@ class VersionClients:
 
         async def all_clients() -> None:
             async with trio.open_nursery() as nursery:
-                for _ in range(CLIENTS):
+                for _ in range(VERSION_CLIENTS):
                     nursery.start_soon(client)
 
         try:
@@ -75,20 +75,20 @@ class VersionClients:
         except Exception as error:  # noqa: BLE001 - `end` raises it
             self._error = error
 
-    async def _send(self, request: Request) -> Reply:
+    async def _send(self, request: HttpRequest) -> HttpReply:
         endpoints = self._rng.sample(self._endpoints, len(self._endpoints))
         reply = await trio.to_thread.run_sync(self._send_once, endpoints, request)
         if reply.is_server_error:
             await trio.sleep(_ERROR_PAUSE)
         return reply
 
-    async def _send_with_retries(self, request: Request) -> Reply:
+    async def _send_with_retries(self, request: HttpRequest) -> HttpReply:
         for _ in range(_TRIES - 1):
             if not (reply := await self._send(request)).is_server_error:
                 return reply
         return await self._send(request)
 
-    def _send_once(self, endpoints: Sequence[str], request: Request) -> Reply:
+    def _send_once(self, endpoints: Sequence[str], request: HttpRequest) -> HttpReply:
         """Send a request to the first node that accepts a connection."""
         for endpoint in endpoints:
             try:
@@ -98,4 +98,4 @@ class VersionClients:
                 continue  # nothing was sent
             except (OSError, http.client.HTTPException):
                 break
-        return Reply()
+        return HttpReply()

@@ -19,7 +19,7 @@ MARKER = "marker"  # the content of a delete marker
 Attribute: TypeAlias = Literal["tags", "acl", "retention", "hold"]
 
 
-class Version(NamedTuple):
+class ModelVersion(NamedTuple):
     """One version. `content` stands for its bytes; `retention` is its end in GOVERNANCE mode, and never passes."""
 
     version_id: str
@@ -30,7 +30,7 @@ class Version(NamedTuple):
     hold: bool = False
 
 
-State: TypeAlias = tuple[Version, ...]
+State: TypeAlias = tuple[ModelVersion, ...]
 Sighting: TypeAlias = tuple[str, Mapping[str, Hashable]]  # a version id, and some of its fields
 
 
@@ -44,7 +44,7 @@ class Outcome(enum.StrEnum):
 
 
 @attrs.define(kw_only=True, eq=False)
-class Operation(ABC):
+class KeyOperation(ABC):
     """`start` and `end` may be in any unit. `end` counts only if the outcome is OK or REFUSED."""
 
     start: float
@@ -66,7 +66,7 @@ class Operation(ABC):
 
 
 @attrs.define(kw_only=True, eq=False)
-class Put(Operation):
+class Put(KeyOperation):
     """PutObject, CopyObject, CompleteMultipartUpload; or, with MARKER as content, DeleteObject without a version id."""
 
     content: Hashable
@@ -77,14 +77,14 @@ class Put(Operation):
     modes: frozenset[Versioning] = frozenset({Versioning.ENABLED})  # that the bucket may have had
 
     def apply(self, state: State) -> Iterator[State]:
-        """See Operation."""
+        """See KeyOperation."""
         is_refused = self.if_absent and bool(state) and state[0].content != MARKER
         if is_refused or self.outcome is Outcome.REFUSED:
             if is_refused and self.outcome is Outcome.REFUSED:
                 yield state
             return
         for version_id in self.version_ids:
-            new = Version(version_id, self.content)
+            new = ModelVersion(version_id, self.content)
             if version_id != NULL:
                 if Versioning.ENABLED in self.modes and _find(state, version_id) is None:
                     yield (new, *state)
@@ -96,13 +96,13 @@ class Put(Operation):
                 yield rest if self.content == MARKER else (new, *rest)
 
     def sightings(self) -> Iterator[Sighting]:
-        """See Operation."""
+        """See KeyOperation."""
         if len(self.version_ids) == 1:
             yield self.version_ids[0], {"content": self.content}
 
 
 @attrs.define(kw_only=True, eq=False)
-class Remove(Operation):
+class Remove(KeyOperation):
     """DeleteObject with a version id, or one entry of DeleteObjects. It succeeds for a missing version, too."""
 
     version_id: str
@@ -110,7 +110,7 @@ class Remove(Operation):
     has_found: bool = False  # the response shows that the version existed
 
     def apply(self, state: State) -> Iterator[State]:
-        """See Operation."""
+        """See KeyOperation."""
         found = _find(state, self.version_id)
         is_locked = found is not None and (found.hold or (found.retention > 0 and not self.bypass))
         if self.outcome is Outcome.REFUSED:
@@ -120,13 +120,13 @@ class Remove(Operation):
             yield _without(state, self.version_id)
 
     def sightings(self) -> Iterator[Sighting]:
-        """See Operation."""
+        """See KeyOperation."""
         if self.has_found or self.outcome is Outcome.REFUSED:
             yield self.version_id, {}
 
 
 @attrs.define(kw_only=True, eq=False)
-class Update(Operation):
+class Update(KeyOperation):
     """Sets the tags, the ACL, the retention or the legal hold of a version. A request that finds none is a Read."""
 
     attribute: Attribute
@@ -138,7 +138,7 @@ class Update(Operation):
     bypass: bool = False  # it may shorten a retention
 
     def apply(self, state: State) -> Iterator[State]:
-        """See Operation."""
+        """See KeyOperation."""
         for at, found in enumerate(state[:1] if self.is_current else state):
             if found.version_id not in self.version_ids or found.content == MARKER:
                 continue
@@ -149,32 +149,32 @@ class Update(Operation):
                 yield (*state[:at], changed, *state[at + 1 :])
 
     def sightings(self) -> Iterator[Sighting]:
-        """See Operation."""
+        """See KeyOperation."""
         return ((version_id, {}) for version_id in self.version_ids)
 
 
 @attrs.define(kw_only=True, eq=False)
-class Read(Operation):
+class Read(KeyOperation):
     """Any request that shows one version, or that it is missing: GET, HEAD, the source of a copy, tags, ACL, lock."""
 
     version_id: str | None  # None: the current version
     found: Sighting | None = None
 
     def apply(self, state: State) -> Iterator[State]:
-        """See Operation."""
+        """See KeyOperation."""
         current = state[0] if state else None
         version = current if self.version_id is None else _find(state, self.version_id)
         if version is None if self.found is None else _matches(version, self.found):
             yield state
 
     def sightings(self) -> Iterator[Sighting]:
-        """See Operation."""
+        """See KeyOperation."""
         if self.found is not None:
             yield self.found
 
 
 @attrs.define(kw_only=True, eq=False)
-class Listing(Operation):
+class ListedVersions(KeyOperation):
     """One page of ListObjectVersions. It must show the versions of the key as they were at one moment."""
 
     entries: Sequence[tuple[str, Hashable]] = ()  # version id and content, newest first
@@ -182,7 +182,7 @@ class Listing(Operation):
     is_truncated: bool = False
 
     def apply(self, state: State) -> Iterator[State]:
-        """See Operation."""
+        """See KeyOperation."""
         versions = [(version.version_id, version.content) for version in state]
         ids = [version.version_id for version in state]
         if self.after is None:
@@ -200,11 +200,11 @@ class Listing(Operation):
             yield state
 
     def sightings(self) -> Iterator[Sighting]:
-        """See Operation."""
+        """See KeyOperation."""
         return ((version_id, {"content": content}) for version_id, content in self.entries)
 
 
-def _find(state: State, version_id: str) -> Version | None:
+def _find(state: State, version_id: str) -> ModelVersion | None:
     return next((version for version in state if version.version_id == version_id), None)
 
 
@@ -212,7 +212,7 @@ def _without(state: State, version_id: str) -> State:
     return tuple(version for version in state if version.version_id != version_id)
 
 
-def _matches(version: Version | None, sighting: Sighting) -> bool:
+def _matches(version: ModelVersion | None, sighting: Sighting) -> bool:
     version_id, fields = sighting
     if version is None or version.version_id != version_id:
         return False

@@ -14,7 +14,7 @@ from cli.chaos.records import Wrong
 from cli.chaos.versions.checker import find_violation
 from cli.chaos.versions.client import KeyClient, KeyHistory, Rival, Send
 from cli.chaos.versions.documents import ACLS
-from cli.chaos.versions.model import Attribute, Operation, Outcome, Put, Update
+from cli.chaos.versions.model import Attribute, KeyOperation, Outcome, Put, Update
 
 _WHILE_GROWING = {
     "put": 26, "marker": 4, "upload": 6, "copy": 6, "remove": 3, "update": 24, "read": 16, "list": 8,
@@ -154,5 +154,5 @@ class Workload:
         return Counter(op.outcome for key in self.keys for op in key.operations)
 
 
-def _is_unknown_write(operation: Operation) -> bool:
+def _is_unknown_write(operation: KeyOperation) -> bool:
     return isinstance(operation, Put | Update) and operation.outcome is Outcome.UNKNOWN
