@@ -90,7 +90,8 @@ def drive_replace(
         for worker, answer in zip(workers, found, strict=True)
         for one in answer["planned"]
     ]
-    # Every worker has a plan for a drive that a spare can replace. That of the drive's own worker counts, if it is here.
+    # Every worker has a plan for a drive that a spare can replace. That of the drive's own worker counts, if it is
+    # here.
     plans.sort(key=lambda plan: plan[1]["is_local"])
     planned = list({one["old"]["drive"]: (worker, one) for worker, one in plans}.values())
     possible = {one["old"]["drive"] for _, one in planned}

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import trio
 
-# A node that waits for other nodes or for the operator counts as started after this time. Otherwise it would hold up the
-# boot of its machine, or systemd would kill it at TimeoutStartSec (90 s by default) while it waits.
+# A node that waits for other nodes or for the operator counts as started after this time. Otherwise it would hold up
+# the boot of its machine, or systemd would kill it at TimeoutStartSec (90 s by default) while it waits.
 _PATIENCE_SECONDS = 60.0
 _POLL_SECONDS_STARTING, _POLL_SECONDS = 0.1, 5.0
 

@@ -62,8 +62,8 @@ def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
 
     The directory is created if it is missing. No file is ever replaced.
 
-    Raises ConfigError if the directory holds another cluster or another master key, SealedError if its master key cannot
-    be read, and OSError.
+    Raises ConfigError if the directory holds another cluster or another master key, SealedError if its master key
+    cannot be read, and OSError.
     """
     record = state.read_record()
     if record is not None and record.cluster != backup.cluster:

@@ -1,8 +1,8 @@
 """Defines ballots, and the hybrid logical clock that draws them (Kulkarni et al., 2014).
 
 The hybrid clock never goes back, merges the clock of every message, and advances at the rate of real time. It is fed by
-the steady clock (`Runtime.steady_ms`), so a step of the wall clock does not affect it. It can be years ahead of the wall
-clock, because a node once started with a wrong date: compare hybrid times only with each other (ADR 22).
+the steady clock (`Runtime.steady_ms`), so a step of the wall clock does not affect it. It can be years ahead of the
+wall clock, because a node once started with a wrong date: compare hybrid times only with each other (ADR 22).
 """
 
 import struct

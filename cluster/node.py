@@ -127,8 +127,8 @@ class Node:
     def is_removed(self) -> bool:
         """Whether `storectl node remove` has ended this node's membership.
 
-        A node that missed the layout without it is never sent that layout. It can only tell from its peers: none of them
-        talks to it, and most refuse it as a stranger. A minority that does so may merely have an outdated layout.
+        A node that missed the layout without it is never sent that layout. It can only tell from its peers: none of
+        them talks to it, and most refuse it as a stranger. A minority that does so may merely have an outdated layout.
         """
         if all(entry.node != self.plan.node for entry in self.layout.nodes):
             return True

@@ -144,8 +144,8 @@ def _check_may_form(
 ) -> None:
     """Raise ConfigError if the drives of the state folder's store are missing, and no new store is wanted.
 
-    A node that listens for peers may be a member of a cluster that is still running. An empty store at its address would
-    tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
+    A node that listens for peers may be a member of a cluster that is still running. An empty store at its address
+    would tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
     """
     record = state.read_record()
     if record is None and (state.is_joining or not state.has_key):

@@ -172,7 +172,7 @@ class ClusterKeys:
             ) from error
 
     async def _find_keys(self) -> list[bytes]:
-        """Finds candidates for the sealing key: in shares on this node's drives, and where another node left it."""
+        """Finds candidates for the master key: in shares on this node's drives, and where another node left it."""
         found = await self._shares.candidates() if self._shares is not None else []
         left, _ = await self._read_handed_on()
         return found if left is None else [*found, left]
@@ -188,13 +188,13 @@ class ClusterKeys:
         return None, unchanged
 
     async def _hand_on_unless_done(self, key: bytes) -> None:
-        """Never replaces a key that can be opened: another node may be replacing the sealing key right now."""
+        """Never replaces a key that can be opened: another node may be replacing the master key right now."""
         left, unchanged = await self._read_handed_on()
         if left is None:
             await self._hand_on(key, unchanged)
 
     async def _hand_on(self, key: bytes, *expect: HeadIs) -> None:
-        """Leaves the sealing key for the other nodes."""
+        """Leaves the master key for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
             pair = KeyPair(access_key=HANDED_ON.decode(), secret_key=key.hex())

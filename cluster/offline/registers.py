@@ -118,7 +118,8 @@ class OfflineRegisters:
     def _was_purged(self, copies: Sequence[_Copy]) -> bool:
         """Whether the row is a leftover on a drive that was rolled back, of a key whose tombstone is gone.
 
-        A read quorum has every acknowledged row, unless its tombstone was purged, which raises the floors of the drives.
+        A read quorum has every acknowledged row, unless its tombstone was purged, which raises the floors of the
+        drives.
         """
         ballot, holders = copies[0][0].ballot, {source.drive for _, source in copies}
         others = [one for one in self._sources if one.drive not in holders and one.is_intact]

@@ -44,8 +44,8 @@ class OfflineShards:
     def read_part(self, owner: RowKey, part: Part) -> Iterator[memoryview]:
         """Yields the bytes of a part. `owner` is the register of its key.
 
-        Raises CorruptError if a stripe has fewer than k intact blocks, or the wrong digest. That may come after the last
-        byte, so the caller must not use any before the end.
+        Raises CorruptError if a stripe has fewer than k intact blocks, or the wrong digest. That may come after the
+        last byte, so the caller must not use any before the end.
         """
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=self._layout.chunk)
         digests = self._read_digests(owner, Piece(part, shape, range(shape.stripes), 0, part.size))

@@ -112,8 +112,8 @@ def set_auto_grow(layout: Layout, *, is_on: bool) -> Layout:
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:
     """Finds a size at which the system set survives the loss of more machines than now; None: there is none.
 
-    `down`: drives that do not answer, and so cannot be chosen. After a forced recovery, any regular system set is better
-    than the forced one, and three drives are better than one, even on one machine.
+    `down`: drives that do not answer, and so cannot be chosen. After a forced recovery, any regular system set is
+    better than the forced one, and three drives are better than one, even on one machine.
     """
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, bool]:

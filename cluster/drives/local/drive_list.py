@@ -86,8 +86,8 @@ def take_in_folder(
 ) -> Plan:
     """Formats a folder as another drive. Returns the node's plan with it as the last slot.
 
-    `others`: the folders of the node's open drives. `damaged`: faulty drives that are given up, and why they are out: the
-    new drive keeps the shards in such a folder, and gets an index of its own. Raises ConfigError.
+    `others`: the folders of the node's open drives. `damaged`: faulty drives that are given up, and why they are out:
+    the new drive keeps the shards in such a folder, and gets an index of its own. Raises ConfigError.
     """
     former = check_new_folder(plan, path, damaged)
     member = NodeDrive(

@@ -4,7 +4,8 @@ The marks are kept in the state directory, because a drive that has failed canno
 node may fail together. A lost mark costs no more safety than a power cut does: every opening reads the write-ahead log
 from the medium, and peers compare the commit number with their watermarks.
 
-The same file has a recent commit number of every drive. It reveals a snapshot that was put back while no peer was running.
+The same file has a recent commit number of every drive. It reveals a snapshot that was put back while no peer was
+running.
 """
 
 import enum
