@@ -104,6 +104,26 @@ def rank_bodies(
     return sorted(bodies, key=lambda body: body.good)
 
 
+@attrs.define
+class RoundPacing:
+    """Decides how long the repair waits between two rounds over its queue. Pure."""
+
+    period_seconds: float
+    _last_idle_seconds: float = 0.0
+
+    def delay_after(self, seconds: float, *, is_idle: bool) -> float:
+        """The delay in seconds after a round of this duration. `is_idle`: it has not shortened the queue.
+
+        A long queue of which nothing can be repaired must not keep the node busy, so the delay grows with the duration
+        of idle rounds. One slow round does not count: it may have waited for a disk that has stalled and works again.
+        """
+        usual = min(seconds, self._last_idle_seconds)
+        self._last_idle_seconds = seconds if is_idle else 0.0
+        if is_idle:
+            return max(self.period_seconds, 10 * usual)
+        return max(0.0, self.period_seconds - seconds)
+
+
 class ShardRepair:
     """Repairs what the drives of one node owe. `run` must be running."""
 
@@ -133,6 +153,7 @@ class ShardRepair:
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
         """Runs until cancelled. A round begins early when the layout changes: a drive may have got a place."""
+        pacing = RoundPacing(self._settings.repair_seconds)
         while True:
             begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
             self._unnamed.clear()
@@ -140,13 +161,8 @@ class ShardRepair:
             await self.repair_all()
             if self._after_round is not None:
                 await self._after_round(self._unnamed)
-            spent, is_idle = (
-                trio.current_time() - begun,
-                before == (self.count.shards, self.count.dropped),
-            )
-            # A long list of which nothing can be repaired now must not keep the node busy.
-            period = self._settings.repair_seconds
-            rest = max(period, 10 * spent) if is_idle else max(0.0, period - spent)
+            is_idle = before == (self.count.shards, self.count.dropped)
+            rest = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
             rest *= 1 + self._runtime.rng.random() / 2
             with trio.move_on_at(shared_deadline(trio.current_time(), rest)):
                 await wait_for_layout()

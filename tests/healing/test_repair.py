@@ -13,7 +13,7 @@ from cluster.drives.drive import DriveError
 from cluster.drives.local.shard_files import list_shards
 from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
 from cluster.healing.clients_first import ACTIVE_SECONDS, REST, ClientsFirst
-from cluster.healing.repair import ShardRepair, rank_bodies
+from cluster.healing.repair import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
 from cluster.ids import DataId, NodeId, RowKey
 from cluster.objects.model import Bucket, PartChoice, Seal
@@ -242,3 +242,18 @@ def test_clients_come_first():
     assert clients_first.rest(0.1, now=2.0) == 0.1 * REST
     assert clients_first.rest(0.1, now=1.9 + ACTIVE_SECONDS) == 0.1 * REST
     assert clients_first.rest(0.1, now=2.0 + ACTIVE_SECONDS) == 0.0
+
+
+@pytest.mark.parametrize(
+    ("rounds", "delay"),
+    [
+        ([(0.5, False)], 1.5),
+        ([(0.01, True), (0.01, True)], 2.0),
+        ([(0.01, True), (20.0, True)], 2.0),  # the disks stalled during the second round
+        ([(20.0, False), (20.0, True)], 2.0),
+        ([(20.0, True), (20.0, True)], 200.0),  # the queue is long, and nothing can be done
+    ],
+)
+def test_only_a_queue_that_stays_expensive_delays_the_next_round(rounds, delay):
+    pacing = RoundPacing(2.0)
+    assert [pacing.delay_after(spent, is_idle=idle) for spent, idle in rounds][-1] == delay
