@@ -138,7 +138,7 @@ async def _choose_new(
         spare = find_known_drive(free, new, me)
         await _refuse_used_drive(node, spare)
         return None, spare
-    why = f"Its node {dead.node_name} can take in a folder: run the command there"
+    why = f"no empty directory was named on its node {dead.node_name}"
     if new or (dead.ref.node == me and dead.status.path != "-"):
         folder = Path(new or dead.status.path)
         for one in free:
@@ -160,8 +160,8 @@ async def _choose_new(
         if one.ref in chosen.values():
             return None, one
     raise ConfigError(
-        f"there is no empty drive for the place of {dead.name}: {why}. Or name an empty folder of this node: `storectl "
-        f"drive replace {dead.ref.drive.hex()[:8]} FOLDER`"
+        f"{dead.name} cannot be replaced, because there is no spare drive and {why}. Mount an empty disk, and run "
+        f"`storectl drive replace {dead.ref.drive.hex()[:8]} FOLDER` on the node that has it"
     )
 
 

@@ -174,7 +174,10 @@ def _identify(
     if first is None:
         name = _find_name(folders[0], paths)
         if name is None:
-            raise ConfigError("none of these drives can be read, and they alone know their node")
+            raise ConfigError(
+                "the state directory does not say which node this is, and no drive can be read to find out: "
+                "mount the drives, and start again"
+            )
         has_peers = _has_other_machines(name, paths)
         first = recover_identity(folders[0].path, name, now_ms, has_peers=has_peers)
     identities = [first]

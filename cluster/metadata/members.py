@@ -55,7 +55,7 @@ class Members:
         if not self.takes_records:
             count = self._bitmap(_CROWDED).bit_count()
             raise StorageFullError(
-                f"{count} of {len(self.drives)} drives hardly have room for records"
+                f"{count} of {len(self.drives)} drives are nearly out of space even for metadata"
             )
 
     def _bitmap(self, states: frozenset[DriveState]) -> int:

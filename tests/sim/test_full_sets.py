@@ -72,11 +72,11 @@ def test_drives_with_hardly_room_for_records_only_forget(sets):
         await crowd(world, 0)
         staged = sum(len(drive.disk.shards) for drives in world.bare for drive in drives)
         for size in (0, SMALL, LARGE):
-            with pytest.raises(StorageFullError, match="hardly have room"):
+            with pytest.raises(StorageFullError, match="nearly out of space"):
                 await store.put(bucket, key(), put_request((1, size), Random(1)))
-        with pytest.raises(StorageFullError, match="hardly have room"):
+        with pytest.raises(StorageFullError, match="nearly out of space"):
             await store.create_upload(bucket, key(), b"")
-        with pytest.raises(StorageFullError, match="hardly have room"):
+        with pytest.raises(StorageFullError, match="nearly out of space"):
             await store.put_part(
                 bucket, uploading, upload, 2, part_request(b"y" * SMALL, Random(1))
             )

@@ -75,9 +75,7 @@ class DriveHealth:
         """Set ACTIVE, READONLY or CROWDED, with advice for the operator, and log a change."""
         reason = ""
         if state is DriveState.CROWDED:
-            reason = (
-                f"{self._root} hardly has room for records: delete objects there, or make it larger"
-            )
+            reason = f"{self._root} is nearly out of space even for metadata: delete objects, or enlarge it"
         elif state in FULL:
             what = "has run out of inodes" if lacks_inodes else "is full"
             reason = f"{self._root} {what}: delete objects or add drives"
