@@ -181,6 +181,11 @@ class Face:
     def cost(self):
         return self._inner.cost
 
+    def forgive(self, bodies):
+        """Never raises, as on a real drive: a task that was already woken runs one more step after the crash."""
+        if not self._died.is_set():
+            self._inner.forgive(bodies)
+
     def submit(self, request, reply):
         if not self._died.is_set():
             self._inner.submit(request, lambda m: None if self._died.is_set() else reply(m))
