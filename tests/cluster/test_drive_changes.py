@@ -182,7 +182,7 @@ async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
         assert await machine.ask("/drive/replace") == {"planned": [], "refused": []}
         machine.pull(3, put_in=False)
         status, why = await machine.refusal(old=str(machine.folder(3)))
-        assert (status, "does not exist" in why, "there is no empty drive" in why) == (
+        assert (status, "does not exist" in why, "there is no spare drive" in why) == (
             400,
             True,
             True,
