@@ -18,6 +18,7 @@ from cli.chaos.versions.model import Outcome
 from cli.local_cluster import start_cluster, stop_cluster
 
 CLIENTS = 4
+_LOADED_SECONDS = 10.0
 _QUIET_SECONDS = 3.0  # before the first fault, and after each
 
 
@@ -79,7 +80,7 @@ class ChaosRun:
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
                     order = order or self._rng.sample(kinds, len(kinds))
-                    verdict.faults.append(self._break(order.pop()))
+                    verdict.faults.append(self._break(order.pop(), version_clients))
                     time.sleep(_QUIET_SECONDS)
                 verdict.seconds = time.monotonic() - begun
             self._say("reading everything once more")
@@ -125,7 +126,7 @@ class ChaosRun:
         finally:
             clients.end()
 
-    def _break(self, kind: str) -> Fault:
+    def _break(self, kind: str, version_clients: VersionClients) -> Fault:
         """Do one fault, end it, and wait until the store is whole."""
         self._felt.reset()
         scenario, drive = SCENARIOS[kind], self._cluster.choose_drive()
@@ -134,7 +135,9 @@ class ChaosRun:
         begun = time.monotonic()
         scenario.inject(self._cluster, drive)
         ended = time.monotonic()
-        whole = self._cluster.wait_whole()
+        # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
+        with version_clients.pausing_after(_LOADED_SECONDS):
+            whole = self._cluster.wait_whole()
         self._say(
             "  whole again after " + (f"{whole - ended:.0f} s" if whole else "no time: it is not")
         )

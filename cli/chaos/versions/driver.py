@@ -1,10 +1,12 @@
 """Runs the workload of versioned keys against real nodes, in a thread beside the faults."""
 
 import http.client
+import math
 import random
 import threading
-from collections.abc import Sequence
-from contextlib import closing
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import trio
@@ -32,6 +34,7 @@ class VersionClients:
         self._rng = random.Random(f"{seed}-versions")  # noqa: S311 - no secret
         self.workload = Workload(self._rng, depth=3 * MOST_VERSIONS)
         self._ending = threading.Event()
+        self._pause_at = math.inf
         self._thread = threading.Thread(target=self._run, name="chaos-versions", daemon=True)
         self._error: BaseException | None = None
 
@@ -41,6 +44,15 @@ class VersionClients:
         if reply.status != 200 and b"BucketAlreadyOwnedByYou" not in reply.body:
             raise StartError(f"cannot create a bucket with object lock: status {reply.status}")
         self._thread.start()
+
+    @contextmanager
+    def pausing_after(self, seconds: float) -> Iterator[None]:
+        """Let the clients pause if the block takes longer than this, until it ends."""
+        self._pause_at = time.monotonic() + seconds
+        try:
+            yield
+        finally:
+            self._pause_at = math.inf
 
     def end(self) -> None:
         """Stop the clients, and wait for their last requests. Raises the error that stopped them early, if any."""
@@ -62,7 +74,8 @@ class VersionClients:
     def _run(self) -> None:
         async def client() -> None:
             while not self._ending.is_set():
-                await self.workload.step(self._send)
+                if time.monotonic() < self._pause_at:
+                    await self.workload.step(self._send)
                 await trio.sleep(self._rng.random() * _LONGEST_PAUSE)
 
         async def all_clients() -> None:
