@@ -14,10 +14,10 @@ PIP := -m pip --quiet --disable-pip-version-check --no-input
 .PHONY: start cluster chaos test quick check fmt lint types sim e2e bench env clients debian-packages lock clean
 
 start: .venv/.runtime
-	@exec $(BIN)/python -m cli.quickstart
+	@exec $(BIN)/python -m cli.demo.quickstart
 
 cluster: .venv/.runtime
-	@exec $(BIN)/python -m cli.quickcluster
+	@exec $(BIN)/python -m cli.demo.quickcluster
 
 MINUTES ?= 5
 chaos: .venv/.runtime

@@ -3,10 +3,10 @@
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from cluster.errors import ConfigError
-from cluster.ids import DEFAULT_ACCOUNT
-from cluster.node import Node
-from cluster.secrets import KeyPair
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.node.running import Node
+from cluster.state.secrets import KeyPair
 from s3.ops.permissions import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from cli import admin_client, exits
+from cli import client as admin_client, exits
 from cli.exits import fail
 
 _STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.access_calls import AdminCall, Arguments, given
-from cluster.errors import ConfigError, NotFoundError
-from cluster.ids import DEFAULT_ACCOUNT
-from cluster.node import Node
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.node.running import Node
 from cluster.objects.ledgers import Quota, Usage
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import attrs
 
 from cli.asking import ask
-from cluster.config import WORKER_PREFIX
+from cluster.state.config import WORKER_PREFIX
 
 
 @attrs.frozen

@@ -7,20 +7,20 @@ from typing import Any
 import msgspec
 
 from cli.access_calls import AdminCall, Arguments
-from cluster.drives.drive import DriveState
-from cluster.drives.local.readmission import readmit_running
-from cluster.errors import ConfigError
-from cluster.known_drives import KnownDrive, known_drives
-from cluster.layout.document import Position
-from cluster.layout.names import name_of
-from cluster.node import Node
-from cluster.replacement import Replacement, plan_replacement, plan_replacements, replace
-from cluster.retirement import (
+from cluster.admin.known_drives import KnownDrive, known_drives
+from cluster.admin.replacement import Replacement, plan_replacement, plan_replacements, replace
+from cluster.admin.retirement import (
     DriveRetirement,
     keep_drive,
     plan_drive_retirement,
     retire_drive,
 )
+from cluster.base.errors import ConfigError
+from cluster.drives.drive import DriveState
+from cluster.drives.slots.readmission import readmit_running
+from cluster.layout.document import Position
+from cluster.layout.names import name_of
+from cluster.node.running import Node
 from cluster.topology.changes import position_at
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from cli import exits
 from cli.exits import fail
-from cluster.errors import ConfigError, UnavailableError
+from cluster.base.errors import ConfigError, UnavailableError
 
 
 @contextmanager

@@ -5,11 +5,11 @@ from functools import partial
 from typing import Any
 
 from cli.access_calls import AdminCall, Arguments
+from cluster.base.errors import ConfigError, NotFoundError
 from cluster.erasure.profile import Profile, parse_profile
-from cluster.errors import ConfigError, NotFoundError
 from cluster.layout.document import ErasureSet, Layout
 from cluster.layout.names import NodeNames, node_names
-from cluster.node import Node
+from cluster.node.running import Node
 from cluster.topology.growth import Growth, set_auto_grow
 from cluster.topology.unused_sets import remove_sets
 

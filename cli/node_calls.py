@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from cli.access_calls import AdminCall, Arguments
-from cluster.admin import describe_nodes
-from cluster.errors import ConfigError
-from cluster.ids import NodeId
-from cluster.joining.tokens import MAX_USES
+from cluster.admin.retirement import keep_node, retire_node
+from cluster.admin.status import describe_nodes
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
 from cluster.layout.names import find_node, name_of
-from cluster.node import Node
-from cluster.retirement import keep_node, retire_node
-from cluster.stop_gate import Obstacle
+from cluster.node.join.tokens import MAX_USES
+from cluster.node.running import Node
+from cluster.node.stop_gate import Obstacle
 from cluster.topology.members import remove_node
 
 if TYPE_CHECKING:
-    from cluster.joining.desk import JoinDesk
+    from cluster.node.join.server import JoinDesk
 
 _MAX_SECONDS = 30 * 86400
 

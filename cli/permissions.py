@@ -15,13 +15,13 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.config import WORKER_PREFIX
+from cluster.base.errors import ConfigError
+from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import make_private
-from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.local.format import COPIES
-from cluster.errors import ConfigError
-from cluster.secrets import describe_exposure, write_private
-from cluster.state_folder import NODE_FILE, SECRET_FILES
+from cluster.state.config import WORKER_PREFIX
+from cluster.state.directory import NODE_FILE, SECRET_FILES
+from cluster.state.secrets import describe_exposure, write_private
 
 # An empty file in the state directory. While its owner cannot read it, the same goes for files on the drives.
 _ROOT_MARKER = "written-by-root"

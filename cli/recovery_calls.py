@@ -7,17 +7,17 @@ from typing import Any
 import trio
 
 from cli.access_calls import AdminCall, Arguments
+from cluster.admin.forced_recovery import finish_recovery, force_recovery, prepare_recovery
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveStatus
-from cluster.errors import ConfigError
-from cluster.forced_recovery import finish_recovery, force_recovery, prepare_recovery
 from cluster.healing.settings import span_of
 from cluster.healing.undecodable import Survey, Undecodable
-from cluster.ids import DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import group_workers, node_names
 from cluster.layout.votes import voters_of
-from cluster.node import Node
-from cluster.recovery_advice import list_remaining_steps
+from cluster.node.recovery_advice import list_remaining_steps
+from cluster.node.running import Node
 from cluster.register.keys import bucket_of, object_key
 from cluster.topology.forced_recovery import ForcedRecovery, QuorumExistsError, resume_gc
 from s3.versions import version_text

@@ -8,13 +8,13 @@ import msgspec
 from msgspec.structs import replace
 
 from cli.access_calls import AdminCall, Arguments
-from cluster.admin import describe_scrub
+from cluster.admin.status import describe_scrub
+from cluster.admin.unreadable import find_unreadable
+from cluster.base.errors import ConfigError
+from cluster.drives.background_switch import UpkeepOrders
 from cluster.drives.drive import DriveStatus
-from cluster.drives.upkeep_switch import UpkeepOrders
-from cluster.errors import ConfigError
 from cluster.layout.names import name_of
-from cluster.node import Node
-from cluster.unreadable import find_unreadable
+from cluster.node.running import Node
 
 _MOST_SPEED = 1e6  # MiB/s
 _SEARCH_SECONDS = 10.0

@@ -6,7 +6,7 @@ import re
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 
-from cluster.clock import MAX_SKEW_MS
+from cluster.base.clock import MAX_SKEW_MS
 from cluster.objects.model import (
     Absent,
     ModifiedAt,

@@ -7,7 +7,7 @@ from functools import partial
 import attrs
 from msgspec.structs import replace
 
-from cluster.errors import CorruptError, DisabledError, NotFoundError
+from cluster.base.errors import CorruptError, DisabledError, NotFoundError
 from cluster.objects.model import (
     Digest,
     Object,

@@ -18,8 +18,9 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import MAX_SKEW_MS
-from cluster.errors import ClusterError, NotFoundError, PreconditionError
+from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
+from cluster.base.supervision import run_together
 from cluster.objects.model import (
     NULL_VERSION,
     AttributesAre,
@@ -31,7 +32,6 @@ from cluster.objects.model import (
     VersionEntry,
     VersionPlace,
 )
-from cluster.supervision import run_together
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     LifecycleRule,

@@ -10,7 +10,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup

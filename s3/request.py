@@ -8,7 +8,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Objects
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error

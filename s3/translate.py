@@ -2,7 +2,7 @@
 
 import msgspec
 
-from cluster.errors import (
+from cluster.base.errors import (
     ClusterError,
     CorruptError,
     DeleteMarkerError,

@@ -69,7 +69,7 @@ def running_store(
     log = folder / "log"
     with log.open("wb") as output:
         process = subprocess.Popen(  # noqa: S603
-            [sys.executable, "-m", "cli.temporary_node", str(folder), listen],
+            [sys.executable, "-m", "cli.serve.temporary_node", str(folder), listen],
             stdin=subprocess.PIPE, stdout=output, stderr=output, env=_environment(), start_new_session=True,
         )  # fmt: skip
     try:

@@ -10,12 +10,12 @@ from typing import Any
 
 import attrs
 
-from cli.admin_client import AdminError, change_at_node, read_from_node
 from cli.chaos import faults
 from cli.chaos.records import Wrong
-from cli.local_cluster import DRIVES, LocalNode, StartError
-from cluster.secrets import KeyPair
-from cluster.state_folder import CREDENTIALS_FILE
+from cli.client import AdminError, change_at_node, read_from_node
+from cli.demo.local_cluster import DRIVES, LocalNode, StartError
+from cluster.state.directory import CREDENTIALS_FILE
+from cluster.state.secrets import KeyPair
 
 NODES = 3
 _WHOLE_SECONDS = 180.0  # until a store that is not whole again counts as broken

@@ -14,13 +14,13 @@ from typing import NamedTuple
 import click
 
 from cli import exits
-from cli.admin_client import AdminError
 from cli.asking import ask, show
 from cli.chaos import faults
+from cli.client import AdminError
 from cli.disks import name_disk, workers_of
 from cli.exits import fail
 from cli.options import JSON, STATE
-from cluster.state_folder import ENDPOINT_FILE
+from cluster.state.directory import ENDPOINT_FILE
 
 _OWN_STORE = click.option(
     "--i-may-lose-data", is_flag=True, help="The store was not made by `storectl chaos`, and is broken all the same."
@@ -65,7 +65,7 @@ def chaos(
     from cli.chaos import report  # noqa: PLC0415 - loads what the node has, too
     from cli.chaos.run import ChaosRun  # noqa: PLC0415
     from cli.chaos.scenarios import SCENARIOS  # noqa: PLC0415
-    from cli.local_cluster import StartError  # noqa: PLC0415
+    from cli.demo.local_cluster import StartError  # noqa: PLC0415
 
     if unknown := [name for name in only if name not in SCENARIOS]:
         fail(f"no fault {unknown[0]!r}: there are {', '.join(SCENARIOS)}", exits.USAGE)

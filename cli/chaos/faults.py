@@ -5,7 +5,7 @@ import random
 import shutil
 from pathlib import Path
 
-from cli.admin_client import change_at_node
+from cli.client import change_at_node
 
 MARK = "made-by-storectl-chaos"  # a file above a store that may be broken without being asked
 _AWAY = ".killed"  # behind the name of a drive's folder that is away

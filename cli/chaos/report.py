@@ -4,7 +4,7 @@ from typing import Any
 
 from cli.chaos.clients import Felt
 from cli.chaos.run import Verdict
-from cli.table import paragraph, table
+from cli.output.table import paragraph, table
 
 
 def describe(verdict: Verdict) -> dict[str, Any]:

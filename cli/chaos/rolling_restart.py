@@ -6,7 +6,7 @@ import time
 
 from cli.chaos.cluster import ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong
-from cli.local_cluster import LocalNode
+from cli.demo.local_cluster import LocalNode
 
 _GATE_SECONDS = 180  # a gate that does not open under load fails the run
 _BALANCER_SECONDS = 2.0  # for the requests that were sent to the node to end

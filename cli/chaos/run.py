@@ -15,7 +15,7 @@ from cli.chaos.records import Wrong
 from cli.chaos.scenarios import SCENARIOS
 from cli.chaos.versions.driver import VersionClients
 from cli.chaos.versions.model import Outcome
-from cli.local_cluster import start_cluster, stop_cluster
+from cli.demo.local_cluster import start_cluster, stop_cluster
 
 CLIENTS = 4
 _LOADED_SECONDS = 10.0

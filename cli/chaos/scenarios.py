@@ -6,12 +6,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
-from cli.admin_client import change_at_node, read_from_node
 from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
 from cli.chaos.full_drive import fill_drive
 from cli.chaos.rolling_restart import restart_all_nodes
-from cli.local_cluster import DRIVES
+from cli.client import change_at_node, read_from_node
+from cli.demo.local_cluster import DRIVES
 
 _CLOCK_ERRORS_MS = (10 * 60_000, 2 * 3_600_000, 400 * 86_400_000)
 Inject = Callable[[ChaosCluster, ChaosDrive], None]

@@ -11,16 +11,16 @@ import attrs
 import click
 
 from cli import exits
-from cli.backup_commands import PASSPHRASE, read_backup
-from cli.escaping import escaped
+from cli.commands.backup import PASSPHRASE, read_backup
 from cli.exits import fail
 from cli.options import JSON, STATE
-from cli.render_drives import size
+from cli.output.drives import size
+from cli.output.escaping import escaped
+from cli.output.table import paragraph
 from cli.salvage.output import MANIFEST_FILE, read_manifest
-from cli.table import paragraph
-from cluster.config import expand_drives
-from cluster.errors import ConfigError
-from cluster.state_folder import StateFolder
+from cluster.base.errors import ConfigError
+from cluster.state.config import expand_drives
+from cluster.state.directory import StateFolder
 
 if TYPE_CHECKING:
     from cli.salvage.run import Summary
@@ -70,8 +70,8 @@ def salvage_command(
 
     Exit status 0: every object was written. 1: some were not, or some may be unknown because too few drives are left.
     """
-    from cli.machine import allow_many_files  # noqa: PLC0415 - slow to load
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
+    from cli.serve.machine import allow_many_files  # noqa: PLC0415 - slow to load
 
     os.umask(0o077)  # the objects are written decrypted
     allow_many_files()

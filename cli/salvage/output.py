@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 
 MANIFEST_FILE = "manifest.jsonl"
 _PARTIAL_FILE = "partial"  # the object that is being written

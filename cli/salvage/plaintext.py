@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from cluster.errors import CorruptError, SealedError
+from cluster.base.errors import CorruptError, SealedError
 from cluster.offline.store import OfflineObject
 from s3.encrypted_objects import find_regions
 from s3.encryption.segments import CUSTOMER, DamagedError, decrypt, list_segments, unwrap

@@ -7,13 +7,13 @@ import attrs
 
 from cli.salvage.output import OutputDirectory, open_output
 from cli.salvage.plaintext import describe_object, read_plaintext
-from cluster.backup import Backup
-from cluster.errors import ConfigError, CorruptError, SealedError
-from cluster.ids import ClusterId
+from cluster.base.errors import ConfigError, CorruptError, SealedError
+from cluster.base.ids import ClusterId
 from cluster.offline.drives import open_offline_drives
 from cluster.offline.keys import find_data_secrets
 from cluster.offline.store import OfflineObject, OfflineStore
-from cluster.state_folder import StateFolder
+from cluster.state.backup import Backup
+from cluster.state.directory import StateFolder
 
 
 @attrs.define(kw_only=True)

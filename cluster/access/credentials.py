@@ -9,11 +9,11 @@ from cluster.access.leases import Kept, KnownKey, KnownRecord, Leases, LeaseSett
 from cluster.access.records import KEYS, ROOT, USERS, AccessKey, Policy, RecordError, User
 from cluster.access.registers import read_record, read_stamp
 from cluster.access.resolve import Holder, Resolved, resolve_key
-from cluster.clock import Ballot
-from cluster.errors import ClusterError, OverloadedError, SealedError, UnavailableError
+from cluster.base.clock import Ballot
+from cluster.base.errors import ClusterError, OverloadedError, SealedError, UnavailableError
+from cluster.base.supervision import Background
 from cluster.metadata.table import Table
-from cluster.secrets import KeyPair, Vault
-from cluster.supervision import Background
+from cluster.state.secrets import KeyPair, Vault
 
 _MAX_ROUNDS = 8  # of reads: key, user, policies, and again what changes meanwhile
 MAX_ANSWERS = 10_000

@@ -14,7 +14,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.access.records import check_name
-from cluster.errors import (
+from cluster.base.errors import (
     ConfigError,
     DisabledError,
     ExistsError,
@@ -23,10 +23,10 @@ from cluster.errors import (
     SealedError,
     UnavailableError,
 )
+from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
-from cluster.runtime import Runtime
-from cluster.secrets import KeyPair, Vault, unseal
+from cluster.state.secrets import KeyPair, Vault, unseal
 
 PLAIN = ""  # the key of objects whose clients name none
 AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # the second is what S3 calls its own key of a KMS
@@ -38,7 +38,7 @@ _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
 class _Secret(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """`sealed`: as cluster.secrets.seal makes it, with the id in place of the access key."""
+    """`sealed`: as cluster.state.secrets.seal makes it, with the id in place of the access key."""
 
     secret_id: bytes
     sealed: bytes

@@ -36,9 +36,8 @@ from cluster.access.records import (
     user_name,
 )
 from cluster.access.registers import list_records, read_record, remove_record, write_record
-from cluster.clock import Ballot
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
-from cluster.errors import (
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
     ConfigError,
     ExistsError,
     NotFoundError,
@@ -46,10 +45,11 @@ from cluster.errors import (
     PreconditionError,
     UnavailableError,
 )
-from cluster.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.runtime import Runtime
+from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.metadata.table import Table
-from cluster.runtime import Runtime
-from cluster.secrets import KeyPair, Vault, draw_key_pair
+from cluster.state.secrets import KeyPair, Vault, draw_key_pair
 
 _MAX_TRIES = 8
 Notify = Callable[[Sequence[bytes]], Awaitable[None]]

@@ -14,13 +14,13 @@ import trio
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory
 from cluster.access.records import ROOT
-from cluster.errors import ClusterError, ConfigError, SealedError, UnavailableError
-from cluster.key_shares import KeyShares
+from cluster.base.errors import ClusterError, ConfigError, SealedError, UnavailableError
+from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
-from cluster.runtime import Runtime
-from cluster.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
-from cluster.state_folder import KEY_BYTES, StateFolder
+from cluster.state.directory import KEY_BYTES, StateFolder
+from cluster.state.key_shares import KeyShares
+from cluster.state.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
 
 HANDED_ON = b"sealing-key"  # for nodes that lack it, sealed with the secret of the members
 

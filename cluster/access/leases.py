@@ -10,8 +10,8 @@ from collections.abc import Iterable
 import attrs
 
 from cluster.access.records import Policy, User
-from cluster.clock import Ballot
-from cluster.secrets import KeyPair
+from cluster.base.clock import Ballot
+from cluster.state.secrets import KeyPair
 
 NEVER = float("-inf")
 

@@ -8,8 +8,8 @@ from typing import TypeVar
 
 import msgspec
 
-from cluster.errors import ClusterError, ConfigError
-from cluster.ids import DEFAULT_ACCOUNT
+from cluster.base.errors import ClusterError, ConfigError
+from cluster.base.ids import DEFAULT_ACCOUNT
 
 _MAGIC = b"SCAC"
 _VERSION = 1
@@ -58,7 +58,7 @@ class User(_Record, frozen=True, tag="user"):
 
 
 class AccessKey(_Record, frozen=True, tag="key"):
-    """An access key of a user. Its secret is sealed with the cluster's key (cluster.secrets)."""
+    """An access key of a user. Its secret is sealed with the cluster's key (cluster.state.secrets)."""
 
     key_id: str
     sealed: bytes

@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 
 from cluster.access.records import R, Record, decode_record, document_name, encode_record
-from cluster.clock import Ballot
-from cluster.ids import RowKey
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.layout.document import SYSTEM
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table

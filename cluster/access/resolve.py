@@ -14,8 +14,8 @@ from cluster.access.records import (
     policy_name,
     user_name,
 )
-from cluster.ids import DEFAULT_ACCOUNT
-from cluster.secrets import KeyPair
+from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.state.secrets import KeyPair
 
 
 @attrs.frozen(kw_only=True, cache_hash=True)

@@ -10,11 +10,11 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
+from cluster.base.ids import DataId, DriveId
+from cluster.base.wire import Uint63
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, DriveId
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.wire import Uint63
 
 Blob: TypeAlias = bytes | bytearray | memoryview
 UNLIMITED = 1 << 60  # bytes

@@ -3,10 +3,10 @@
 from collections.abc import Collection
 from typing import Protocol
 
+from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.reference_checks import ReferenceChecks
-from cluster.ids import DataId
 
 
 class HostedDrive(Drive, Protocol):

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Mapping, Sequence
 
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING, Drive, DriveState, DriveStatus
-from cluster.drives.local.absent_drive import AbsentDrive
-from cluster.drives.local.lost_drive import LostDrive
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import RemoteNode
+from cluster.drives.slots.absent_drive import AbsentDrive
+from cluster.drives.slots.lost_drive import LostDrive
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.errors import UnavailableError
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout
 from cluster.layout.votes import voters_of
 

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
+from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import ANSWERING, Drive, DriveError, DriveState, DriveStatus
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, DriveId
 from cluster.register.remote_bodies import ReferenceCheck
 
 _T = TypeVar("_T")

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from pyeclib.ec_iface import ECDriver, ECDriverError
 
-from cluster.errors import CorruptError
+from cluster.base.errors import CorruptError
 
 CODEC = "isa_l_rs_cauchy/8"
 _HEADER_BYTES = 80

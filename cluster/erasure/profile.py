@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 
 MAX_SHARDS = 20
 

@@ -18,7 +18,7 @@ import crc32c
 import msgspec
 import xxhash
 
-from cluster.ids import ClusterId, DataId, RowKey
+from cluster.base.ids import ClusterId, DataId, RowKey
 
 _MAGIC = b"STCTLSHD"
 FOOTER_MAGIC = b"STCTLEND"

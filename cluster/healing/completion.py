@@ -10,16 +10,16 @@ from functools import partial
 
 import msgspec
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DataId, DriveId, NodeId, data_id_hlc
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.rows.reference_checks import CHECKS_AT_A_TIME
-from cluster.errors import ClusterError
 from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.healing.undecodable import Survey
-from cluster.ids import DataId, DriveId, NodeId, data_id_hlc
 from cluster.layout.document import Layout, Position
 from cluster.layout.quorum import fewest_shards
 from cluster.metadata.table import Table

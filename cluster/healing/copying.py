@@ -7,11 +7,11 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.errors import ClusterError, CorruptError
+from cluster.base.ids import RowKey
 from cluster.drives.drive import Drive
-from cluster.errors import ClusterError, CorruptError
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.ids import RowKey
 from cluster.metadata.queries import ask_each, ask_one
 from cluster.metadata.table import Reading, Table
 from cluster.register.anti_entropy import (

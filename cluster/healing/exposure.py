@@ -6,15 +6,15 @@ the remaining drives have missed records, and what their repair queues hold.
 
 from collections.abc import Collection, Sequence
 
+from cluster.base.errors import CorruptError, StaleBucketError, UnavailableError
+from cluster.base.ids import DataId, DriveId, RowKey, data_id_hlc
 from cluster.drives.drive import ANSWERING, Drive
-from cluster.errors import CorruptError, StaleBucketError, UnavailableError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.lost_data import BEFORE_ALL, read_short_bodies
 from cluster.healing.missing_rows import held_by
 from cluster.healing.references import read_open_parts, read_parts
 from cluster.healing.repair import LackingBody
 from cluster.healing.settings import healing_ref, span_of
-from cluster.ids import DataId, DriveId, RowKey, data_id_hlc
 from cluster.register.anti_entropy import FindLacking, Lacking, ListHints, RowPage
 
 

@@ -14,13 +14,13 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from cluster.clock import floor_at
+from cluster.base.clock import floor_at
+from cluster.base.ids import BucketId
 from cluster.drives.drive import Drive
 from cluster.healing.copying import Copier
 from cluster.healing.settings import is_settled, span_of
-from cluster.ids import BucketId
 from cluster.layout.document import Layout
-from cluster.objects.bucket_records import begin_era
+from cluster.objects.buckets.records import begin_era
 from cluster.register.anti_entropy import BucketFence, DropFences, RaiseFloor, Sync, SyncPage
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
 from cluster.register.messages import Done, Fence, Request

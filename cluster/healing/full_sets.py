@@ -9,13 +9,13 @@ from contextlib import suppress
 
 import trio
 
+from cluster.base.errors import ClusterError
+from cluster.base.ids import NodeId, RowKey
+from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import ANSWERING, FULL, Drive, DriveError, DriveUsage
-from cluster.drives.upkeep_switch import UpkeepSwitch
-from cluster.errors import ClusterError
 from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.ids import NodeId, RowKey
 from cluster.layout.document import ErasureSet, Layout
 from cluster.layout.placement import equally_safe_sets
 from cluster.layout.quorum import durable_shards

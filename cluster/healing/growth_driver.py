@@ -10,18 +10,18 @@ from functools import partial
 
 import trio
 
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.timers import sleep_at_most
 from cluster.drives.drive import VOTING
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.erasure.profile import Profile
-from cluster.errors import ClusterError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import HealingSettings
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.metadata.table import Table
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
 from cluster.register.messages import StaleEpoch
-from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.growth import (
     FreeDrives,

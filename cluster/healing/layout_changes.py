@@ -10,13 +10,13 @@ from contextlib import suppress
 
 import msgspec
 
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.errors import ClusterError
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.healing.sync import SyncProgress, sync
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table

@@ -4,12 +4,12 @@ from collections.abc import Sequence
 
 import msgspec
 
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import ANSWERING, Drive
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.references import read_parts
 from cluster.healing.repair import LackingBody, rank_bodies
 from cluster.healing.settings import healing_ref
-from cluster.ids import DataId, RowKey
 from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDebts
 
 BEFORE_ALL = DataId(bytes(16))

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 import msgspec
 
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.settings import span_of
-from cluster.ids import DriveId, RowKey
 from cluster.register.anti_entropy import (
     DropHints,
     GetBallots,

@@ -9,14 +9,14 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from cluster.errors import NotFoundError, PreconditionError, UnavailableError
+from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
+from cluster.base.ids import BucketId
 from cluster.healing.copying import Copier
 from cluster.healing.fences import read_fences
 from cluster.healing.settings import HealingSettings
-from cluster.ids import BucketId
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
-from cluster.objects.bucket_records import (
+from cluster.objects.buckets.records import (
     begin_era,
     read_bucket,
     read_era,

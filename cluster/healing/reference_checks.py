@@ -17,22 +17,22 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import keep_all_running
+from cluster.base.timers import shared_deadline
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
-from cluster.errors import ClusterError, UnavailableError
 from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.copying import for_each
 from cluster.healing.references import decide_bodies
 from cluster.healing.settings import HealingSettings
-from cluster.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
-from cluster.runtime import Runtime
-from cluster.supervision import keep_all_running
-from cluster.timers import shared_deadline
 
 _PAUSE_SECONDS = 0.1  # between two pages: by then the results of the first are normally durable
 _DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round

@@ -2,17 +2,17 @@
 
 from collections.abc import Collection, Sequence
 
-from cluster.clock import Ballot
-from cluster.errors import StaleBucketError, UnavailableError
+from cluster.base.clock import Ballot
+from cluster.base.errors import StaleBucketError, UnavailableError
+from cluster.base.ids import DataId, RowKey, data_id_hlc
+from cluster.base.wire import MAX_HLC
 from cluster.healing.settings import healing_ref
-from cluster.ids import DataId, RowKey, data_id_hlc
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.age_rule import Limits
 from cluster.register.keys import bucket_of, part_row, spills_from
 from cluster.register.records import KeyState, Part, Register, decode_parts
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, decide_body
-from cluster.wire import MAX_HLC
 
 _MAX_NUMBER = 10_000  # of a part
 _SPILLS_AT_A_TIME = 64

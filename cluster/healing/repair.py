@@ -16,15 +16,17 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.errors import ClusterError, StaleBucketError
+from cluster.base.ids import DataId, NodeId, RowKey
+from cluster.base.runtime import Runtime
+from cluster.base.timers import shared_deadline
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
-from cluster.errors import ClusterError, StaleBucketError
 from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.settings import HealingSettings, healing_ref
 from cluster.healing.turns import Turns
-from cluster.ids import DataId, NodeId, RowKey
 from cluster.layout.document import ErasureSet, Layout
 from cluster.objects.rebuild import Rebuilder
 from cluster.objects.settings import SMALL_WORK
@@ -39,8 +41,6 @@ from cluster.register.anti_entropy import (
 )
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
-from cluster.runtime import Runtime
-from cluster.timers import shared_deadline
 
 _BEFORE_ALL = DataId(bytes(16))
 _LOST_KEPT = 1000  # bodies beyond repair whose names are remembered

@@ -11,10 +11,14 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId, RowKey
+from cluster.base.supervision import keep_all_running
+from cluster.base.timers import shared_deadline
 from cluster.drives.drive import VOTING, Drive
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.errors import ClusterError
+from cluster.healing.anti_entropy_scan import RowWalk
 from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.copying import Copier, for_each
 from cluster.healing.fences import (
@@ -28,16 +32,12 @@ from cluster.healing.fences import (
 from cluster.healing.growth_driver import GrowthDriver
 from cluster.healing.layout_changes import LayoutDriver
 from cluster.healing.missing_rows import deliver_hints, fill_missing_rows
-from cluster.healing.row_walk import RowWalk
 from cluster.healing.settings import HealingSettings
 from cluster.healing.spares_driver import SparesDriver
-from cluster.ids import DriveId, NodeId, RowKey
 from cluster.layout.document import SYSTEM, DriveRef, Layout, LayoutError
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
-from cluster.objects.bucket_records import recorded_buckets
-from cluster.supervision import keep_all_running
-from cluster.timers import shared_deadline
+from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 
 _MIN_REST_SECONDS = 0.01

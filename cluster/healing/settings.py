@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.ids import RowKey
+from cluster.base.ids import RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.age_rule import Limits

@@ -16,16 +16,16 @@ from functools import partial
 import attrs
 import trio
 
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId
+from cluster.base.timers import sleep_at_most
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.errors import ClusterError
 from cluster.healing.growth_driver import GrowthDriver
 from cluster.healing.settings import HealingSettings
-from cluster.ids import DriveId
 from cluster.layout.document import DriveRef, Layout, Position
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
-from cluster.timers import sleep_at_most
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes import (
     PositionRef,

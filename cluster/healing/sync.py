@@ -20,11 +20,11 @@ from itertools import islice
 
 import attrs
 
-from cluster.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.healing.copying import Copier, for_each, make_install
 from cluster.healing.settings import span_of
-from cluster.ids import DriveId, RowKey
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.messages import CHOSEN, Done, Fence
 

@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import trio
 
-from cluster.drives.upkeep_switch import UpkeepSwitch
+from cluster.drives.background_switch import UpkeepSwitch
 from cluster.healing.clients_first import ClientsFirst
 
 # Relative to the time of the piece before it. With three busy clients on two cores, a repair then has half of the speed

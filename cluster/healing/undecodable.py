@@ -9,17 +9,17 @@ from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
+from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.ids import BucketId, DataId, DriveId, RowKey
 from cluster.drives.drive import Drive
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.errors import CorruptError, UnavailableError
 from cluster.healing.copying import Copier
 from cluster.healing.references import read_open_parts, read_parts
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
-from cluster.ids import BucketId, DataId, DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
-from cluster.objects.bucket_records import bucket_name, decode_bucket
+from cluster.objects.buckets.records import bucket_name, decode_bucket
 from cluster.register.anti_entropy import FindLacking, Lacking, ShardDebt, Sync, SyncPage, SyncRow
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state

@@ -14,8 +14,8 @@ from typing import Literal
 
 import msgspec
 
-from cluster.errors import ClusterError
-from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.base.errors import ClusterError
+from cluster.base.ids import ClusterId, DriveId, NodeId
 
 BLOCK_BYTES = 64 * 1024
 # The first read of a PUT, which decides whether the body goes into its record, must fit into one stripe.

@@ -12,8 +12,8 @@ name, so the name that people see is derived:
 from collections import Counter
 from collections.abc import Sequence
 
-from cluster.errors import ConfigError, NotFoundError
-from cluster.ids import NodeId
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import NodeId
 from cluster.layout.document import Layout, NodeEntry
 
 

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 from hashlib import blake2b
 from itertools import accumulate
 
-from cluster.ids import BucketId
+from cluster.base.ids import BucketId
 from cluster.layout.document import ErasureSet, Layout
 
 _NEARLY_EVEN = 0.9  # a set with this much of the average free space keeps all its bodies

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
 from cluster.layout.quorum import Electorate, Group, Quorum, all_vote
 

@@ -7,7 +7,7 @@ be trusted: the peer proves who it is by its certificate.
 
 from collections.abc import Callable, Sequence
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import EXCLUDED, Layout
 from cluster.membership.messages import NodeAddress
 

@@ -13,10 +13,10 @@ from collections.abc import Collection
 import attrs
 import msgspec
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.timers import shared_deadline
 from cluster.membership.messages import MAX_INCARNATION, Heartbeat, Opinion
 from cluster.membership.peers import Peer, PeerInput, PeerState, Report
-from cluster.timers import shared_deadline
 
 REFUSALS = 2  # refused connections that make a peer suspect: the first, and one redial
 

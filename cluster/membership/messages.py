@@ -4,8 +4,8 @@ from typing import Annotated
 
 import msgspec
 
-from cluster.errors import ClusterError
-from cluster.ids import NodeId
+from cluster.base.errors import ClusterError
+from cluster.base.ids import NodeId
 from cluster.layout.document import MAX_EPOCH, MAX_LAYOUT_BYTES, MAX_NODE_ID, MAX_NODES
 
 _VERSION = b"\x01"

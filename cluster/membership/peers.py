@@ -5,7 +5,7 @@ import enum
 import attrs
 import msgspec
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 
 
 class PeerState(enum.Enum):

@@ -7,8 +7,9 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.errors import ClusterError
-from cluster.ids import NodeId
+from cluster.base.errors import ClusterError
+from cluster.base.ids import NodeId
+from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
@@ -19,7 +20,6 @@ from cluster.membership.messages import (
     decode_heartbeat,
     encode_heartbeat,
 )
-from cluster.runtime import Runtime
 
 
 class PeerUnreachableError(Exception):

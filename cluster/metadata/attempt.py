@@ -9,9 +9,9 @@ from typing import TypeAlias
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.drives.nearness import order_by_distance
-from cluster.ids import RowKey
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (

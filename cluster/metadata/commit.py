@@ -8,8 +8,8 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import HybridClock
-from cluster.errors import (
+from cluster.base.clock import HybridClock
+from cluster.base.errors import (
     ClusterError,
     MovedError,
     NotFoundError,
@@ -21,6 +21,7 @@ from cluster.errors import (
     TooManyVersionsError,
     UnavailableError,
 )
+from cluster.base.runtime import Runtime
 from cluster.metadata.attempt import Attempt, EarlyPrepare
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import RoundTimer
@@ -39,7 +40,6 @@ from cluster.register.proposer import (
     Unknown,
 )
 from cluster.register.records import BodyId, KeyState
-from cluster.runtime import Runtime
 
 ReadBodies = Callable[[KeyState, Mapping[BodyId, bytes]], Awaitable[Mapping[BodyId, bytes] | None]]
 Revise = Callable[[], Mutation | None]  # None: the mutation stays as it is

@@ -5,8 +5,8 @@ from operator import attrgetter
 
 import attrs
 
+from cluster.base.errors import StorageFullError
 from cluster.drives.drive import FULL, VOTING, Drive, DriveState
-from cluster.errors import StorageFullError
 from cluster.layout.document import Layout
 from cluster.layout.quorum import Electorate
 from cluster.layout.votes import voters_of

@@ -19,8 +19,9 @@ from functools import partial
 
 import msgspec
 
-from cluster.errors import QuorumError
-from cluster.ids import BucketId, RowKey
+from cluster.base.errors import QuorumError
+from cluster.base.ids import BucketId, RowKey
+from cluster.base.supervision import run_together
 from cluster.metadata.table import RegisterRef, Table
 from cluster.register.keys import object_row, successor
 from cluster.register.messages import (
@@ -35,7 +36,6 @@ from cluster.register.messages import (
     Skip,
 )
 from cluster.register.records import KeyState, decode_state, encode_state
-from cluster.supervision import run_together
 
 _PAGE_ROWS = 1024  # one more than S3 asks for in one round
 _RESOLVED_AT_ONCE = 64

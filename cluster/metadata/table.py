@@ -17,22 +17,22 @@ import trio
 import xxhash
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot, HybridClock
-from cluster.errors import CorruptError, QuorumError, StaleBucketError
-from cluster.ids import OpId, RowKey
+from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
+from cluster.base.errors import CorruptError, QuorumError, StaleBucketError
+from cluster.base.ids import OpId, RowKey
+from cluster.base.runtime import Runtime
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.attempt import EarlyPrepare
 from cluster.metadata.commit import Committer, Revise, TableSettings, date_version
 from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
-from cluster.metadata.turns import WriterTurns
+from cluster.metadata.write_locks import WriterTurns
 from cluster.register.keys import system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
 from cluster.register.mutations import Mutation, Precondition, PutVersion
 from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
-from cluster.runtime import Runtime
 
 _LAYOUTS_TRIED = 4  # for one question, where each answer names a newer layout
 

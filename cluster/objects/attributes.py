@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from cluster.errors import PreconditionError, UnavailableError
+from cluster.base.errors import PreconditionError, UnavailableError
 from cluster.objects.context import StoreContext
-from cluster.objects.get import choose_version
 from cluster.objects.model import Bucket
+from cluster.objects.read.get import choose_version
 from cluster.objects.spilled import change_version, locate_version
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
 from cluster.register.records import Version

@@ -4,24 +4,24 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import DataId, NodeId, new_data_id
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
-from cluster.ids import DataId, NodeId, new_data_id
 from cluster.layout.document import Layout
 from cluster.layout.placement import home_set
 from cluster.metadata.table import Reading, RegisterRef, Table
-from cluster.objects.buckets import Buckets
+from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.free_space import FreeSpaceMeter
 from cluster.objects.model import Bucket
-from cluster.objects.quotas import Quotas
+from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.read_times import ReadTimes
 from cluster.objects.recent_reads import RecentReads
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
 from cluster.register.keys import object_row
-from cluster.runtime import Runtime
-from cluster.supervision import Background
 from cluster.topology.set_usage import UseSets
 
 

@@ -2,12 +2,12 @@
 
 from functools import partial
 
-from cluster.clock import BALLOT_ZERO
-from cluster.errors import PreconditionError
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import PreconditionError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Versioning
-from cluster.objects.put import committed_version
 from cluster.objects.spilled import change_version, locate_version, start_move
+from cluster.objects.write.put import committed_version
 from cluster.register.mutations import (
     DeleteVersion,
     Precondition,

@@ -5,11 +5,11 @@ from contextlib import suppress
 
 import trio
 
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Background
 from cluster.drives.drive import FULL, STAGING, Drive, DriveError, DriveState
-from cluster.ids import DriveId
 from cluster.layout.document import Layout
 from cluster.layout.placement import sibling_sets
-from cluster.supervision import Background
 
 MEASURED_SECONDS = 5.0  # between two measurements of a set, which only requests for its value start
 REFUSAL_SECONDS = (

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from cluster.errors import QuotaExceededError
-from cluster.ids import BucketId
+from cluster.base.errors import QuotaExceededError
+from cluster.base.ids import BucketId
 
 
 class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from cluster.ids import RowKey
+from cluster.base.ids import RowKey
 from cluster.metadata.scan import Scanner, Span
 from cluster.objects.context import StoreContext
 from cluster.objects.model import (

@@ -6,7 +6,7 @@ from typing import Protocol
 
 import msgspec
 
-from cluster.ids import BucketId, UploadId
+from cluster.base.ids import BucketId, UploadId
 from cluster.objects.ledgers import Quota
 from cluster.register.mutations import (
     Absent,
@@ -220,7 +220,7 @@ class Object(Protocol):
 
 
 class Objects(Protocol):
-    """The operations of the object store. Errors: cluster.errors.
+    """The operations of the object store. Errors: cluster.base.errors.
 
     Bucket arguments are as `get_bucket` returned them. Every operation raises NotFoundError("bucket") when the bucket
     was deleted meanwhile.

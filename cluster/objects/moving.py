@@ -5,19 +5,19 @@ from contextlib import aclosing, suppress
 
 from msgspec.structs import replace
 
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.ids import DataId, data_id_hlc
 from cluster.erasure.geometry import Geometry
-from cluster.errors import ClusterError, UnavailableError
-from cluster.ids import DataId, data_id_hlc
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
-from cluster.objects.chunk_read import ChunkRead, Piece
 from cluster.objects.context import StoreContext
-from cluster.objects.get import PartsReader, StoredObject
 from cluster.objects.model import PutRequest, Seal
-from cluster.objects.put import without_replaced
-from cluster.objects.sharded_put import store_shards
-from cluster.objects.source import ObjectSource
+from cluster.objects.read.chunk_read import ChunkRead, Piece
+from cluster.objects.read.get import PartsReader, StoredObject
+from cluster.objects.read.source import ObjectSource
 from cluster.objects.spilled import finish_move
+from cluster.objects.write.put import without_replaced
+from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import is_spill, owner_row
 from cluster.register.mutations import MoveListedParts, MovePart
 from cluster.register.records import BodyRef, Part, Version, make_part_list

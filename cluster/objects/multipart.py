@@ -6,9 +6,9 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
-from cluster.errors import NotFoundError
-from cluster.ids import RowKey, UploadId
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import NotFoundError
+from cluster.base.ids import RowKey, UploadId
 from cluster.metadata.scan import ScannedRow, Scanner, Span
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
@@ -21,8 +21,8 @@ from cluster.objects.model import (
     SealParts,
     UploadInfo,
 )
-from cluster.objects.put import committed_version, put_body
 from cluster.objects.spilled import find_register, start_move
+from cluster.objects.write.put import committed_version, put_body
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,

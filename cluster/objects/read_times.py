@@ -9,7 +9,7 @@ from collections import deque
 
 import attrs
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 
 KEPT = 128  # answers from which the percentiles are computed
 RENEWED = 16  # answers after which they are computed again

@@ -13,19 +13,19 @@ from typing import TypeAlias
 import attrs
 import trio
 
+from cluster.base.ids import RowKey
+from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
-from cluster.drives.local.shard_files import room_for_pages
+from cluster.drives.local.shards.files import room_for_pages
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import RowKey
 from cluster.layout.document import Layout
-from cluster.objects.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.context import StoreContext
+from cluster.objects.read.chunk_read import ChunkRead, Piece, Plain, assemble
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
-from cluster.supervision import run_together
 
 _READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # of a shard's end wait for `close`: that spares a call of the drive

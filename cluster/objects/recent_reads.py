@@ -10,8 +10,8 @@ from collections.abc import Callable
 
 import msgspec
 
+from cluster.base.ids import RowKey
 from cluster.drives.rows.write_counts import Stamp
-from cluster.ids import RowKey
 from cluster.metadata.table import Reading, RegisterRef
 from cluster.objects.shown_reads import ShownReads
 

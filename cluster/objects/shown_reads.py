@@ -9,9 +9,9 @@ from struct import Struct
 import crc32c
 import msgspec
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.drives.rows.write_counts import Stamp, WriteCounts
-from cluster.ids import RowKey
 from cluster.metadata.table import Reading, RegisterRef
 from cluster.register.records import INLINE_LIMIT, BodyId, decode_state, encode_state
 

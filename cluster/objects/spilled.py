@@ -4,9 +4,9 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.errors import ClusterError, MovedError, UnavailableError
-from cluster.ids import RowKey
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.errors import ClusterError, MovedError, UnavailableError
+from cluster.base.ids import RowKey
 from cluster.metadata.commit import refusal_error
 from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Reading, RegisterRef, Table

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.errors import UnavailableError
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.errors import UnavailableError
 from cluster.metadata.scan import ScannedRow, Scanner, Span
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.model import NULL_VERSION

@@ -1,7 +1,7 @@
 """Remembers which nodes are about to stop, and which uploads began before this node heard of it. Pure.
 
 New uploads leave the drives of such nodes out where their set can do without them. Earlier uploads may depend on these
-drives, so a node waits for them before it stops (see cluster.maintenance). Times are seconds of a monotonic clock.
+drives, so a node waits for them before it stops (see cluster.node.maintenance). Times are seconds of a monotonic clock.
 """
 
 from collections import Counter
@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 import attrs
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 
 NOTICE_SECONDS = 8.0  # a notice lapses unless its sender repeats it
 # So long after an upload the drives know of the shards that it left out: the commit has ended, and hints were sent.

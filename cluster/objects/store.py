@@ -7,21 +7,22 @@ from typing import Concatenate, ParamSpec, TypeVar
 
 from msgspec.structs import replace
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.ids import NodeId, UploadId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
 from cluster.drives.rows.write_counts import Stamp, WriteCounts
-from cluster.errors import ClusterError, UnavailableError
-from cluster.ids import NodeId, UploadId
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects import multipart
 from cluster.objects.attributes import change_attributes
-from cluster.objects.buckets import Buckets
+from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
 from cluster.objects.delete import delete_key
 from cluster.objects.free_space import FreeSpaceMeter
-from cluster.objects.get import find_object
 from cluster.objects.ledgers import Ledger
 from cluster.objects.listing import list_objects, list_versions
 from cluster.objects.model import (
@@ -38,19 +39,18 @@ from cluster.objects.model import (
     VersionListing,
     VersionPlace,
 )
-from cluster.objects.put import put_body, require_preconditions
-from cluster.objects.quotas import Quotas
+from cluster.objects.quotas.enforcement import Quotas
+from cluster.objects.quotas.recount import recount
+from cluster.objects.read.get import find_object
 from cluster.objects.read_times import ReadTimes
 from cluster.objects.recent_reads import RecentReads
-from cluster.objects.recount import recount
-from cluster.objects.set_choice import SetChoice
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.shown_reads import ShownReads
 from cluster.objects.stop_notices import StopNotices
+from cluster.objects.write.put import put_body, require_preconditions
+from cluster.objects.write.set_choice import SetChoice
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
-from cluster.runtime import Runtime
-from cluster.supervision import Background
 from cluster.topology.set_usage import UseSets, find_used_sets
 
 P = ParamSpec("P")

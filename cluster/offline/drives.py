@@ -8,14 +8,14 @@ from pathlib import Path
 
 import attrs
 
-from cluster.config import WORKER_PREFIX
-from cluster.drives.local.folder_guard import LOCK_FILE
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId
+from cluster.drives.local.directory_lock import LOCK_FILE
 from cluster.drives.local.format import FolderContent
-from cluster.drives.local.start_plan import inspect_folders
-from cluster.errors import ConfigError
-from cluster.ids import ClusterId, DriveId
+from cluster.drives.slots.start_plan import inspect_folders
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
+from cluster.state.config import WORKER_PREFIX
 from cluster.topology.agreement import read_copy
 
 

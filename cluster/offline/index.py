@@ -16,11 +16,11 @@ from typing import Any
 
 import apsw
 
-from cluster.clock import BALLOT_BYTES, Ballot
+from cluster.base.clock import BALLOT_BYTES, Ballot
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.index.kept_log import find_log
 from cluster.drives.index.rows import HeadRow, body_crc
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, load_checksums
-from cluster.ids import DataId, RowKey
 
 _BISECTED_BYTES = 128  # of a key, beyond the length of the last one that was read
 _LONGEST_ROW = 1200  # bytes; no register has a longer name

@@ -8,12 +8,12 @@ import trio
 
 from cluster.access.data_keys import DATA_KEYS_DOCUMENT, open_secrets
 from cluster.access.keyring import HANDED_ON
-from cluster.errors import SealedError
-from cluster.key_shares import KeyShares
+from cluster.base.errors import SealedError
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.store import OfflineStore
-from cluster.secrets import unseal
-from cluster.state_folder import derive_members_secret
+from cluster.state.directory import derive_members_secret
+from cluster.state.key_shares import KeyShares
+from cluster.state.secrets import unseal
 
 
 def find_data_secrets(

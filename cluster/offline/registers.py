@@ -11,10 +11,10 @@ from itertools import groupby
 import attrs
 import xxhash
 
-from cluster.clock import BALLOT_BYTES, BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_BYTES, BALLOT_ZERO, Ballot
+from cluster.base.ids import DriveId, RowKey
 from cluster.drives.index.group_commit import ROLLBACK
 from cluster.drives.index.rows import HeadRow, unpack_bodies
-from cluster.ids import DriveId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import Voters, voters_of
 from cluster.offline.drives import OfflineDrive

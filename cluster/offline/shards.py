@@ -4,16 +4,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import combinations, islice
 
+from cluster.base.errors import CorruptError
+from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shard_files import read_blocks, read_footer
-from cluster.drives.local.stage import is_row_shard
+from cluster.drives.local.shards.files import read_blocks, read_footer
+from cluster.drives.local.shards.stage import is_row_shard
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import digest_root
-from cluster.errors import CorruptError
-from cluster.ids import RowKey
 from cluster.layout.document import Layout
-from cluster.objects.chunk_read import MOST_COMBINATIONS, Piece, assemble
+from cluster.objects.read.chunk_read import MOST_COMBINATIONS, Piece, assemble
 from cluster.offline.drives import OfflineDrive
 from cluster.register.records import Part
 

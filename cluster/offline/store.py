@@ -7,10 +7,10 @@ from itertools import repeat
 
 import attrs
 
-from cluster.errors import ConfigError, CorruptError
-from cluster.ids import BucketId
+from cluster.base.errors import ConfigError, CorruptError
+from cluster.base.ids import BucketId
 from cluster.layout.document import SYSTEM, Layout
-from cluster.objects.bucket_records import bucket_name, decode_bucket
+from cluster.objects.buckets.records import bucket_name, decode_bucket
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.registers import FoundRegister, OfflineRegisters
 from cluster.offline.shards import OfflineShards

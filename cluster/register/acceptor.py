@@ -18,8 +18,8 @@ from contextlib import suppress
 import attrs
 import msgspec
 
-from cluster.clock import BALLOT_ZERO, Ballot, floor_at
-from cluster.ids import BucketId, RowKey, data_id_hlc
+from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.ids import BucketId, RowKey, data_id_hlc
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import DropFences, Install, RowAt, RowChanged
 from cluster.register.eras import EVERY_BUCKET, find_fence, pack_bucket_epoch

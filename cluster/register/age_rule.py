@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.ids import DataId, data_id_hlc
+from cluster.base.ids import DataId, data_id_hlc
 from cluster.register.mutations import record_data
 from cluster.register.records import Register
 

@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from cluster.clock import Ballot
-from cluster.ids import BucketId, DataId, RowKey
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.register.records import BodyId, KeyState
 from cluster.register.remote_bodies import ReferenceCheck
 

@@ -16,7 +16,7 @@ On the wire and in fences both numbers are one: era(30) ‖ epoch(32).
 
 from collections.abc import Mapping
 
-from cluster.ids import SYSTEM_BUCKET, BucketId
+from cluster.base.ids import SYSTEM_BUCKET, BucketId
 
 EVERY_BUCKET = BucketId(b"\xff" * 16)  # its fence is the lowest era that is served
 # Healing only rewrites states that were accepted before: no fence need refuse it.

@@ -11,8 +11,8 @@ registers of a key lie together, those with its newer versions first.
 
 from hashlib import blake2b
 
-from cluster.clock import BALLOT_BYTES, Ballot
-from cluster.ids import SYSTEM_BUCKET, BucketId, RowKey, UploadId
+from cluster.base.clock import BALLOT_BYTES, Ballot
+from cluster.base.ids import SYSTEM_BUCKET, BucketId, RowKey, UploadId
 
 BUCKET_ID_BYTES = 16
 _OBJECT, _PART, _SYSTEM, _SPILL = b"o", b"p", b"s", b"v"

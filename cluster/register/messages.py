@@ -12,8 +12,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from cluster.clock import Ballot
-from cluster.ids import BucketId, RowKey
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, RowKey
 from cluster.register.anti_entropy import (
     CheckPage,
     DebtPage,

@@ -10,8 +10,8 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import MAX_SKEW_MS, Ballot
-from cluster.ids import DataId, UploadId
+from cluster.base.clock import MAX_SKEW_MS, Ballot
+from cluster.base.ids import DataId, UploadId
 from cluster.register.records import (
     BodyRef,
     CompletedUpload,

@@ -13,8 +13,8 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import OpId, RowKey
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import OpId, RowKey
 from cluster.layout.quorum import Electorate
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.messages import (

@@ -13,8 +13,8 @@ from typing import NewType
 import msgspec
 import xxhash
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import DataId, OpId, RowKey, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, OpId, RowKey, UploadId
 
 # 16 bytes, unique: the data id of an inline object, or the hash of a part list.
 BodyId = NewType("BodyId", bytes)

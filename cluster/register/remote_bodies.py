@@ -14,12 +14,12 @@ from typing import Annotated
 
 import msgspec
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
+from cluster.base.wire import Bytes16, Uint32, Wire
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import is_part, owner_row, part_upload
 from cluster.register.records import BodyId, KeyState, Part, Register, decode_parts
-from cluster.wire import Bytes16, Uint32, Wire
 
 _Row = Annotated[bytes, msgspec.Meta(max_length=1059)]
 _Bits = Annotated[int, msgspec.Meta(ge=0, le=(1 << 32) - 1)]

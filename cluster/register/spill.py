@@ -22,10 +22,10 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
-from cluster.ids import UploadId
+from cluster.base.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
+from cluster.base.ids import UploadId
+from cluster.base.wire import MAX_HLC
 from cluster.register.records import KeyState, Move, Spilled, Version
-from cluster.wire import MAX_HLC
 
 MOST_VERSIONS = 16  # of a record, before the older ones move
 KEPT_VERSIONS = 8  # that stay

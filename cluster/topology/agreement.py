@@ -9,15 +9,15 @@ from contextlib import suppress
 
 import trio
 
-from cluster.drives.drive import DriveError
-from cluster.drives.rows.layout_copy import LayoutCopy
-from cluster.errors import (
+from cluster.base.errors import (
     ClusterError,
     ConfigError,
     OutcomeUnknownError,
     PreconditionError,
     UnavailableError,
 )
+from cluster.drives.drive import DriveError
+from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.layout.document import Layout, LayoutError, decode_layout, encode_layout
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs

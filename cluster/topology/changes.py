@@ -25,7 +25,7 @@ from collections.abc import Collection, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import (
     DriveRef,
     Layout,

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from cluster.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import (
     SYSTEM,
     DriveRef,

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, parse_profile, whole_sets
-from cluster.errors import ConfigError
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, ErasureSet, Machines, Position
 
 CHOICES_NAMED = 3  # workable codes that a refusal names

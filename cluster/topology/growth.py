@@ -6,8 +6,8 @@ from contextlib import suppress
 
 import msgspec
 
+from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import Profile
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum

@@ -5,8 +5,8 @@ from typing import Literal
 
 from msgspec.structs import replace
 
+from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import Profile
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import EXCLUDED, Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
 from cluster.layout.names import name_of
 from cluster.topology.changes import PositionRef, next_epoch, refuse_in_flight, refuse_used

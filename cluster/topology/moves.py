@@ -7,7 +7,7 @@ can continue after any restart. A drive that holds system registers passes these
 from collections.abc import Collection
 from contextlib import suppress
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM_SIZES, Layout
 from cluster.topology.changes import (
     PositionRef,

@@ -6,7 +6,7 @@ for it (cluster.layout.votes). So it only has to copy the values that were chose
 
 from collections.abc import Collection, Mapping
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import DriveRef, ErasureSet
 from cluster.layout.quorum import Quorum
 from cluster.topology.refusals import NotSyncedError, WrongStepError

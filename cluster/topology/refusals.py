@@ -1,6 +1,6 @@
 """Errors for refused changes of the layout. Every message says what to do instead."""
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 
 
 class LayoutRefusedError(ConfigError):

@@ -9,8 +9,8 @@ from collections.abc import Collection, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from cluster.base.ids import DriveId
 from cluster.drives.drive import FULL, VOTING, DriveStatus
-from cluster.ids import DriveId
 from cluster.layout.document import ErasureSet, Layout
 from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
 

@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 import trio
 
-from cluster.errors import ClusterError, UnavailableError
+from cluster.base.errors import ClusterError, UnavailableError
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LayoutAgreement

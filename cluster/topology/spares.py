@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cluster.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
 from cluster.topology.changes import PositionRef, find_place, is_crowded, position_at
 

@@ -5,7 +5,7 @@ It counts drives. Whether those that are left also hold their shards is for clus
 
 from collections.abc import Collection, Set as AbstractSet
 
-from cluster.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 from cluster.topology.tolerance import set_tolerates

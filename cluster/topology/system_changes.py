@@ -23,7 +23,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM, SYSTEM_SIZES, DriveRef, Layout
 from cluster.layout.quorum import Quorum
 from cluster.topology.changes import Evidence

@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 import attrs
 import msgspec
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, Machines
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
 from cluster.layout.votes import voters_of

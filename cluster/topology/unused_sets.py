@@ -9,7 +9,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.document import ErasureSet, Layout
 from cluster.topology.changes import next_epoch
 from cluster.topology.refusals import NotInLayoutError, StillInUseError, WrongStepError

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from trio.abc import HalfCloseableStream
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 
 
 class Traffic(enum.Enum):

@@ -13,8 +13,8 @@ from typing import Literal
 import trio
 from trio.abc import Stream
 
-from cluster.ids import NodeId
-from cluster.supervision import Background
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Background
 from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
 from cluster.transport.greeting import Hello, say_hello
 from cluster.transport.identity import IdentityError, ValidityError

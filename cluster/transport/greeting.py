@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 from trio.abc import ReceiveStream, Stream
 
-from cluster.ids import ClusterId, NodeId
+from cluster.base.ids import ClusterId, NodeId
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.identity import PeerName
 

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from cluster.ids import ClusterId, NodeId
+from cluster.base.ids import ClusterId, NodeId
 
 NODE_DAYS: Final = 90
 AUTHORITY_DAYS: Final = 20 * 365

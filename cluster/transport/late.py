@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic, Transport
 
 

@@ -6,7 +6,7 @@ from typing import Final
 import attrs
 import msgspec
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.transport.base import Traffic
 from cluster.transport.link import Link, Medium
 

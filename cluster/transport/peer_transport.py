@@ -11,10 +11,10 @@ from typing import Protocol
 import attrs
 import trio
 
-from cluster.ids import NodeId
-from cluster.runtime import Runtime
-from cluster.supervision import Background, Emit, keep_all_running, run_isolated
-from cluster.timers import shared_deadline
+from cluster.base.ids import NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
+from cluster.base.timers import shared_deadline
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello

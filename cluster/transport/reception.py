@@ -8,9 +8,9 @@ from contextlib import contextmanager, suppress
 import trio
 from trio.abc import Stream
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Background
 from cluster.layout.document import NOT_A_MEMBER
-from cluster.supervision import Background
 from cluster.transport.base import PeerDownError
 from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
 from cluster.transport.identity import IdentityError, PeerName, ValidityError

@@ -7,8 +7,8 @@ from typing import Self
 import msgspec
 import trio
 
-from cluster.errors import ConfigError
-from cluster.listening import open_listeners
+from cluster.base.errors import ConfigError
+from cluster.base.listening import open_listeners
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import trio
 
-from cluster.errors import ConfigError
-from cluster.ids import ClusterId, NodeId
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.unix_path import short_path
 from cluster.transport.base import PeerDownError
-from cluster.unix_path import short_path
 
 _UCRED = struct.Struct("3i")  # process, user, group
 

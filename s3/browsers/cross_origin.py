@@ -1,6 +1,6 @@
 """Answers what browsers ask before and beside a page's requests to another origin. They sign nothing."""
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from s3.buckets.cors import CorsRule, cors_headers
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.settings import settings_of

@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.errors import NotFoundError
+from cluster.base.errors import NotFoundError
 from cluster.objects.model import Bucket, Objects
 from s3.names import is_bucket_name
 

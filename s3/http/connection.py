@@ -16,7 +16,7 @@ import h11
 import msgspec
 import trio
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
 from s3.http.guard import MAX_HEAD_BYTES, HeadError, check_head
 from s3.http.handover import Handover

@@ -13,7 +13,7 @@ import attrs
 import msgspec
 import trio
 
-from cluster.supervision import keep_running, run_isolated
+from cluster.base.supervision import keep_running, run_isolated
 from s3.http.connection import Connection
 from s3.http.handover import Handover
 from s3.http.tls import Certificate, carry, plain_pair

@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 
 _PIECE = 64 * 1024
 _LOOK_SECONDS = 10.0  # between two looks at the files

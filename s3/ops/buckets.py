@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from contextlib import suppress
 
-from cluster.errors import BucketDeletedError, ExistsError
+from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Versioning
 from s3.acl import ENFORCED, OWNERSHIPS, account_xml, acl_of_headers
 from s3.buckets.settings import BucketSettings, check_grantees, encode_settings

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.errors import NotFoundError
+from cluster.base.errors import NotFoundError
 from cluster.objects.model import Part, PartChoice, Seal, Upload
 from s3.bodies.checksums import ALGORITHMS, combine, encode_value
 from s3.buckets.settings import protected_by

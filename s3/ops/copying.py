@@ -10,9 +10,9 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from cluster.errors import DeleteMarkerError, NotFoundError
+from cluster.base.errors import DeleteMarkerError, NotFoundError
 from cluster.objects.model import Bucket, Object, PutRequest, Seal, Source, Version
-from cluster.objects.source import object_source
+from cluster.objects.read.source import object_source
 from s3.bodies.checksums import ALGORITHMS, Algorithm, algorithm_named, encode_value
 from s3.buckets.settings import in_bucket, protected_by
 from s3.conditions import check_read, write_conditions

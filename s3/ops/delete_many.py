@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 import trio
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from cluster.objects.model import Bucket, Precondition, Version
 from s3.conditions import match, size_condition, time_condition
 from s3.errors import S3Error

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from cluster.errors import NotFoundError
+from cluster.base.errors import NotFoundError
 from cluster.objects.model import Bucket, Version
 from s3.errors import S3Error
 from s3.object_meta import decode

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.ids import UploadId
+from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, PutRequest, Seal, Upload, UploadInfo
 from s3.acl import account_xml
 from s3.bodies.checksums import (

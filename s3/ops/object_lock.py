@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from cluster.errors import NotFoundError, PreconditionError
+from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.objects.model import AttributesAre, Bucket, Precondition, Version, Versioning
 from s3.buckets.settings import change_settings, settings_of
 from s3.errors import S3Error

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
-from cluster.errors import SupersededError
+from cluster.base.errors import SupersededError
 from cluster.objects.model import (
     Bucket,
     Object,

@@ -15,7 +15,7 @@ from typing import Any
 import attrs
 import msgspec
 
-from cluster.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT
 from s3.policies.conditions import (
     NO_FACTS,
     Condition,

@@ -11,7 +11,7 @@ import trio
 
 from cluster.access.directory import tell_nobody
 from cluster.access.leases import LeaseSettings
-from cluster.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
+from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
 from cluster.topology.system_changes import begin_system_change
 from tests.access.world import SEALING_KEY
 from tests.sim.checkers import ViolationError

@@ -11,7 +11,7 @@ from cluster.access.directory import AccessChanged, tell_nobody
 from cluster.access.leases import LeaseSettings
 from cluster.access.records import AccessKey, key_name
 from cluster.access.registers import read_record, write_record
-from cluster.errors import (
+from cluster.base.errors import (
     ConfigError,
     ExistsError,
     NotFoundError,
@@ -20,7 +20,7 @@ from cluster.errors import (
     QuorumError,
     UnavailableError,
 )
-from cluster.secrets import draw_key_pair
+from cluster.state.secrets import draw_key_pair
 from tests.access.world import TINY, over_drives, refuse_drives, restore_drives
 
 STRANGER = "SK" + "2" * 18

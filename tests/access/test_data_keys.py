@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from cluster.access.data_keys import DataKeys
-from cluster.errors import ConfigError, DisabledError, ExistsError, NotFoundError, SealedError
-from cluster.secrets import Vault
+from cluster.base.errors import ConfigError, DisabledError, ExistsError, NotFoundError, SealedError
+from cluster.state.secrets import Vault
 from tests.access.world import over_drives
 
 

@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from cluster.access.keyring import ClusterKeys
-from cluster.errors import ConfigError, SealedError, UnavailableError
-from cluster.secrets import KeyPair
-from cluster.state_folder import CREDENTIALS_FILE, KEY_FILE, StateFolder
+from cluster.base.errors import ConfigError, SealedError, UnavailableError
+from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateFolder
+from cluster.state.secrets import KeyPair
 from tests.access.world import over_drives, refuse_drives, restore_drives
 
 GIVEN = KeyPair(access_key="AKGIVEN", secret_key="given-secret")

@@ -16,7 +16,7 @@ from cluster.access.records import (
     encode_record,
     is_key_id,
 )
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 
 USER = User(name="ann", user_id=b"u" * 16, disabled=False, policies=("readonly",), created_ms=7)
 KEY = AccessKey(

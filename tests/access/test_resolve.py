@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from cluster.access.leases import KnownKey, Leases, LeaseSettings
 from cluster.access.records import ROOT, Policy, User, key_name, policy_name, user_name
 from cluster.access.resolve import ReadFirst, Resolved, resolve_key
-from cluster.secrets import KeyPair
+from cluster.state.secrets import KeyPair
 
 ID = "SK" + "A" * 18
 KEY = KnownKey(user="ann", user_id=b"1", disabled=False, secret="hidden")

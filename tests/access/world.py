@@ -6,9 +6,9 @@ import trio
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.directory import Directory, tell_nobody
 from cluster.access.leases import LeaseSettings
+from cluster.base.supervision import Background
 from cluster.metadata.table import Table
-from cluster.secrets import Vault
-from cluster.supervision import Background
+from cluster.state.secrets import Vault
 from tests.sim.run import simulate
 from tests.sim.single_node import SingleNode
 

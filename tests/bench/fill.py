@@ -13,17 +13,17 @@ import trio
 import xxhash
 from msgspec.structs import replace
 
-from cli.machine import Machine
-from cluster.clock import BALLOT_ZERO
-from cluster.config import Config
-from cluster.ids import OpId, new_data_id
+from cli.serve.machine import Machine
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import OpId, new_data_id
 from cluster.layout.placement import home_set
-from cluster.node import open_node
+from cluster.node.running import open_node
 from cluster.register.age_rule import CEILING_LEASE_MS
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Learn
 from cluster.register.mutations import PutVersion, apply_mutation
 from cluster.register.records import EMPTY, Applied, BodyId, BodyRef, Version
+from cluster.state.config import Config
 from s3.object_meta import ObjectMeta, encode
 
 BATCH = 1000  # objects in flight: far below what a drive takes before it says that it is overloaded

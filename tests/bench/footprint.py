@@ -4,7 +4,7 @@ import contextlib
 import statistics
 import time
 
-from cli.idle_memory import LOOK_SECONDS
+from cli.serve.idle_memory import LOOK_SECONDS
 from storectl.testing import running_store
 from tests.bench.measure import cpu_seconds, family, peak_rss_mib, reset_peak_rss
 from tests.bench.report import Row

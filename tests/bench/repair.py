@@ -11,7 +11,7 @@ from statistics import mean
 
 import attrs
 
-from cli.admin_client import read_from_node
+from cli.client import read_from_node
 from tests.bench.core import KIB, MIB, coded
 from tests.bench.measure import cpu_seconds, forget_pages
 from tests.bench.report import Row

@@ -9,9 +9,9 @@ from random import SystemRandom
 import attrs
 import trio
 
-from cli.machine import share_heaps
-from cluster.ids import ClusterId, NodeId
-from cluster.supervision import TaskFailed
+from cli.serve.machine import share_heaps
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.supervision import TaskFailed
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import receive_exactly
 from cluster.transport.identity import (

@@ -7,10 +7,10 @@ from click.testing import CliRunner
 
 from cli import exits
 from cli.main import main
-from cluster.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
-from cluster.errors import ConfigError
-from cluster.joining.peer_identity import recover_identity
-from cluster.state_folder import KEY_BYTES, NodeRecord, StateFolder
+from cluster.base.errors import ConfigError
+from cluster.node.join.peer_identity import recover_identity
+from cluster.state.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
+from cluster.state.directory import KEY_BYTES, NodeRecord, StateFolder
 from cluster.transport.identity import PeerName
 
 CLUSTER, NOW_MS, PASSPHRASE = b"c" * 16, 1_800_000_000_000, "correct horse battery"

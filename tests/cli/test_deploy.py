@@ -4,8 +4,8 @@ import re
 import tomllib
 from pathlib import Path
 
-from cluster.config import load_config
-from cluster.joining.address import peer_address
+from cluster.node.join.address import peer_address
+from cluster.state.config import load_config
 
 ROOT = Path(__file__).parents[2]
 

@@ -1,6 +1,6 @@
 """What the operator is told while a drive is filled."""
 
-from cli.drive_progress import Filling
+from cli.commands.drive_progress import Filling
 
 ROW = {"state": "rebuilding", "reason": "", "votes": False, "heal_debt": 0, "is_complete": False}
 

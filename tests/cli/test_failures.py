@@ -4,7 +4,7 @@ import pytest
 
 from cli import exits
 from cli.failures import exit_on_error
-from cluster.errors import ConfigError, UnavailableError
+from cluster.base.errors import ConfigError, UnavailableError
 
 
 @pytest.mark.parametrize(

@@ -6,8 +6,8 @@ import time
 import pytest
 import trio
 
-from cli import idle_memory
-from cli.idle_memory import LOOK_SECONDS, free_memory_when_idle
+from cli.serve import idle_memory
+from cli.serve.idle_memory import LOOK_SECONDS, free_memory_when_idle
 
 
 @pytest.fixture

@@ -15,22 +15,22 @@ def modules_with(module: str, then: str = "pass") -> set[str]:
 
 def test_a_command_does_not_wait_until_a_node_is_loaded():
     loaded = modules_with("cli.main", "dict(cli.main.main.commands), dict(cli.main.node.commands)")
-    assert "cli.access_commands" in loaded
-    assert not loaded & {"trio", "apsw", "cluster.node", "cli.serve"}
+    assert "cli.commands.access" in loaded
+    assert not loaded & {"trio", "apsw", "cluster.node.running", "cli.serve.node"}
 
 
 def test_the_start_of_a_node_loads_no_other_command():
     loaded = modules_with("cli.main", "cli.main.node.commands['start']")
-    assert "cli.start_command" in loaded
-    assert not loaded & {"cli.node_commands", "cli.asking", "storectl.testing"}
+    assert "cli.commands.start" in loaded
+    assert not loaded & {"cli.commands.nodes", "cli.asking", "storectl.testing"}
 
 
 def test_a_node_loads_no_command_line():
-    loaded = modules_with("cli.temporary_node")
-    assert "cluster.node" in loaded
-    assert not loaded & {"click", "qh3", "aioquic", "cli.render"}
+    loaded = modules_with("cli.serve.temporary_node")
+    assert "cluster.node.running" in loaded
+    assert not loaded & {"click", "qh3", "aioquic", "cli.output.render"}
 
 
 def test_a_node_without_peers_loads_no_certificates_and_no_transport():
-    loaded = modules_with("cli.start")
+    loaded = modules_with("cli.serve.start")
     assert not loaded & {"cryptography.x509", "cluster.transport.peer_transport", "http.client"}

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import example, given, strategies as st
 from msgspec.structs import replace
 
-from cli.line_writer import LineWriter
-from cli.log import Log
+from cli.serve.line_writer import LineWriter
+from cli.serve.log import Log
 from s3.gateway import Answered, Failure
 
 FORGED = 'k\n2026-01-01T00:00:00.000+00:00 listening endpoint=evil status=200 "x" \x1b[2J\u2028\x85'
@@ -157,7 +157,7 @@ def test_a_stop_does_not_wait_for_a_reader_that_stalls():
 def test_what_nobody_catches_is_an_event_too():
     program = """
 import threading
-from cli.log import open_log
+from cli.serve.log import open_log
 class Loud:
     def __del__(self): raise ValueError("from a finalizer")
 def fail(): raise ValueError("from a thread")

@@ -9,7 +9,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from cli.machine import BufferedRandom, lengthen_time_slice, waiting_tasks
+from cli.serve.machine import BufferedRandom, lengthen_time_slice, waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():

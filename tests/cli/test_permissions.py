@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from cli.permissions import check_user, protect_secrets
-from cluster.errors import ConfigError
-from cluster.preparation import open_state_folder
-from cluster.secrets import describe_exposure
+from cluster.base.errors import ConfigError
+from cluster.node.preparation import open_state_folder
+from cluster.state.secrets import describe_exposure
 
 USER = 54321
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")

@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 
-from cli.reloading import LiveConfig, SettingsReloaded
-from cluster.config import load_config
+from cli.serve.reloading import LiveConfig, SettingsReloaded
+from cluster.state.config import load_config
 
 TLS = "tls_certificate = 'cert'\ntls_key = 'key'"
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cli import render_drives, table
+from cli.output import drives as render_drives, table
 
 ROW = {
     "drive": "79d8b4c0" * 4, "node": 3368194201, "machine": "node 3368194201", "path": "/srv/storage/disks/drive3",

@@ -4,7 +4,7 @@ import socket
 
 import trio
 
-from cli.systemd import ServiceManager
+from cli.serve.systemd import ServiceManager
 
 
 async def test_a_node_that_waits_counts_as_started_before_systemd_gives_up(autojump_clock):

@@ -7,12 +7,12 @@ import struct
 import sys
 import termios
 
-from cli.escaping import escaped
+from cli.output.escaping import escaped
 
 ID = "0123456789abcdef" * 2
 PATH = "/srv/" + "a-long-name/" * 8 + "drive1"
 PROGRAM = f"""
-from cli.table import paragraph, short_id, table
+from cli.output.table import paragraph, short_id, table
 table(("drive", "state", "path"), [(short_id({ID!r}), "active", {PATH!r}), (short_id({ID!r}), "x", "/b")])
 table(("name", "meaning"), [("one", "word " * 30)])
 paragraph("word " * 30, mark="warning: ", colour="yellow")

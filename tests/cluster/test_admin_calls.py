@@ -5,9 +5,9 @@ import json
 import pytest
 
 from cli.access_calls import ACCESS_CALLS
-from cli.admin_socket import AdminHandler
 from cli.bucket_calls import BUCKET_CALLS
-from cluster.errors import OutcomeUnknownError, QuorumError
+from cli.serve.admin_socket import AdminHandler
+from cluster.base.errors import OutcomeUnknownError, QuorumError
 from s3.messages import BodyError, Headers, RequestHead
 from tests.access.world import over_drives
 from tests.s3.client import Raw

@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
-from cluster.config import Config
-from cluster.node import open_node
+from cluster.node.running import open_node
+from cluster.state.config import Config
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
 
 HOUR = 3_600_000

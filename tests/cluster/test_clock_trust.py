@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.clock_trust import (
+from cluster.base.clock_trust import (
     SETTLING_MS,
     ClockReading,
     JumpDetector,

@@ -8,10 +8,10 @@ import attrs
 import pytest
 import trio
 
-from cli.admin_socket import AdminHandler
-from cluster.config import Config
-from cluster.index_renewal import IndexRenewal
-from cluster.node import open_node
+from cli.serve.admin_socket import AdminHandler
+from cluster.admin.index_renewal import IndexRenewal
+from cluster.node.running import open_node
+from cluster.state.config import Config
 from s3.messages import Headers, RequestHead
 from tests.e2e.node import lose_folder
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all

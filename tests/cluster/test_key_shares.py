@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.key_shares import KEY_SHARE_FILE, KeyShares, join_shares, split_secret
+from cluster.state.key_shares import KEY_SHARE_FILE, KeyShares, join_shares, split_secret
 
 KEY = bytes(range(32))
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from cluster.admin.known_drives import KnownDrive, find_known_drive, most_used, roomy_spares
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
-from cluster.errors import ConfigError, NotFoundError
-from cluster.ids import NodeId
-from cluster.known_drives import KnownDrive, find_known_drive, most_used, roomy_spares
 from cluster.topology.changes import PositionRef
 from cluster.topology.members import set_node_state
 from tests.topology.layouts import drive_ref, make_layout

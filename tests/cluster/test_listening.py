@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.listening import bound_port, open_listeners
+from cluster.base.listening import bound_port, open_listeners
 
 _INTERFACES = Path("/proc/net/if_inet6")
 needs_ipv6 = pytest.mark.skipif(

@@ -6,12 +6,12 @@ import time
 
 import pytest
 
-from cli.machine import deadline
+from cli.serve.machine import deadline
 
 
 def test_a_stop_that_hangs_is_ended():
     program = (
-        "import threading, sys; from cli.machine import deadline\n"
+        "import threading, sys; from cli.serve.machine import deadline\n"
         "with deadline(0.2, lambda: sys.stderr.write('giving up\\n')):\n"
         "    threading.Event().wait()"
     )
@@ -33,7 +33,7 @@ def test_a_stop_in_time_is_left_alone():
 def test_no_file_takes_the_number_of_a_standard_stream_that_was_closed(tmp_path):
     """Otherwise the output of a library would get into the file."""
     program = (
-        "import os; from cli.machine import hold_standard_streams\n"
+        "import os; from cli.serve.machine import hold_standard_streams\n"
         "hold_standard_streams()\n"
         f"os._exit(os.open({str(tmp_path / 'index')!r}, os.O_RDWR | os.O_CREAT))"
     )

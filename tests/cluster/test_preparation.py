@@ -5,12 +5,12 @@ import shutil
 
 import pytest
 
-from cluster.config import Config, expand_drives
+from cluster.base.errors import ConfigError
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.start_plan import mark_formed
-from cluster.errors import ConfigError
-from cluster.preparation import prepare_drives, write_node_record
-from cluster.state_folder import NODE_FILE, StateFolder
+from cluster.drives.slots.start_plan import mark_formed
+from cluster.node.preparation import prepare_drives, write_node_record
+from cluster.state.config import Config, expand_drives
+from cluster.state.directory import NODE_FILE, StateFolder
 from tests.objects.local_store import ThreadRuntime
 
 

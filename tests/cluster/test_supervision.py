@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 import trio
 
-from cluster.supervision import (
+from cluster.base.supervision import (
     FIRST_PAUSE_SECONDS,
     LONGEST_PAUSE_SECONDS,
     Background,

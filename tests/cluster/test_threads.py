@@ -5,7 +5,7 @@ import threading
 import pytest
 import trio
 
-from cluster.threads import run_in_thread
+from cluster.base.threads import run_in_thread
 
 
 async def test_a_thread_gives_its_result_or_its_error():

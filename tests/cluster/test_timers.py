@@ -4,7 +4,7 @@ import math
 
 from hypothesis import given, strategies as st
 
-from cluster.timers import shared_deadline
+from cluster.base.timers import shared_deadline
 
 
 @given(st.floats(0, 1e9), st.floats(1, 1e6))

@@ -8,15 +8,15 @@ from hypothesis import given, strategies as st
 
 from cli import exits
 from cli.main import main
-from cluster import secrets
-from cluster.config import Config, describe_settings, expand_drives, load_config
+from cluster.base.errors import ConfigError, SealedError
+from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.erasure.profile import Profile
-from cluster.errors import ConfigError, SealedError
-from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Layout
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
-from cluster.state_folder import StateFolder
+from cluster.state import secrets
+from cluster.state.config import Config, describe_settings, expand_drives, load_config
+from cluster.state.directory import StateFolder
 from cluster.topology.formation import assign_positions, form_sets
 from cluster.topology.tolerance import tolerates
 

@@ -12,20 +12,21 @@ import apsw
 import attrs
 import trio
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
+from cluster.base.runtime import Runtime
+from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import Drive, DriveState
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE
 from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shard_files import shard_path
-from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
+from cluster.drives.local.shards.files import shard_path
 from cluster.drives.memory.drive import MemoryDrive
+from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.drives.upkeep_switch import UpkeepSwitch
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
-from cluster.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
 from cluster.register.age_rule import Limits
 from cluster.register.keys import object_row
 from cluster.register.messages import (
@@ -37,7 +38,6 @@ from cluster.register.messages import (
     Request,
 )
 from cluster.register.records import Applied, BodyId, BodyRef, KeyState, Part, Upload, Version
-from cluster.runtime import Runtime
 from tests.objects.local_store import ThreadRuntime
 
 R = TypeVar("R", bound=object)

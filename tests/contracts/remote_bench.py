@@ -7,11 +7,11 @@ from itertools import count
 
 import trio
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import ClusterId, NodeId
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.drives.remote.server import DriveServer
-from cluster.ids import ClusterId, NodeId
 from cluster.transport.base import Transport
 from tests.contracts.benches import MemoryBench
 from tests.sim.network import LinkSettings, SimNetwork

@@ -4,8 +4,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot, floor_at
-from cluster.ids import BucketId, DataId, RowKey
+from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.layout.document import encode_layout
 from cluster.register.age_rule import OP_TTL_MS
 from cluster.register.anti_entropy import (

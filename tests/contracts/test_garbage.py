@@ -4,8 +4,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.ids import BucketId, RowKey, UploadId
 from cluster.drives.rows import undecided_rows
-from cluster.ids import BucketId, RowKey, UploadId
 from cluster.register.anti_entropy import (
     DropUnneeded,
     ListHints,

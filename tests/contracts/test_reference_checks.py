@@ -5,10 +5,10 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import DataId
 from cluster.drives.drive import DriveError
 from cluster.drives.index.rows import CheckKind
-from cluster.ids import DataId
 from cluster.register.anti_entropy import (
     FIRST_ROW,
     CheckPage,

@@ -3,9 +3,9 @@
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import BucketId, UploadId
 from cluster.drives.drive import VOTING, DriveState
-from cluster.ids import BucketId, UploadId
 from cluster.register.keys import object_row
 from cluster.register.messages import (
     Accepted,

@@ -3,9 +3,9 @@
 from hypothesis import HealthCheck, given, settings, strategies as st
 from msgspec.structs import replace
 
+from cluster.base.ids import BucketId, RowKey
 from cluster.drives.index import sqlite
 from cluster.drives.memory import index
-from cluster.ids import BucketId, RowKey
 from cluster.register.anti_entropy import ListRows, RowKind, RowPage
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.messages import Accepted, Done, Page, Scan, Skip

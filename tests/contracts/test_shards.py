@@ -6,6 +6,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.ids import BucketId, RowKey
 from cluster.drives.drive import (
     VOTING,
     DriveError,
@@ -14,7 +15,6 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
-from cluster.ids import BucketId, RowKey
 from cluster.register.keys import object_row
 from cluster.register.messages import Accepted, Done, Fence, Page, Scan, StaleBucket, Value
 from tests.contracts.benches import (

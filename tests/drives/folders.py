@@ -1,7 +1,7 @@
 """Plans and formats the folders of a node as a start does."""
 
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.start_plan import format_drives, inspect_folders, mark_formed, plan_drives
+from cluster.drives.slots.start_plan import format_drives, inspect_folders, mark_formed, plan_drives
 from cluster.topology.formation import assign_positions
 
 FILES = FileOps()

@@ -114,8 +114,8 @@ def become(
 
 if __name__ == "__main__":
     import cli.main
-    import cli.start
-    import cli.workers
+    import cli.serve.start
+    import cli.serve.workers
 
     dict(cli.main.main.commands)  # loads them
 

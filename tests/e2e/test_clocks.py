@@ -9,7 +9,7 @@ import pytest
 
 from cli import exits
 from cli.chaos.faults import shift_clock
-from cluster.state_folder import CLOCK_JUMP_FILE
+from cluster.state.directory import CLOCK_JUMP_FILE
 from tests.e2e.client import Client
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.node import READY_SECONDS, running_node

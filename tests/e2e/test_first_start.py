@@ -8,7 +8,7 @@ import attrs
 import pytest
 
 from cli import exits
-from cluster.state_folder import ADMISSION_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, KEY_FILE
+from cluster.state.directory import ADMISSION_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, KEY_FILE
 from tests.e2e.node import NO_RESERVE, NodeProcess, lose_folder
 from tests.e2e.test_growing import said, wait_for
 from tests.e2e.test_workers import PATIENCE, TWO, check, fill

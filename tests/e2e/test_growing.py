@@ -8,8 +8,8 @@ import time
 import pytest
 
 from cli import exits
-from cluster.config import Config
 from cluster.layout.document import REMOVED
+from cluster.state.config import Config
 from tests.e2e.cluster import ClusterOfProcesses, free_port, is_ready
 from tests.e2e.node import running_node
 from tests.e2e.test_cluster import ask, body

@@ -152,7 +152,7 @@ def test_a_node_of_another_version_does_not_join(tmp_path, first, token_file):
     node = make_node(
         tmp_path, first.seed, f"--token-file={token_file}", f"--peer-listen=127.0.0.1:{free_port()}"
     )
-    node.source = make_version(tmp_path / "other", "cluster/joining/messages.py", "PROTOCOL")
+    node.source = make_version(tmp_path / "other", "cluster/node/join/messages.py", "PROTOCOL")
     status, log = refused(node)
     assert status == exits.CONFIG
     assert "install the same version of storectl on both" in log

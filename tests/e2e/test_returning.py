@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from cli import exits
-from cli.admin_client import read_from_node
 from cli.chaos.faults import pretend
+from cli.client import read_from_node
 from cli.disks import workers_of
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from cli import exits
-from cli.admin_client import change_at_node
+from cli.client import change_at_node
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node

@@ -16,9 +16,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from cli import exits
-from cli.capacity import fitting_workers, memory_bytes, usable_cores
-from cluster.secrets import write_private
-from cluster.state_folder import CERTIFICATE_KEY_FILE
+from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
+from cluster.state.directory import CERTIFICATE_KEY_FILE
+from cluster.state.secrets import write_private
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
 from tests.e2e.test_growing import said, wait_for

@@ -7,6 +7,8 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError, CorruptError
+from cluster.base.ids import ClusterId, DataId, RowKey
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.profile import (
@@ -29,8 +31,6 @@ from cluster.erasure.shard_format import (
     unpack_header,
     unpack_owner,
 )  # fmt: skip
-from cluster.errors import ConfigError, CorruptError
-from cluster.ids import ClusterId, DataId, RowKey
 
 CLUSTER = ClusterId(b"c" * 16)
 PROFILES = [

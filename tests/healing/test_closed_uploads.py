@@ -4,9 +4,9 @@ import contextlib
 
 import trio
 
-from cluster.clock import BALLOT_ZERO
-from cluster.healing.row_walk import Walked, drop_closed_parts
-from cluster.ids import UploadId
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import UploadId
+from cluster.healing.anti_entropy_scan import Walked, drop_closed_parts
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import part_row
 from cluster.register.messages import Accepted, Learn, Query

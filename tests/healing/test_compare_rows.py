@@ -4,11 +4,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import RowKey
 from cluster.drives.rows.undecided_rows import UNDECIDED_SECONDS
+from cluster.healing.anti_entropy_scan import Walked, compare_rows
 from cluster.healing.missing_rows import FilledRows, deliver_hints, fill_missing_rows
-from cluster.healing.row_walk import Walked, compare_rows
-from cluster.ids import RowKey
 from cluster.layout.document import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,

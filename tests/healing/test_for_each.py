@@ -3,7 +3,7 @@
 import trio
 import trio.lowlevel
 
-from cluster.errors import UnavailableError
+from cluster.base.errors import UnavailableError
 from cluster.healing.copying import for_each
 
 

@@ -5,13 +5,13 @@ from random import Random
 
 import trio
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.healing.layout_changes import LayoutDriver
 from cluster.healing.settings import HealingSettings
-from cluster.ids import NodeId
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table

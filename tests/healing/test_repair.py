@@ -9,13 +9,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.ids import DataId, NodeId, RowKey
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import DriveError
-from cluster.drives.local.shard_files import list_shards
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.local.shards.files import list_shards
 from cluster.healing.clients_first import ACTIVE_SECONDS, REST, ClientsFirst
 from cluster.healing.repair import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
-from cluster.ids import DataId, NodeId, RowKey
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.register.anti_entropy import ShardDebt

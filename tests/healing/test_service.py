@@ -5,11 +5,11 @@ import contextlib
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import UploadId
 from cluster.healing.copying import for_each
 from cluster.healing.service import Healing
 from cluster.healing.settings import HealingSettings
-from cluster.ids import UploadId
 from cluster.layout.document import encode_layout
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import object_row

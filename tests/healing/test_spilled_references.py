@@ -4,7 +4,7 @@ import pytest
 import trio
 import xxhash
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.superseded import SupersededData
 from cluster.metadata.table import Table

@@ -5,7 +5,7 @@ import pytest
 import trio
 import xxhash
 
-from cluster.clock import BALLOT_ZERO, Ballot, floor_at
+from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.drives.drive import DriveState
 from cluster.healing.sync import SyncProgress, sync
 from cluster.layout.document import encode_layout

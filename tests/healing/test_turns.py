@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.turns import Turns
 

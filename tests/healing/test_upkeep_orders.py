@@ -6,9 +6,9 @@ from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from cluster.access.directory import tell_nobody
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
-from cluster.errors import ConfigError, QuorumError
-from cluster.healing.upkeep_orders import UpkeepControl, decode_orders, encode_orders
+from cluster.base.errors import ConfigError, QuorumError
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
+from cluster.healing.background_settings import UpkeepControl, decode_orders, encode_orders
 from tests.access.world import over_drives, refuse_drives, restore_drives
 
 

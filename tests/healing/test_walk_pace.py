@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from cluster.healing.row_walk import RowWalk
+from cluster.healing.anti_entropy_scan import RowWalk
 from cluster.healing.walk_pace import WalkPace
 from tests.healing.world import world
 

@@ -6,12 +6,12 @@ from random import Random
 import trio
 import xxhash
 
-from cluster.clock import BALLOT_ZERO, HybridClock
+from cluster.base.clock import BALLOT_ZERO, HybridClock
+from cluster.base.ids import BucketId, DataId, NodeId, UploadId, new_data_id
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.erasure.shard_format import ShardHeader
 from cluster.healing.copying import Copier
 from cluster.healing.settings import HealingSettings
-from cluster.ids import BucketId, DataId, NodeId, UploadId, new_data_id
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import RegisterRef, Table

@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.errors import ConfigError
-from cluster.ids import ClusterId, DriveId, NodeId
-from cluster.joining.desk import Applicant, Founder, NotYetError
-from cluster.joining.gathering import Gathering
-from cluster.joining.tokens import Token, TokenError
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import NodeEntry
+from cluster.node.join.bootstrap import Gathering
+from cluster.node.join.server import Applicant, Founder, NotYetError
+from cluster.node.join.tokens import Token, TokenError
 from cluster.topology.tolerance import tolerates
 
 CLUSTER = ClusterId(b"c" * 16)

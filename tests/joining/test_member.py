@@ -5,13 +5,13 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from cluster.config import Config
-from cluster.errors import ConfigError
-from cluster.joining.address import check_address
-from cluster.joining.messages import JoinError
-from cluster.key_shares import KEY_SHARE_FILE
+from cluster.base.errors import ConfigError
 from cluster.layout.document import encode_layout
-from cluster.node import _find_layout, open_node
+from cluster.node.join.address import check_address
+from cluster.node.join.messages import JoinError
+from cluster.node.running import _find_layout, open_node
+from cluster.state.config import Config
+from cluster.state.key_shares import KEY_SHARE_FILE
 from tests.cluster.test_clock_ahead import ShiftedRuntime
 from tests.joining.test_gathering import applicant, gathering
 

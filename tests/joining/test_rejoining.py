@@ -3,11 +3,11 @@
 import attrs
 import pytest
 
-from cluster.config import Config
-from cluster.errors import ConfigError
-from cluster.joining.rejoining import prepare_rejoin
-from cluster.joining.tokens import Token, encode_token, sign_token
-from cluster.state_folder import NodeRecord, StateFolder
+from cluster.base.errors import ConfigError
+from cluster.node.join.rejoining import prepare_rejoin
+from cluster.node.join.tokens import Token, encode_token, sign_token
+from cluster.state.config import Config
+from cluster.state.directory import NodeRecord, StateFolder
 
 CLUSTER, KEY, NOW_MS = b"c" * 16, b"k" * 32, 1_000
 

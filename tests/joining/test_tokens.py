@@ -4,8 +4,8 @@ import attrs
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.ids import ClusterId, NodeId
-from cluster.joining.tokens import (
+from cluster.base.ids import ClusterId, NodeId
+from cluster.node.join.tokens import (
     Token,
     TokenError,
     TokenUse,

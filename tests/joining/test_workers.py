@@ -2,9 +2,9 @@
 
 import pytest
 
-from cluster.config import MIN_BUFFERS_MIB, Config
-from cluster.joining.worker_folders import count_workers, disk_of, worker_folder
-from cluster.joining.workers import configure_worker
+from cluster.node.join.worker_folders import count_workers, disk_of, worker_folder
+from cluster.node.join.workers import configure_worker
+from cluster.state.config import MIN_BUFFERS_MIB, Config
 
 
 def test_workers_share_what_the_operator_allows(tmp_path):

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.errors import ConfigError, NotFoundError
-from cluster.ids import NodeId
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import NodeId
 from cluster.layout.document import Layout, NodeEntry
 from cluster.layout.names import find_node, node_names
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import ErasureSet, Layout, NodeEntry, Position
 from cluster.layout.placement import choose_set, sibling_sets, spread_body
 from cluster.layout.quorum import data_shards, fewest_shards, needed_shards

@@ -6,7 +6,7 @@ import random
 
 import attrs
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.membership.detector import Detector
 from cluster.membership.messages import decode_heartbeat, encode_heartbeat
 from cluster.membership.peers import PeerState

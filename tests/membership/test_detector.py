@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.membership.detector import Detector
 from cluster.membership.messages import (
     MAX_HEARTBEAT_BYTES,

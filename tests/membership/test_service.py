@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import LayoutError, NodeEntry, decode_layout, encode_layout
 from cluster.membership.detector import PeerStateChanged
 from cluster.membership.messages import (

@@ -6,6 +6,7 @@ from typing import Literal
 import attrs
 import trio
 
+from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import (
     Blob,
     Drive,
@@ -17,7 +18,6 @@ from cluster.drives.drive import (
     Stage,
 )
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, DriveId
 from cluster.register.messages import Accept, Failed, Fence, Reply, Request
 from cluster.register.remote_bodies import ReferenceCheck
 

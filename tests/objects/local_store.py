@@ -12,23 +12,23 @@ from typing import TypeVar
 import attrs
 import trio
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.supervision import Background, TaskFailed
 from cluster.drives.drive import Drive
 from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.rows.write_counts import count_writes
+from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
-from cluster.ids import ClusterId, NodeId
 from cluster.layout.document import ErasureSet, Layout, Position
 from cluster.metadata.table import Table
 from cluster.objects.model import Bucket, Object, PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.register.mutations import Precondition
-from cluster.supervision import Background, TaskFailed
 
 T = TypeVar("T")
 DATA, PARITY = 4, 2

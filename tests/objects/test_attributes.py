@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from cluster.errors import NotFoundError
+from cluster.base.errors import NotFoundError
 from cluster.objects.model import Versioning
 from tests.objects.local_store import noise, open_store, put_request, read_all
 

@@ -4,9 +4,9 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import NotFoundError
+from cluster.base.ids import NodeId
 from cluster.drives.rows.write_counts import count_writes
-from cluster.errors import NotFoundError
-from cluster.ids import NodeId
 from cluster.objects.model import Versioning
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import Query

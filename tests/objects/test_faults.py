@@ -11,15 +11,15 @@ import attrs
 import pytest
 import trio
 
-from cluster.drives.drive import Drive
-from cluster.erasure.shard_format import block_crc, block_offset
-from cluster.errors import (
+from cluster.base.errors import (
     CorruptError,
     NotEmptyError,
     NotFoundError,
     StorageFullError,
     UnavailableError,
 )
+from cluster.drives.drive import Drive
+from cluster.erasure.shard_format import block_crc, block_offset
 from cluster.objects.model import Bucket, Versioning, VersionPlace
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive, Mode

@@ -5,10 +5,10 @@ from functools import partial
 import attrs
 import trio
 
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Background
 from cluster.drives.drive import DriveError, DriveState, DriveStatus, DriveUsage
-from cluster.ids import DriveId
 from cluster.objects.free_space import MEASURED_SECONDS, FreeSpaceMeter
-from cluster.supervision import Background
 
 
 @attrs.define

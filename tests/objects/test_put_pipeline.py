@@ -6,8 +6,8 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.errors import NotFoundError
 from cluster.drives.drive import Drive
-from cluster.errors import NotFoundError
 from cluster.objects.model import PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive

@@ -8,8 +8,8 @@ import trio
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.errors import NotFoundError, QuotaExceededError
-from cluster.ids import BucketId
+from cluster.base.errors import NotFoundError, QuotaExceededError
+from cluster.base.ids import BucketId
 from cluster.objects.ledgers import BucketCount, Ledger, Quota, Usage, check_quota
 from cluster.objects.model import NULL_VERSION, PartChoice, Versioning
 from tests.objects.local_store import Bytes, put_request

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from cluster.errors import (
+from cluster.base.errors import (
     ClusterError,
     NotEmptyError,
     NotFoundError,
@@ -15,7 +15,7 @@ from cluster.errors import (
     PreconditionError,
     QuorumError,
 )
-from cluster.objects import bucket_deletion, buckets
+from cluster.objects.buckets import catalog as buckets, deletion as bucket_deletion
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.register.mutations import Absent, ValidatorIn
 from cluster.register.proposer import Committed

@@ -6,9 +6,9 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import NodeId, RowKey
 from cluster.drives.rows.write_counts import count_writes
-from cluster.ids import NodeId, RowKey
 from cluster.layout.document import ErasureSet, Position
 from cluster.metadata.table import Reading, RegisterRef
 from cluster.objects.recent_reads import RecentReads

@@ -13,9 +13,9 @@ import trio
 from hypothesis import HealthCheck, settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
+from cluster.base.errors import NotEmptyError, NotFoundError, PreconditionError
+from cluster.base.ids import UploadId
 from cluster.drives.drive import Drive
-from cluster.errors import NotEmptyError, NotFoundError, PreconditionError
-from cluster.ids import UploadId
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
+from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
 from cluster.objects.model import Bucket, PartChoice, Seal
-from cluster.objects.source import object_source
+from cluster.objects.read.source import object_source
 from cluster.objects.store import ObjectStore
 from cluster.register.mutations import Absent, ValidatorIn
 from cluster.register.records import Part, Upload

@@ -10,8 +10,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import Ballot
-from cluster.errors import (
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
     DeleteMarkerError,
     NotEmptyError,
     NotFoundError,

@@ -12,17 +12,17 @@ from random import Random
 
 import trio
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import BucketId, new_data_id
 from cluster.drives.drive import DriveError
 from cluster.drives.local import format as drive_format
 from cluster.drives.local.drive import open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.rows import register_rows
+from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import BucketId, new_data_id
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Prepare, Promise, Query, Value
 from cluster.register.records import BodyId, BodyRef, KeyState, Version

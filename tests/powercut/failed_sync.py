@@ -16,9 +16,9 @@ import attrs
 import trio
 
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
-from cluster.drives.local import folder as drive_folder
+from cluster.drives.local import directory as drive_folder
 from cluster.drives.local.drive import open_local_drive
-from cluster.drives.local.shard_files import verify_unknown_shard
+from cluster.drives.local.shards.files import verify_unknown_shard
 from tests.powercut.engine import SETTINGS, Runtime, format_drive, verify, workload
 from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, SyncFault, materialise
 

@@ -16,7 +16,7 @@ from random import Random
 
 import attrs
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
 from cluster.layout.quorum import Electorate, all_vote, durable_shards
 from cluster.register.age_rule import Limits
 from cluster.register.mutations import record_data

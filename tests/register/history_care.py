@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from cluster.ids import data_id_hlc
+from cluster.base.ids import data_id_hlc
 from cluster.register.anti_entropy import (
     GetBallots,
     HeldBallots,

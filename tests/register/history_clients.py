@@ -4,8 +4,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO
-from cluster.ids import OpId, UploadId, new_data_id
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import OpId, UploadId, new_data_id
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import (
     Learn,

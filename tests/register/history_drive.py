@@ -4,9 +4,9 @@ from bisect import bisect_left
 
 import attrs
 
-from cluster.clock import floor_at
+from cluster.base.clock import floor_at
+from cluster.base.ids import RowKey
 from cluster.drives.rows.common_prefixes import roll_up
-from cluster.ids import RowKey
 from cluster.register.acceptor import CORRUPT, Control, GivePromise, MarkChosen, WriteRow
 from cluster.register.age_rule import is_collectable
 from cluster.register.anti_entropy import (

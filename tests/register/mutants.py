@@ -1,6 +1,6 @@
 """Mutants of the protocol lack one safeguard each, to show that the checkers would find it missing."""
 
-from cluster.clock import Ballot, floor_at
+from cluster.base.clock import Ballot, floor_at
 from cluster.layout.quorum import Electorate, Group, all_vote
 from cluster.register.acceptor import Acceptor
 from cluster.register.proposer import Proposer

@@ -6,7 +6,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.errors import QuorumError
+from cluster.base.errors import QuorumError
 from tests.healing.world import world
 
 SECONDS = 0.7

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from cluster.errors import CorruptError
+from cluster.base.errors import CorruptError
 from cluster.register.messages import ReadBody
 from tests.healing.world import world
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot, HybridClock, floor_at
-from cluster.ids import BucketId, DataId, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock, floor_at
+from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.register.acceptor import CORRUPT, Acceptor, Control, GivePromise, WriteRow
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import (

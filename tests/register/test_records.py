@@ -4,9 +4,9 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, UploadId
 from cluster.drives.index.rows import pack_bodies, unpack_bodies
-from cluster.ids import BucketId, UploadId
 from cluster.register.keys import (
     bucket_of,
     is_object,

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import BucketId, DataId, OpId, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import BucketId, DataId, OpId, UploadId
 from cluster.register.age_rule import Limits
 from cluster.register.keys import object_row, part_row
 from cluster.register.records import Applied, KeyState, Part, Register, Upload, Version

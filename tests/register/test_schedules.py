@@ -5,8 +5,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import NodeId, OpId, UploadId, new_data_id
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import NodeId, OpId, UploadId, new_data_id
 from cluster.layout.quorum import all_vote
 from cluster.register.age_rule import Limits
 from cluster.register.anti_entropy import GetBallots, Install, Purge, RowAt

@@ -4,8 +4,8 @@ import attrs
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import BucketId, DataId, OpId, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import BucketId, DataId, OpId, UploadId
 from cluster.register import spill
 from cluster.register.keys import object_row, owner_row, spill_oldest, spill_row, spills_from
 from cluster.register.mutations import (

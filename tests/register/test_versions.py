@@ -4,8 +4,8 @@ import attrs
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import DataId, OpId, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, OpId, UploadId
 from cluster.layout.quorum import all_vote
 from cluster.register import mutations
 from cluster.register.messages import Promise

@@ -9,7 +9,7 @@ from urllib.parse import quote
 import attrs
 import trio
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, Response
 from s3.ops import HANDLERS

@@ -7,11 +7,10 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
-from cluster.ids import BucketId, DataId, UploadId
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
+from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.metadata.commit import refusal_error
-from cluster.objects.get import choose_version
 from cluster.objects.listing import resume_behind
 from cluster.objects.model import (
     Bucket,
@@ -30,6 +29,7 @@ from cluster.objects.model import (
     VersionListing,
     VersionPlace,
 )
+from cluster.objects.read.get import choose_version
 from cluster.objects.spilled_listing import versions_behind
 from cluster.register.mutations import (
     AbortUpload,

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
 from cluster.objects.model import Absent, ModifiedAt, Present, ValidatorIn, ValidatorNotIn
 from cluster.register.mutations import PutVersion, apply_mutation
 from cluster.register.records import KeyState

@@ -10,7 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.errors import (
+from cluster.base.errors import (
     NotFoundError,
     QuorumError,
     QuotaExceededError,
@@ -18,7 +18,7 @@ from cluster.errors import (
     StorageFullError,
     SupersededError,
 )
-from cluster.listening import bound_port, open_listeners
+from cluster.base.listening import bound_port, open_listeners
 from s3.gateway import Answered, Failure, Gateway, GatewaySettings
 from s3.http.server import HttpServer
 from s3.messages import Headers, RequestHead, Response

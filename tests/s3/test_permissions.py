@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cluster.errors import UnavailableError
+from cluster.base.errors import UnavailableError
 from s3 import router
 from s3.errors import S3Error
 from s3.messages import Response

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import s3
-from cluster.errors import OverloadedError, QuorumError, StorageFullError
+from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from s3.errors import CODES
 from s3.rate_limits import RateLimit, RateLimits
 from tests.s3.test_gateway import Empty, FixedHealth, Untouchable, gateway, request

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
 from cluster.drives.index.rows import Batch, HeadRow
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES, Index
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError

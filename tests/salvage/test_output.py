@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given, settings, strategies as st
 
 from cli.salvage.output import open_output
-from cluster.errors import ConfigError, CorruptError
+from cluster.base.errors import ConfigError, CorruptError
 
 PIECES = ["a", "A", ".", "..", "/", "/", "\0", "\n", "é", "x" * 200, ".null", "../../../out"]
 KEYS = st.lists(st.sampled_from(PIECES), min_size=1, max_size=5).map("".join)

@@ -8,14 +8,14 @@ import xxhash
 from msgspec.structs import replace
 
 from cli.salvage.plaintext import describe_object, read_plaintext
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.errors import SealedError
 from cluster.drives.index.rows import Batch, HeadRow, ShardRow, pack_bodies
 from cluster.drives.index.sqlite import Index
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import digest_root, stripe_digest
-from cluster.errors import SealedError
 from cluster.layout.document import DriveRef, ErasureSet, Layout, Position, encode_layout
-from cluster.objects.bucket_records import BucketRecord
+from cluster.objects.buckets.records import BucketRecord
 from cluster.offline.drives import OfflineDrive, OfflineDrives
 from cluster.offline.index import ReadOnlyIndex
 from cluster.offline.store import OfflineStore

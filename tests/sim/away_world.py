@@ -6,16 +6,16 @@ from random import Random
 
 import trio
 
+from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import DriveError
 from cluster.drives.index.rows import CheckKind
 from cluster.erasure.profile import Profile
-from cluster.errors import ClusterError, NotFoundError
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import RegisterRef
 from cluster.objects.model import PartChoice, Seal
+from cluster.objects.read.source import object_source
 from cluster.objects.settings import ObjectSettings
-from cluster.objects.source import object_source
 from cluster.register.age_rule import Limits
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import decode_parts

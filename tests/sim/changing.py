@@ -10,9 +10,9 @@ from itertools import count
 
 import trio
 
+from cluster.base.errors import ClusterError, ConfigError
+from cluster.base.ids import DriveId, NodeId
 from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import ClusterError, ConfigError
-from cluster.ids import DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, NodeEntry
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import (

@@ -8,7 +8,7 @@ from itertools import count
 import attrs
 import trio
 
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.write_counts import WriteCounts
-from cluster.objects import bucket_deletion
+from cluster.objects.buckets import deletion as bucket_deletion
 from cluster.register.messages import Accept, Accepted
 
 

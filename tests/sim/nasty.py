@@ -6,7 +6,6 @@ from types import ModuleType
 
 import attrs
 
-from cluster.core import CoreSettings
 from cluster.drives.index import group_commit, group_read
 from cluster.drives.memory import drive as memory_drive, index
 from cluster.drives.remote import messages
@@ -18,6 +17,7 @@ from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.membership.detector import DetectorSettings
 from cluster.metadata import scan
 from cluster.metadata.commit import TableSettings
+from cluster.node.core import CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
 

@@ -13,7 +13,7 @@ from random import Random
 import attrs
 import trio
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
 
 WINDOW = 256 * 1024

@@ -6,11 +6,11 @@ disk, which no message shows. Names of invariants (I1, I4, ...) are the protocol
 
 import hashlib
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import SYSTEM_BUCKET
 from cluster.drives.drive import ANSWERING, VOTING
 from cluster.drives.index.rows import unpack_bodies
 from cluster.erasure.shard_format import block_crc
-from cluster.ids import SYSTEM_BUCKET
 from cluster.layout.quorum import Quorum, durable_shards
 from cluster.register.acceptor import introduced_parts
 from cluster.register.keys import bucket_of, is_part, owner_row, part_upload

@@ -7,12 +7,12 @@ from functools import partial
 import attrs
 import trio
 
+from cluster.admin.forced_recovery import force_recovery, prepare_recovery
+from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
-from cluster.errors import ClusterError, NotFoundError, UnavailableError
-from cluster.forced_recovery import force_recovery, prepare_recovery
 from cluster.healing.settings import span_of
 from cluster.healing.undecodable import Survey
-from cluster.ids import NodeId
 from cluster.layout.document import DriveRef, NodeEntry
 from cluster.layout.quorum import Quorum
 from cluster.register.keys import object_key

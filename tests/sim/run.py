@@ -15,7 +15,7 @@ import trio
 import trio._core._run as trio_run
 import trio.testing
 
-from cluster.supervision import TaskFailed
+from cluster.base.supervision import TaskFailed
 from tests.sim.seal import sealed
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class Calendar:
 
 @attrs.define
 class SimRuntime:
-    """cluster.runtime.Runtime in virtual time: one node's clock with its offset and drift, a seeded Random, a list of events."""
+    """cluster.base.runtime.Runtime in virtual time: one node's clock with its offset and drift, a seeded Random, a list of events."""
 
     rng: Random
     offset_ms: int = 0

@@ -4,18 +4,18 @@ from random import Random
 
 import trio
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.supervision import Background
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.rows.write_counts import count_writes
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
-from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Layout
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.objects.shown_reads import SLOT_BYTES
 from cluster.objects.store import ObjectStore
-from cluster.supervision import Background
 from cluster.topology.formation import form_sets
 from tests.sim.nasty import LossyFace, Nasty
 from tests.sim.oracle import Oracle

@@ -6,16 +6,16 @@ from random import Random
 import attrs
 import trio
 
-from cluster.core import Core, CoreSettings
+from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
-from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import Code, ErasureSet, Layout, NodeEntry, Position
 from cluster.metadata.commit import TableSettings
+from cluster.node.core import Core, CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
 from cluster.transport.base import PeerDownError, Traffic

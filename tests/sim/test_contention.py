@@ -4,8 +4,8 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.ids import RowKey
-from cluster.metadata.turns import WriterTurns
+from cluster.base.ids import RowKey
+from cluster.metadata.write_locks import WriterTurns
 from tests.sim.cluster import NODES
 from tests.sim.contention import contend
 

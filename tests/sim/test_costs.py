@@ -10,10 +10,10 @@ from random import Random
 import pytest
 import trio
 
+from cluster.base.errors import NotFoundError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.register_codec import unpack_request
-from cluster.errors import NotFoundError
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.rounds import TICK_SECONDS
 from tests.sim.cluster import NODES

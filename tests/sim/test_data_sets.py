@@ -9,19 +9,19 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.drives.drive import DriveState
-from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import (
+from cluster.base.errors import (
     NotEmptyError,
     QuorumError,
     StorageFullError,
     UnavailableError,
 )
+from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveState
+from cluster.drives.memory.drive import MemoryDrive
 from cluster.healing.settings import HealingSettings
-from cluster.ids import DriveId
 from cluster.layout.document import DriveRef
 from cluster.objects.model import PartChoice, Seal
-from cluster.objects.source import object_source
+from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits
 from cluster.topology.changes import PositionRef, position_at, replace_drive
 from tests.sim.content import content, part_request, put_request

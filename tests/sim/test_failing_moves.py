@@ -5,9 +5,9 @@ from random import Random
 import pytest
 import trio
 
+from cluster.base.errors import OutcomeUnknownError
 from cluster.drives.drive import ShardCorruptError
 from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import OutcomeUnknownError
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.commit import TableSettings
 from cluster.objects import moving

@@ -8,14 +8,14 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.errors import ClusterError, NotEmptyError, QuorumError, UnavailableError
+from cluster.base.ids import BucketId, DataId, DriveId
 from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import ClusterError, NotEmptyError, QuorumError, UnavailableError
 from cluster.healing import service
 from cluster.healing.missing_rows import DeliveredHints, FilledRows
-from cluster.ids import BucketId, DataId, DriveId
 from cluster.layout.document import SYSTEM
-from cluster.objects.fence import fence_set
+from cluster.objects.buckets.fence import fence_set
 from cluster.objects.model import PutRequest, Seal
 from cluster.register.keys import bucket_of, object_row, system_row
 from cluster.register.messages import (

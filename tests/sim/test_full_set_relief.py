@@ -5,9 +5,9 @@ from random import Random
 import pytest
 import trio
 
+from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.drives.drive import DriveUsage
 from cluster.erasure.profile import Profile
-from cluster.errors import NotFoundError, UnavailableError
 from cluster.healing.full_sets import is_roomy
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.table import Table

@@ -6,8 +6,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveState
-from cluster.errors import NotFoundError, StorageFullError
 from cluster.objects.model import PartChoice, Seal
 from tests.sim.content import part_request, put_request
 from tests.sim.spread import Plan

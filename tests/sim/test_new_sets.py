@@ -9,9 +9,9 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import ClusterError, ExistsError
 from cluster.erasure.profile import Profile
-from cluster.errors import ClusterError, ExistsError
-from cluster.objects.set_choice import SPREAD_BYTES
+from cluster.objects.write.set_choice import SPREAD_BYTES
 from cluster.topology import set_usage
 from cluster.topology.agreement import LAYOUT_DOCUMENT
 from cluster.topology.refusals import StillInUseError

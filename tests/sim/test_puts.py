@@ -8,8 +8,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import NotFoundError, QuorumError, StorageFullError
 from cluster.erasure.profile import Profile
-from cluster.errors import NotFoundError, QuorumError, StorageFullError
 from cluster.objects.settings import ObjectSettings
 from cluster.register.messages import Accept
 from tests.sim.content import Bytes, put_request

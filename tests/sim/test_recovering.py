@@ -7,7 +7,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster import forced_recovery
+from cluster.admin import forced_recovery
 from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout import votes

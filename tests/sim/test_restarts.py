@@ -6,8 +6,8 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.errors import UnavailableError
 from cluster.erasure.profile import Profile
-from cluster.errors import UnavailableError
 from cluster.objects.stop_notices import NOTICE_SECONDS
 from tests.sim.content import Bytes, content, put_request
 from tests.sim.spread import Spread

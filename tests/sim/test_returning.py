@@ -6,9 +6,9 @@ from contextlib import suppress
 import pytest
 import trio
 
+from cluster.base.errors import UnavailableError
 from cluster.drives.drive import DriveState
 from cluster.drives.memory import drive as memory_drive
-from cluster.errors import UnavailableError
 from cluster.layout.document import DriveRef
 from cluster.topology.changes import PositionRef, replace_drive
 from tests.sim.checkers import ViolationError

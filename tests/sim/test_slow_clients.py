@@ -6,8 +6,8 @@ import attrs
 import pytest
 import trio
 
+from cluster.objects.read.source import object_source
 from cluster.objects.settings import ObjectSettings
-from cluster.objects.source import object_source
 from tests.sim.content import Bytes, content, put_request
 from tests.sim.network import LinkSettings
 from tests.sim.run import simulate

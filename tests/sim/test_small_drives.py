@@ -6,8 +6,8 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.errors import NotFoundError, StorageFullError
 from cluster.drives.drive import DriveFullError, DriveState
-from cluster.errors import NotFoundError, StorageFullError
 from cluster.objects import free_space
 from cluster.objects.settings import ObjectSettings
 from tests.sim.content import put_request

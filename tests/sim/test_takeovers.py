@@ -6,7 +6,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.errors import NotFoundError, UnavailableError
+from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.layout.document import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
 from cluster.topology import changes, system_changes

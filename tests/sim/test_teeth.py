@@ -10,10 +10,10 @@ from cluster.drives.remote.operations import OpenOperations
 from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.superseded import SupersededData
-from cluster.healing import row_walk
+from cluster.healing import anti_entropy_scan as row_walk
+from cluster.healing.anti_entropy_scan import Walked
 from cluster.healing.copying import Copier
-from cluster.healing.row_walk import Walked
-from cluster.objects import put, staging
+from cluster.objects.write import put, staging
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
 from tests.sim import cluster, single_node

@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 import trio
 
-from cluster.errors import NotEmptyError, NotFoundError, UnavailableError
+from cluster.base.errors import NotEmptyError, NotFoundError, UnavailableError
 from cluster.metadata.table import Table
 from cluster.objects import spilled
 from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from cli.chaos.versions.model import Outcome, Put
-from cluster.clock import Ballot
-from cluster.objects import buckets
+from cluster.base.clock import Ballot
+from cluster.objects.buckets import catalog as buckets
 from cluster.objects.model import Version, Versioning
 from cluster.register import mutations
 from cluster.register.proposer import Proposer

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 import trio
 
-from cluster.clock_watch import ClockInDoubt, ClockTrusted
+from cluster.node.clock_watch import ClockInDoubt, ClockTrusted
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import QuietWorld, quiet_world

@@ -5,7 +5,7 @@ from functools import partial
 import attrs
 import trio
 
-from cluster.errors import ClusterError, NotFoundError, UnavailableError
+from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.objects.model import PartChoice, Seal
 from cluster.register.keys import object_row
 from tests.sim.checkers import FOREVER, Op, ViolationError

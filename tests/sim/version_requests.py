@@ -12,7 +12,7 @@ import trio
 from cli.chaos.messages import HttpReply
 from cli.chaos.versions.client import CREATE_BUCKET
 from cli.chaos.versions.workload import Workload
-from cluster.errors import ClusterError
+from cluster.base.errors import ClusterError
 from cluster.metadata.scan import Scanner
 from cluster.metadata.table import Table
 from cluster.register import spill

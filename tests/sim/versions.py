@@ -12,7 +12,7 @@ from itertools import count
 import trio
 
 from cli.chaos.versions.model import MARKER, ListedVersions, Outcome, Put, Read, Remove, Update
-from cluster.errors import (
+from cluster.base.errors import (
     ClusterError,
     DeleteMarkerError,
     ExistsError,

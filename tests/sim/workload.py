@@ -6,7 +6,7 @@ from itertools import count
 import attrs
 import trio
 
-from cluster.errors import (
+from cluster.base.errors import (
     ClusterError,
     ExistsError,
     NotEmptyError,
@@ -16,7 +16,7 @@ from cluster.errors import (
     UnavailableError,
 )
 from cluster.objects.model import Absent, ValidatorIn
-from cluster.objects.source import object_source
+from cluster.objects.read.source import object_source
 from cluster.register.keys import object_row
 from tests.sim.checkers import PREFIX, ListPage, Op, ViolationError
 from tests.sim.content import border_sizes, content, put_request, tag_of, value_of

@@ -5,9 +5,9 @@ from functools import partial
 
 import trio
 
+from cluster.base.errors import ClusterError, NotFoundError
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
 from cluster.drives.index.rows import HeadRow
-from cluster.errors import ClusterError, NotFoundError
 from cluster.register.keys import is_part, owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state

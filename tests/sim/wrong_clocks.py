@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.clock import BALLOT_ZERO
+from cluster.base.clock import BALLOT_ZERO
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import ClusterWorld
 

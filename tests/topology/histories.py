@@ -8,7 +8,7 @@ import random
 
 import attrs
 
-from cluster.ids import DriveId
+from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import (
     Evidence,

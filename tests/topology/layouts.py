@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import SYSTEM, DriveRef, ErasureSet, Layout, NodeEntry, Position
 from cluster.topology.formation import interleave
 

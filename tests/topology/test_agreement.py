@@ -7,10 +7,10 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.errors import OutcomeUnknownError, QuorumError, UnavailableError
+from cluster.base.ids import ClusterId, NodeId
 from cluster.drives.memory.drive import MemoryDrive
-from cluster.errors import OutcomeUnknownError, QuorumError, UnavailableError
-from cluster.ids import ClusterId, NodeId
 from cluster.layout.document import LayoutError, NodeEntry, encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table

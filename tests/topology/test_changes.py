@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, ErasureSet, NodeEntry
 from cluster.topology.changes import (
     Evidence,

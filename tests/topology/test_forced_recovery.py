@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
 from cluster.topology.changes import (

@@ -3,9 +3,9 @@
 import pytest
 from hypothesis import given, strategies as st
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
-from cluster.errors import ConfigError
-from cluster.ids import NodeId
 from cluster.layout.document import Machines
 from cluster.topology.formation import (
     CrowdedNodeError,

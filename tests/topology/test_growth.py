@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import NodeEntry
 from cluster.topology.growth import find_system_size, grow, plan_growth
 from cluster.topology.system_changes import begin_system_change, choose_system_drives

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import MAX_HISTORY, NodeEntry, decode_layout, encode_layout
 from cluster.topology.changes import PositionRef, begin_move, cancel_move, switch_move
 from cluster.topology.history import add_to_history, describe_change

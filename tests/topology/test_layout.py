@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.ids import DriveId, NodeId
+from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import (
     LAYOUT_MAGIC,
     MAX_LAYOUT_BYTES,

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.topology.changes import PositionRef, replace_drive
 from cluster.topology.formation import CrowdedNodeError
 from cluster.topology.system_changes import choose_system_drives

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.topology.changes import (
     PositionRef,
     begin_move,

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, ErasureSet, Layout, Position
 from cluster.layout.quorum import adaptive_data_shards
 from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates

@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.ids import ClusterId, NodeId
-from cluster.supervision import TaskFailed
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.supervision import TaskFailed
 from cluster.transport.base import Transport
 from cluster.transport.identity import (
     Authority,
@@ -34,7 +34,7 @@ NOW_MS = 1_750_000_000_000
 
 @attrs.define
 class RealRuntime:
-    """cluster.runtime.Runtime, with a wall clock that tests set."""
+    """cluster.base.runtime.Runtime, with a wall clock that tests set."""
 
     rng: Random = attrs.field(factory=lambda: Random(1))
     now_ms: int = NOW_MS

@@ -7,12 +7,12 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
 from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.drives.remote.server import DriveServer
-from cluster.ids import BucketId, ClusterId, DriveId, NodeId
 from cluster.membership.messages import HeartbeatError
 from cluster.register.keys import object_row
 from cluster.register.messages import (

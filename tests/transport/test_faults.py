@@ -7,7 +7,7 @@ from random import Random
 import pytest
 import trio
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.link import Medium
 from tests.transport.networks import ONE, TWO, Cluster, Nodes

@@ -6,7 +6,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from hypothesis import example, given, strategies as st
 
-from cluster.ids import ClusterId, NodeId
+from cluster.base.ids import ClusterId, NodeId
 from cluster.transport.identity import (
     IdentityError,
     PeerCredentials,

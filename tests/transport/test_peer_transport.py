@@ -8,8 +8,8 @@ from functools import wraps
 import pytest
 import trio
 
-from cluster.errors import ConfigError
-from cluster.ids import ClusterId
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId
 from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
 from cluster.transport.identity import make_authority
 from cluster.transport.link import Medium

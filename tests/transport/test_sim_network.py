@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 from cluster.transport.base import PeerDownError
 from tests.sim.network import WINDOW, LinkSettings, SimNetwork
 from tests.sim.run import simulate

@@ -16,9 +16,9 @@ from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import Wrong
 from cli.chaos.versions.client import CREATE_BUCKET
 from cli.chaos.versions.workload import Workload
-from cli.local_cluster import StartError
+from cli.demo.local_cluster import StartError
 from cluster.register.spill import MOST_VERSIONS
-from cluster.secrets import KeyPair
+from cluster.state.secrets import KeyPair
 
 VERSION_CLIENTS = 4
 _LONGEST_PAUSE = 0.1  # seconds between the steps of a client

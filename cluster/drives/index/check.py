@@ -8,9 +8,9 @@ import apsw
 import attrs
 import msgspec
 
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.index.rows import HeadRow, ShardRow, body_crc, unpack_bodies
 from cluster.drives.index.sqlite import Index
-from cluster.ids import DataId, RowKey
 from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts

@@ -11,10 +11,10 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 import trio
 
+from cluster.base.ids import RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import call_all
 from cluster.drives.index.rows import HeadRow, IndexReads, newest_body
-from cluster.ids import RowKey
 
 _T = TypeVar("_T")
 _MAX_READS = 4096  # that wait for an answer

@@ -8,9 +8,9 @@ from functools import partial
 
 import msgspec
 
+from cluster.base.ids import RowKey, UploadId
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import HeadRow, IndexReads
-from cluster.ids import RowKey, UploadId
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.keys import bucket_of, owner_row, part_upload, parts_span, successor

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
+from cluster.base.ids import RowKey, UploadId
 from cluster.drives.index.rows import HeadRow, unpack_bodies
-from cluster.ids import RowKey, UploadId
 from cluster.register.messages import CHOSEN
 from cluster.register.records import BodyId, Register, Version, decode_state
 

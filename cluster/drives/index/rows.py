@@ -10,8 +10,8 @@ import attrs
 import crc32c
 import msgspec
 
-from cluster.clock import BALLOT_ZERO, Ballot
-from cluster.ids import BucketId, DataId, RowKey
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.keys import is_object

@@ -12,9 +12,9 @@ import apsw
 import crc32c
 import msgspec
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.drives.index.rows import HeadRow
-from cluster.ids import RowKey
 from cluster.register.messages import ScanRow
 
 MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL

@@ -14,7 +14,8 @@ from typing import Any
 import apsw
 import apsw.sqlite_extra
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.index.kept_log import keep_log, restore_log
 from cluster.drives.index.rows import (
     ROWS_PASSED,
@@ -27,7 +28,6 @@ from cluster.drives.index.rows import (
 )
 from cluster.drives.index.scans import read_heads, read_page
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
-from cluster.ids import DataId, RowKey
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.messages import ScanRow, Skip

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias, TypeVar
 
+from cluster.base.threads import loop_calls
 from cluster.drives.index.commit_wave import CommitWave, join_wave
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
@@ -12,7 +13,6 @@ from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import Index
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import RunningCalls
-from cluster.threads import loop_calls
 
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
 # After so long without work a thread frees the pages that its connection has cached.

@@ -12,8 +12,8 @@ from typing import Any, TypeAlias
 
 import apsw
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.rows import Batch, CheckKind, HeadRow, body_crc
-from cluster.ids import RowKey
 from cluster.register.messages import CHOSEN
 
 (

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.folder_calls import call_for_folders
 
 _NAME = "ballast"
 _OWN_BYTES = 256 << 20

@@ -11,7 +11,11 @@ from pathlib import Path
 import apsw
 import trio
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import ClusterId, DataId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import TaskFailed
+from cluster.base.threads import loop_calls, start_thread
 from cluster.drives.drive import (
     ANSWERING,
     FULL,
@@ -28,21 +32,21 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
+from cluster.drives.local.background import Upkeep
+from cluster.drives.local.directory import NO_ROOM, DriveFolder
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.folder import NO_ROOM, DriveFolder
 from cluster.drives.local.format import NodeDrive
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.garbage import GarbageCollector
 from cluster.drives.local.health import DriveHealth
-from cluster.drives.local.local_shard import LocalShardFile
 from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.reconciler import Reconciler
 from cluster.drives.local.scrubber import Scrubber
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shard_reads import ShardReads
-from cluster.drives.local.stage import LocalStage
-from cluster.drives.local.upkeep import Upkeep
+from cluster.drives.local.shards.local_shard import LocalShardFile
+from cluster.drives.local.shards.reads import ShardReads
+from cluster.drives.local.shards.stage import LocalStage
 from cluster.drives.rows.layout_copy import (
     LayoutCopy,
     restart_commits_at,
@@ -54,13 +58,9 @@ from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.running import Brake
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import ClusterId, DataId
 from cluster.register.acceptor import Acceptor
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.runtime import Runtime
-from cluster.supervision import TaskFailed
-from cluster.threads import loop_calls, start_thread
 
 
 class LocalDrive:

@@ -16,12 +16,12 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Emit
+from cluster.base.threads import run_in_thread
 from cluster.drives.os_errors import INDEX_DAMAGED
-from cluster.errors import ConfigError
-from cluster.ids import DriveId
-from cluster.secrets import write_private
-from cluster.supervision import Emit
-from cluster.threads import run_in_thread
+from cluster.state.secrets import write_private
 
 MARKS_FILE = "drive-faults.json"
 _WRITE_SECONDS = 2.0  # the state directory may be on the storage that hangs

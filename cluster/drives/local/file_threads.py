@@ -10,10 +10,10 @@ from typing import TypeVar
 
 import trio
 
+from cluster.base.runtime import lacks_thread_or_memory
+from cluster.base.threads import run_in_thread
 from cluster.drives.drive import DriveError
 from cluster.drives.running import Brake, RunningCalls
-from cluster.runtime import lacks_thread_or_memory
-from cluster.threads import run_in_thread
 
 _T = TypeVar("_T")
 THREADS = 8  # of one drive: enough for a disk to sort its requests

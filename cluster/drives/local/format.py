@@ -11,11 +11,11 @@ import crc32c
 import msgspec
 from msgspec.structs import replace
 
-from cluster.config import WORKER_PREFIX
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.os_errors import is_shortage
-from cluster.ids import ClusterId, DriveId, NodeId
+from cluster.state.config import WORKER_PREFIX
 
 _VERSION = 1
 COPIES = ("format.json", "format.json.1", "format.json.2")

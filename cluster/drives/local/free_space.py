@@ -1,7 +1,7 @@
 """Decides whether a drive may take more data. Pure."""
 
 from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
-from cluster.drives.local.stage import ROW_SHARD_BYTES
+from cluster.drives.local.shards.stage import ROW_SHARD_BYTES
 
 _COMMIT_BYTES = 64 << 10  # by which the commit of a shard may lengthen the log of the index
 _RESERVED_INODES = 4096  # at most a tenth of those of a small file system

@@ -12,7 +12,7 @@ from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.pace import UpkeepPace
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shard_files import shard_path
+from cluster.drives.local.shards.files import shard_path
 from cluster.drives.rows.shards import ShardKey, ShardRows
 
 

@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 import trio
 
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Emit
 from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, DriveState
 from cluster.drives.os_errors import ErrorClass, classify_error
-from cluster.ids import DriveId
-from cluster.supervision import Emit
 
 _OUT = frozenset(DriveState) - ANSWERING
 

@@ -12,20 +12,20 @@ from typing import TypeAlias
 
 import trio
 
+from cluster.base.ids import ClusterId, DataId
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.rows import ShardRow
+from cluster.drives.local.directory import RECONCILED
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.folder import RECONCILED
 from cluster.drives.local.pace import UpkeepPace
-from cluster.drives.local.shard_files import (
+from cluster.drives.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
     list_folder,
     verify_unknown_shard,
 )
 from cluster.drives.rows.shards import ShardKey, ShardRows
-from cluster.ids import ClusterId, DataId
 
 _FILES_AT_A_TIME = 256
 _SAVE_SECONDS = 10.0  # between two commits of the progress

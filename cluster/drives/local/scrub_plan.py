@@ -9,8 +9,8 @@ from typing import TypeAlias
 
 import msgspec
 
+from cluster.base.ids import DataId
 from cluster.drives.drive import ScrubStatus
-from cluster.ids import DataId
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the legs of a walk, in order
 Place: TypeAlias = tuple[int, bytes]  # leg, and where to go on in it

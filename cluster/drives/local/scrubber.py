@@ -12,12 +12,14 @@ from typing import TypeVar
 import msgspec
 import trio
 
+from cluster.base.ids import DataId, RowKey
+from cluster.base.runtime import Runtime
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
 from cluster.drives.index.check import IndexCheck
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.rows import ShardRow
+from cluster.drives.local.directory import SCRUB
 from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.folder import SCRUB
 from cluster.drives.local.io_priority import low_priority
 from cluster.drives.local.pace import UpkeepPace
 from cluster.drives.local.scrub_plan import (
@@ -29,13 +31,11 @@ from cluster.drives.local.scrub_plan import (
     ScrubPlan,
 )
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shard_reads import ShardReads
+from cluster.drives.local.shards.reads import ShardReads
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.shards import ShardRows
-from cluster.ids import DataId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.keys import bucket_of
-from cluster.runtime import Runtime
 
 _ROWS_AT_A_TIME = 64  # decoding them holds the interpreter's lock, for which clients wait
 _SHARDS_AT_A_TIME = 64

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import attrs
 
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
-from cluster.ids import RowKey
+from cluster.base.ids import RowKey
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.register.age_rule import Limits
 
 

@@ -4,8 +4,8 @@ from random import Random
 
 import attrs
 
+from cluster.base.ids import DataId
 from cluster.drives.memory.index import MemoryIndex
-from cluster.ids import DataId
 
 
 @attrs.define

@@ -12,6 +12,8 @@ from functools import partial
 import attrs
 import trio
 
+from cluster.base.ids import DataId, DriveId, RowKey
+from cluster.base.runtime import Runtime
 from cluster.drives.drive import (
     ANSWERING,
     STAGING,
@@ -40,13 +42,11 @@ from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader, block_crc
-from cluster.ids import DataId, DriveId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.age_rule import Limits
 from cluster.register.keys import AFTER_SYSTEM
 from cluster.register.messages import Failed, Reply, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.runtime import Runtime
 
 _COLLECT_BATCH = 256
 _NOTICE_SECONDS = 0.0  # until the event loop hears of a commit; the simulator lengthens it

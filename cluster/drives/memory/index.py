@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 import attrs
 from msgspec.structs import replace
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.index.rows import (
     ROWS_PASSED,
     Batch,
@@ -16,7 +17,6 @@ from cluster.drives.index.rows import (
     ShardRow,
     unpack_control,
 )
-from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.messages import CHOSEN, ScanRow, Skip

@@ -7,6 +7,8 @@ from typing import NoReturn, TypeVar
 
 import trio
 
+from cluster.base.ids import DataId, DriveId
+from cluster.base.wire import MAX_TIMEOUT_MS
 from cluster.drives.drive import (
     FULL,
     STAGING,
@@ -20,12 +22,10 @@ from cluster.drives.drive import (
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, DriveId
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.calls import Call
-from cluster.wire import MAX_TIMEOUT_MS
 
 _STAGE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
 _FAILURE_SECONDS = 1.0  # to receive why the peer ended a stage

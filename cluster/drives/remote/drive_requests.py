@@ -5,16 +5,16 @@ from functools import partial
 
 import msgspec
 
+from cluster.base.ids import DataId, DriveId
+from cluster.base.wire import CallRefused, Header, WireError
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import fit_page, pack_reply, unpack_request
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, DriveId
 from cluster.register.messages import Failed, Page, Reply, ignore_reply
 from cluster.transport.calls import Call
 from cluster.transport.framing import MAX_MESSAGE, Message
 from cluster.transport.stream import Waiter
-from cluster.wire import CallRefused, Header, WireError
 
 
 class Caller(msgspec.Struct, frozen=True):

@@ -10,6 +10,19 @@ from typing import Annotated, Any
 
 import msgspec
 
+from cluster.base.ids import DataId, DriveId, RowKey
+from cluster.base.wire import (
+    Bytes16,
+    CallRefused,
+    Header,
+    StrictCodec,
+    Text,
+    Uint16,
+    Uint32,
+    Uint63,
+    Wire,
+    WireError,
+)
 from cluster.drives.drive import (
     Blob,
     CommitWatermark,
@@ -24,22 +37,9 @@ from cluster.drives.drive import (
 )
 from cluster.drives.remote.register_codec import MAX_ROW, ReplyTwin, RequestTwin
 from cluster.erasure.shard_format import ShardHeader, block_crc
-from cluster.ids import DataId, DriveId, RowKey
 from cluster.membership.messages import MAX_HEARTBEAT_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.framing import MAX_MESSAGE
-from cluster.wire import (
-    Bytes16,
-    CallRefused,
-    Header,
-    StrictCodec,
-    Text,
-    Uint16,
-    Uint32,
-    Uint63,
-    Wire,
-    WireError,
-)
 
 MAX_BLOCK = 256 << 10  # bytes of one block
 MAX_RUN = 512 << 10  # bytes of blocks in one announcement: the stream's credit holds two runs

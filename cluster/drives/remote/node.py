@@ -10,18 +10,19 @@ import attrs
 import msgspec
 import trio
 
-from cluster.clock import HybridClock
-from cluster.clock_trust import ClockReading
+from cluster.base.clock import HybridClock
+from cluster.base.clock_trust import ClockReading
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import run_together
+from cluster.base.wire import CallRefused, Header, WireError, make_header, merge_clock
 from cluster.drives.drive import DriveState
 from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
 from cluster.drives.remote.ping_pace import PingPace
-from cluster.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import EXCLUDED
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
-from cluster.runtime import Runtime
-from cluster.supervision import run_together
 from cluster.transport.base import (
     PeerDownError,
     RefusedHereError,
@@ -32,7 +33,6 @@ from cluster.transport.base import (
 from cluster.transport.calls import Call
 from cluster.transport.framing import MAX_MESSAGE, FramingError
 from cluster.transport.stream import Waiter
-from cluster.wire import CallRefused, Header, WireError, make_header, merge_clock
 
 
 class RefusedError(TransportError):

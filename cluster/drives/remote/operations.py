@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterator, Sequence
 
 import attrs
 
+from cluster.base.ids import DriveId
+from cluster.base.wire import WireError
 from cluster.drives.drive import DriveState
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import pack_request, unpack_reply
-from cluster.ids import DriveId
 from cluster.register.messages import Failed, ReplyTo, Request
-from cluster.wire import WireError
 
 
 @attrs.define

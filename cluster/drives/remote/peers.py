@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable, Collection
 
 import trio
 
+from cluster.base.ids import NodeId
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
-from cluster.ids import NodeId
 from cluster.layout.document import Layout
 from cluster.membership.service import PeerUnreachableError
 from cluster.transport.base import PeerDownError

@@ -11,8 +11,9 @@ from typing import Annotated, Any, get_origin
 
 import msgspec
 
-from cluster.clock import BALLOT_BYTES, MAX_LOGICAL, MAX_PROPOSER, Ballot
-from cluster.ids import BucketId, DataId, RowKey
+from cluster.base.clock import BALLOT_BYTES, MAX_LOGICAL, MAX_PROPOSER, Ballot
+from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.base.wire import MAX_HLC, Bytes16, Wire, WireError
 from cluster.register import anti_entropy, messages
 from cluster.register.anti_entropy import (
     BucketFence,
@@ -53,7 +54,6 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, KeyState, Register
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.wire import MAX_HLC, Bytes16, Wire, WireError
 
 # The most frequent messages.
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)

@@ -10,20 +10,11 @@ import attrs
 import msgspec
 import trio
 
-from cluster.clock import HybridClock
-from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_drive_request
-from cluster.ids import ClusterId, DriveId, NodeId
-from cluster.layout.document import EXCLUDED
-from cluster.membership.messages import HeartbeatError
-from cluster.runtime import Runtime
-from cluster.supervision import run_together
-from cluster.transport.base import CallStream, TransportError
-from cluster.transport.calls import Call
-from cluster.transport.framing import FramingError
-from cluster.transport.replay import ReplayGuard
-from cluster.wire import (
+from cluster.base.clock import HybridClock
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import run_together
+from cluster.base.wire import (
     CallRefused,
     Header,
     Refusal,
@@ -32,6 +23,15 @@ from cluster.wire import (
     merge_clock,
     refuse_header,
 )
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_drive_request
+from cluster.layout.document import EXCLUDED
+from cluster.membership.messages import HeartbeatError
+from cluster.transport.base import CallStream, TransportError
+from cluster.transport.calls import Call
+from cluster.transport.framing import FramingError
+from cluster.transport.replay import ReplayGuard
 
 OnGossip = Callable[[NodeId, bytes], Awaitable[bytes]]
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row, RowCache
-from cluster.ids import RowKey
 from cluster.register.acceptor import WriteRow
 from cluster.register.records import BodyId, KeyState
 

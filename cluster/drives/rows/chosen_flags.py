@@ -5,9 +5,9 @@ Nobody waits for a flag. After a crash those of the last second are lost, and a 
 
 import trio
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.row_cache import Row
-from cluster.ids import RowKey
 
 FLAGS_COLLECTED = 1024  # at most: then they go into the next commit
 

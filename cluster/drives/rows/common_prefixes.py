@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from cluster.ids import RowKey
+from cluster.base.ids import RowKey
 from cluster.register.keys import successor
 from cluster.register.messages import ScanRow
 

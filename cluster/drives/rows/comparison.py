@@ -10,7 +10,8 @@ from typing import TypeAlias
 
 import trio
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.pages import IndexPages
@@ -18,7 +19,6 @@ from cluster.drives.index.row_cache import Row
 from cluster.drives.index.rows import HeadRow, IndexReads, unpack_bodies
 from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.register_rows import RegisterRows
-from cluster.ids import RowKey
 from cluster.register.acceptor import CORRUPT, Acceptor, MarkChosen, WriteRow
 from cluster.register.anti_entropy import (
     FIRST_ROW,

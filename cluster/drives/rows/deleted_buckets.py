@@ -9,11 +9,11 @@ from functools import partial
 
 import msgspec
 
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import HeadRow, IndexReads, unpack_bodies
 from cluster.drives.rows.register_rows import RegisterRows
-from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import DropFences
 from cluster.register.keys import successor

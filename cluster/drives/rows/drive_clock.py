@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from cluster.clock import Ballot, HybridClock
+from cluster.base.clock import Ballot, HybridClock
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.register.acceptor import Acceptor
 

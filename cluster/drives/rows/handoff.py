@@ -5,10 +5,10 @@ from functools import partial
 
 import msgspec
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
-from cluster.ids import RowKey
 from cluster.register.anti_entropy import DropHints, ListHints, RowAt, RowPage
 from cluster.register.messages import CHOSEN, Done, Failed, ReplyTo
 

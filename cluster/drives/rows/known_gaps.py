@@ -8,10 +8,10 @@ anywhere among millions of others, gaps are of no use, and the drive seldom sear
 from bisect import bisect_left
 from functools import partial
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
-from cluster.ids import RowKey
 
 GAPS_KEPT = 8192
 _MOST_MISSES = 1024  # reads without a result, between two searches that are of no use

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from cluster.clock import floor_at
+from cluster.base.clock import floor_at
+from cluster.base.ids import DriveId
 from cluster.drives.drive import VOTING, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
-from cluster.ids import DriveId
 from cluster.layout.document import LayoutError, decode_layout
 from cluster.register.acceptor import Acceptor, Control
 

@@ -5,11 +5,11 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.drives.rows.register_rows import RegisterRows
-from cluster.ids import RowKey
 from cluster.register.acceptor import Acceptor
 from cluster.register.keys import object_row, successor
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads

@@ -6,8 +6,8 @@ durable hints.
 
 from itertools import islice
 
-from cluster.clock import Ballot
-from cluster.ids import RowKey
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.register.anti_entropy import ListMissing, MissingRow
 
 MISSING_ROWS_KEPT = 10_000

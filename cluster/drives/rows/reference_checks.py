@@ -13,14 +13,14 @@ from functools import partial
 
 import msgspec
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.no_work import NoWork
-from cluster.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN

@@ -9,6 +9,7 @@ from collections.abc import Callable
 import trio
 from msgspec.structs import replace
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import FoundHeads, GroupRead
 from cluster.drives.index.row_cache import Row, RowCache, decode_row
@@ -22,7 +23,6 @@ from cluster.drives.rows.missing_rows import KnownMissingRows
 from cluster.drives.rows.reference_checks import ReferenceChecks
 from cluster.drives.rows.superseded import SupersededData
 from cluster.drives.rows.undecided_rows import UndecidedRows
-from cluster.ids import RowKey
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
+from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
@@ -20,8 +21,7 @@ from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
 from cluster.drives.rows.register_rows import LOST, RegisterRows
-from cluster.drives.rows.shard_debts import ShardDebts
-from cluster.ids import RowKey
+from cluster.drives.rows.repair_queue import ShardDebts
 from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
 from cluster.register.anti_entropy import DropDebts, FindLacking, ListChecks, ListDebts
 from cluster.register.messages import (

@@ -7,6 +7,7 @@ from typing import TypeAlias, TypeVar
 import trio
 from msgspec.structs import replace
 
+from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
@@ -14,7 +15,6 @@ from cluster.drives.index.rows import IndexReads, ShardRow
 from cluster.drives.rows.no_work import NoWork
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
-from cluster.ids import DataId, RowKey
 from cluster.register.keys import AFTER_SYSTEM
 
 _T = TypeVar("_T")

@@ -5,8 +5,8 @@ them. Bounded, and in memory alone: rows that do not fit, or were accepted befor
 of the index.
 """
 
-from cluster.clock import Ballot
-from cluster.ids import RowKey
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.register.anti_entropy import ListMissing, MissingRow
 
 UNDECIDED_ROWS_KEPT = 10_000

@@ -8,7 +8,7 @@ import mmap
 from collections.abc import Sequence
 from zlib import crc32
 
-from cluster.ids import SYSTEM_BUCKET, NodeId, RowKey
+from cluster.base.ids import SYSTEM_BUCKET, NodeId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 

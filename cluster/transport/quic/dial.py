@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import msgspec
 import trio
 
-from cluster.supervision import Background
+from cluster.base.supervision import Background
 from cluster.transport.base import PeerDownError
 from cluster.transport.quic.engine import Address, Engine
 from cluster.transport.quic.link import QuicLink

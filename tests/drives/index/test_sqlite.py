@@ -11,7 +11,8 @@ import apsw
 import pytest
 
 import cluster.drives.rows.common_prefixes as roll_up_module
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.index.rows import (
     Batch,
     CheckRow,
@@ -30,7 +31,6 @@ from cluster.drives.index.sqlite import (
 )
 from cluster.drives.memory.index import MemoryIndex
 from cluster.drives.rows.common_prefixes import roll_up
-from cluster.ids import BucketId, DataId, RowKey
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT

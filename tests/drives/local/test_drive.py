@@ -10,6 +10,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DataId, UploadId
 from cluster.drives.drive import (
     DriveError,
     DriveFullError,
@@ -19,12 +21,10 @@ from cluster.drives.drive import (
 )
 from cluster.drives.index.group_commit import MAX_BATCH_OPERATIONS
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
-from cluster.drives.local.folder import RECONCILED
-from cluster.drives.local.shard_files import list_shards, shard_path
+from cluster.drives.local.directory import RECONCILED
+from cluster.drives.local.shards.files import list_shards, shard_path
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows import chosen_flags, superseded
-from cluster.errors import ConfigError
-from cluster.ids import DataId, UploadId
 from cluster.register.anti_entropy import CheckPage, ListChecks
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Failed, Page, Promise, Scan, Value

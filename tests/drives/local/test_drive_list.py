@@ -5,19 +5,19 @@ import shutil
 
 import pytest
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
 from cluster.drives.index.sqlite import CHECKSUM_VFS
-from cluster.drives.local.drive_list import (
+from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import inspect_folder, store_fault
+from cluster.drives.slots.drive_list import (
     check_new_folder,
     drop_from_list,
     store_list,
     take_in_folder,
 )
-from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.folder import DriveFolder
-from cluster.drives.local.format import inspect_folder, store_fault
-from cluster.drives.local.start_plan import format_drives
-from cluster.errors import ConfigError
-from cluster.ids import DriveId
+from cluster.drives.slots.start_plan import format_drives
 from tests.drives.folders import FILES, form, plan_for
 
 NEW = DriveId(b"n" * 16)

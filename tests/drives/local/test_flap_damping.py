@@ -5,8 +5,8 @@ from itertools import accumulate
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.drive_return import is_needed
-from cluster.drives.local.flap_damping import HALF_LIFE_SECONDS, LONGEST_HOLD_SECONDS, FlapDamping
+from cluster.drives.slots.flap_damping import HALF_LIFE_SECONDS, LONGEST_HOLD_SECONDS, FlapDamping
+from cluster.node.drive_return import is_needed
 from tests.topology.layouts import make_layout
 
 

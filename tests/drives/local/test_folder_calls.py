@@ -7,11 +7,11 @@ import time
 import pytest
 
 from cluster.drives.drive import DriveState
-from cluster.drives.local import folder_calls
+from cluster.drives.local import directory_calls as folder_calls
+from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.folder_calls import call_for_folders
 from cluster.drives.local.format import inspect_folder, store_fault
-from cluster.drives.local.start_plan import mark_formed
+from cluster.drives.slots.start_plan import mark_formed
 from tests.drives.folders import plan_for
 
 

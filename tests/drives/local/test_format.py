@@ -6,8 +6,9 @@ import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
 from cluster.drives.drive import DriveState
-from cluster.drives.local.folder_guard import DriveLock, FolderGuard
+from cluster.drives.local.directory_lock import DriveLock, FolderGuard
 from cluster.drives.local.format import (  # fmt: skip
     COPIES,
     FolderContent,
@@ -18,7 +19,6 @@ from cluster.drives.local.format import (  # fmt: skip
     inspect_folder,
     write_format,
 )
-from cluster.errors import ConfigError
 from tests.drives.folders import FILES
 
 

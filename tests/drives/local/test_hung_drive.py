@@ -7,14 +7,14 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveError, DriveState
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.health import DriveHealth
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shard_files import list_shards
-from cluster.drives.local.stage import LocalStage
-from cluster.errors import ConfigError
-from cluster.ids import DriveId
+from cluster.drives.local.shards.files import list_shards
+from cluster.drives.local.shards.stage import LocalStage
 from cluster.register.messages import Failed
 from tests.contracts.benches import BLOCK, LocalBench, ask, header, query, stage
 from tests.waiting import until

@@ -6,8 +6,8 @@ import random
 import msgspec
 from hypothesis import given, strategies as st
 
+from cluster.base.ids import DataId
 from cluster.drives.local.scrub_plan import EARLY_SHARDS, LATE_SHARDS, OVER, ROWS, ScrubPlan
-from cluster.ids import DataId
 
 DAY = 86_400_000
 PERIOD = 7 * DAY

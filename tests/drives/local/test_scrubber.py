@@ -6,10 +6,10 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.ids import RowKey
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.index.sqlite import Index
-from cluster.drives.local.shard_files import shard_path
-from cluster.drives.upkeep_switch import UpkeepOrders, UpkeepSwitch
-from cluster.ids import RowKey
+from cluster.drives.local.shards.files import shard_path
 from cluster.register.anti_entropy import ListMissing, MissingRow, MissingRows, Sync, SyncPage
 from cluster.register.messages import Accepted, Body, Done, NeedBodies, ReadBody, Value
 from cluster.register.records import BodyId

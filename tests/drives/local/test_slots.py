@@ -10,19 +10,19 @@ import attrs
 import pytest
 import trio
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import BucketId, DriveId
 from cluster.drives.drive import DriveState
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
+from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.folder_guard import DriveLock
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.health import DriveTakenOut
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.slot_keeper import DriveNotOpened, DriveReturned
-from cluster.drives.local.slots import DriveSlots, open_slots
-from cluster.drives.local.start_plan import format_drives, mark_formed, plan_drives
-from cluster.errors import ConfigError
-from cluster.ids import BucketId, DriveId
+from cluster.drives.slots.keeper import DriveNotOpened, DriveReturned
+from cluster.drives.slots.slots import DriveSlots, open_slots
+from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.register.messages import Failed, Fence
 from tests.contracts.benches import ask
 from tests.objects.local_store import ThreadRuntime

@@ -8,6 +8,8 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import (
@@ -17,9 +19,7 @@ from cluster.drives.local.format import (
     store_fault,
     write_format,
 )
-from cluster.drives.local.start_plan import find_drive, format_drives, mark_formed
-from cluster.errors import ConfigError
-from cluster.ids import NodeId
+from cluster.drives.slots.start_plan import find_drive, format_drives, mark_formed
 from tests.drives.folders import FILES, form, plan_for
 
 

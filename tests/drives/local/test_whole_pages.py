@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.whole_pages import DISK_PAGE, ROOM_BYTES, WholePages
+from cluster.drives.local.shards.whole_pages import DISK_PAGE, ROOM_BYTES, WholePages
 
 SIZES = [
     [[5]],

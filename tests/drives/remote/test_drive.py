@@ -6,14 +6,15 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.clock import BALLOT_ZERO, Ballot
+from cluster.base.clock import BALLOT_ZERO, Ballot
+from cluster.base.ids import ClusterId, DriveId, NodeId, RowKey
+from cluster.base.wire import LAST_PLAUSIBLE_HLC, Refusal
 from cluster.drives.drive import DriveError, DriveState
 from cluster.drives.index.rows import Batch, HeadRow, pack_bodies
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CALL_ERRORS, PeerSettings, RefusedError
 from cluster.drives.remote.server import CallMalformed, ServingSettings
-from cluster.ids import ClusterId, DriveId, NodeId, RowKey
 from cluster.register.messages import (
     CHOSEN,
     LIVE,
@@ -29,7 +30,6 @@ from cluster.register.messages import (
 from cluster.register.records import BodyId, BodyRef, KeyState, encode_state
 from cluster.transport.base import StreamBrokenError
 from cluster.transport.calls import Call
-from cluster.wire import LAST_PLAUSIBLE_HLC, Refusal
 from tests.contracts.benches import header, inline, stage, version
 from tests.sim.network import LinkSettings
 from tests.transport.pair import (

@@ -5,9 +5,9 @@ import pytest
 import trio
 
 from cluster.access.directory import tell_peers
+from cluster.base.wire import Header, WireError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import RefusedError
-from cluster.wire import Header, WireError
 from tests.transport.pair import HERE, THERE, between_two_nodes
 
 HEADER = Header(b"c" * 16, 1, 2, 3, 4, 5, 6, 7)

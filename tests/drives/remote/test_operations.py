@@ -1,7 +1,7 @@
 """What a node remembers of the operations that it has asked others for."""
 
+from cluster.base.ids import DriveId
 from cluster.drives.remote.operations import OpenOperations
-from cluster.ids import DriveId
 from cluster.register.messages import Failed
 from tests.transport.pair import QUERY
 

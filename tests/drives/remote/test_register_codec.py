@@ -6,7 +6,9 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
+from cluster.base.clock import BALLOT_ZERO, MAX_LOGICAL, MAX_PROPOSER, Ballot
+from cluster.base.ids import BucketId, DataId, OpId, RowKey, UploadId
+from cluster.base.wire import MAX_HLC, Header, StrictCodec, WireError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import (
     MAX_ROW,
@@ -18,7 +20,6 @@ from cluster.drives.remote.register_codec import (
     unpack_reply,
     unpack_request,
 )
-from cluster.ids import BucketId, DataId, OpId, RowKey, UploadId
 from cluster.register import messages
 from cluster.register.anti_entropy import (
     BucketFence,
@@ -91,7 +92,6 @@ from cluster.register.records import (
     encode_state,
 )
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.wire import MAX_HLC, Header, StrictCodec, WireError
 
 ROW = RowKey(b"b" * 16 + b"okey")
 BALLOT = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)

@@ -6,16 +6,16 @@ from random import Random
 import msgspec
 import trio
 
-from cluster.clock import HybridClock
+from cluster.base.clock import HybridClock
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.wire import Header
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import pack_request
 from cluster.drives.remote.server import DriveServer
-from cluster.ids import DriveId, NodeId
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import TransportError
 from cluster.transport.calls import Call
 from cluster.transport.framing import FramingError, Message
-from cluster.wire import Header
 from tests.contracts.benches import LocalBench, MemoryBench
 from tests.drives.remote.test_register_codec import REQUESTS, ROW
 from tests.sim.network import LinkSettings, SimNetwork

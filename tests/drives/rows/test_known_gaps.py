@@ -4,11 +4,11 @@ import random
 
 from hypothesis import example, given, strategies as st
 
-from cluster.clock import Ballot
+from cluster.base.clock import Ballot
+from cluster.base.ids import RowKey
 from cluster.drives.index.rows import Batch, HeadRow
 from cluster.drives.memory.index import MemoryIndex
 from cluster.drives.rows.known_gaps import KnownGaps
-from cluster.ids import RowKey
 
 KEYS = [RowKey(bytes([n])) for n in range(12)]
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from cluster.errors import UnavailableError
+from cluster.base.errors import UnavailableError
 from cluster.objects.model import Quota
 from s3.buckets.lifecycle import (
     DAY_SECONDS,

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.errors import CorruptError
+from cluster.base.errors import CorruptError
 from s3.encryption.segments import (
     SEGMENT,
     TAG,

@@ -5,7 +5,7 @@ import base64
 import pytest
 from msgspec.structs import replace
 
-from cluster.errors import DisabledError, NotFoundError
+from cluster.base.errors import DisabledError, NotFoundError
 from s3.object_meta import decode, encode
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag

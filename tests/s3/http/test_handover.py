@@ -6,7 +6,7 @@ import socket
 import pytest
 import trio
 
-from cluster.listening import bound_port, open_listeners
+from cluster.base.listening import bound_port, open_listeners
 from s3.http.handover import Handover, find_key
 from s3.http.server import HttpServer
 from s3.messages import Response

@@ -9,9 +9,9 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from cluster.errors import UnavailableError
-from cluster.listening import bound_port, open_listeners
-from cluster.supervision import TaskFailed
+from cluster.base.errors import UnavailableError
+from cluster.base.listening import bound_port, open_listeners
+from cluster.base.supervision import TaskFailed
 from s3.http.connection import ResponseBroken, parse_head
 from s3.http.guard import HeadError, check_head
 from s3.http.lingering import linger

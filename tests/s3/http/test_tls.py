@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from cluster.errors import ConfigError
-from cluster.listening import bound_port, open_listeners
-from cluster.supervision import TaskFailed
+from cluster.base.errors import ConfigError
+from cluster.base.listening import bound_port, open_listeners
+from cluster.base.supervision import TaskFailed
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate, CertificateExpires, CertificateRead, CertificateRefused
 from s3.messages import Response

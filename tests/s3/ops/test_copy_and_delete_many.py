@@ -7,7 +7,7 @@ import attrs
 import pytest
 import trio
 
-from cluster.errors import UnavailableError
+from cluster.base.errors import UnavailableError
 from cluster.objects.model import Bucket, PutRequest, Version
 from s3.errors import S3Error
 from s3.ops.copying import parse_source

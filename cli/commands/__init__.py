@@ -1,0 +1,1 @@
+"""The commands of `storectl`, one module for each group."""

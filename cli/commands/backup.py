@@ -1,0 +1,155 @@
+"""`storectl cluster backup` and `restore`: save the secrets of a cluster in one file, and put them back."""
+
+import copy
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from cli import exits
+from cli.exits import fail
+from cli.options import STATE
+from cluster.base.errors import ConfigError, SealedError
+from cluster.state.directory import StateFolder
+from cluster.state.secrets import describe_exposure, write_private
+
+if TYPE_CHECKING:
+    from cluster.state.backup import Backup
+
+PASSPHRASE = click.option(
+    "--passphrase-file",
+    envvar="STORECTL_PASSPHRASE_FILE",
+    type=click.Path(path_type=Path),
+    help="File with the passphrase. Otherwise STORECTL_PASSPHRASE holds it, or you are asked.",
+)
+_FILE = click.argument("file", type=click.Path(path_type=Path))
+
+
+@click.command("backup")
+@_FILE
+@PASSPHRASE
+@STATE
+def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None:
+    """Write the secrets of the cluster to FILE, encrypted with a passphrase.
+
+    With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
+    nodes, also those that join later. It holds no objects. The node need not run.
+    """
+    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cluster.state.backup import collect_backup, encrypt_backup  # noqa: PLC0415 - slow to load
+
+    directory = _state_directory(state)
+    with _exit_on_error():
+        if file.exists():
+            fail(f"{file} exists: name another file", exits.FAILED)
+        found = collect_backup(directory, system_ms())
+        write_private(file, encrypt_backup(found, _read_passphrase(passphrase_file, is_new=True)))
+    print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
+    print("Keep it, and the passphrase, apart from the nodes and their drives.")
+
+
+@click.command("restore")
+@_FILE
+@PASSPHRASE
+@STATE
+def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> None:
+    """Restore a node's state directory from the backup in FILE.
+
+    Run it for each node that has lost its state directory, then start the node with its drives. A node that is running,
+    and waits for the master key, continues by itself. No existing file is replaced.
+    """
+    from cluster.state.backup import restore_backup  # noqa: PLC0415 - slow to load
+
+    directory = _state_directory(state)
+    with _exit_on_error():
+        found = read_backup(file, passphrase_file)
+        written = restore_backup(found, directory)
+    name = f"cluster {found.cluster.hex()[:8]}"
+    if written:
+        print(f"Restored {' and '.join(map(str, written))} of {name}.")
+        print("Start the node with its drives, unless it is running.")
+    else:
+        print(f"{directory.path} has the secrets of {name} already: nothing was changed.")
+
+
+@click.command("new-authority")
+@click.argument("drive", type=click.Path(path_type=Path))
+@STATE
+def new_authority(drive: Path, state: Path | None) -> None:
+    """Make a new certificate authority for a cluster that has lost all its state directories and has no backup.
+
+    DRIVE is any drive of the cluster; it is only read. Run the command once, and copy the file that it writes into the
+    state directories of all other nodes. If any node still has its state directory, use `storectl cluster backup` and
+    `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
+    """
+    from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
+    from cluster.drives.slots.start_plan import inspect_folders  # noqa: PLC0415 - slow to load
+    from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
+
+    directory = _state_directory(state)
+    (found,) = inspect_folders([drive])
+    if found.format is None:
+        fail(f"{drive} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG)
+    with _exit_on_error():
+        path = create_authority(directory, found.format.cluster, system_ms())
+    print(f"{path} is the new certificate authority of cluster {found.format.cluster.hex()[:8]}.")
+    print("Copy it into the state directories of all other nodes, then start the nodes.")
+    print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")
+
+
+def _hidden_alias(command: click.Command) -> click.Command:
+    alias = copy.copy(command)
+    alias.name, alias.hidden = f"{command.name}-key", True
+    return alias
+
+
+COMMANDS = (backup, restore, new_authority, _hidden_alias(backup), _hidden_alias(restore))
+
+
+def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
+    """Reads and decrypts a backup, and asks for the passphrase if necessary. Raises ConfigError."""
+    from cluster.state.backup import decrypt_backup  # noqa: PLC0415 - slow to load
+
+    try:
+        data = file.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"{file} cannot be read: {error.strerror}") from error
+    return decrypt_backup(data, _read_passphrase(passphrase_file, is_new=False))
+
+
+def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
+    if file is not None:
+        try:
+            if warning := describe_exposure(file):
+                print(f"storectl: warning: {warning}", file=sys.stderr)
+            return file.read_text().rstrip("\n")
+        except (OSError, UnicodeDecodeError) as error:
+            raise ConfigError(f"--passphrase-file {file} cannot be read: {error}") from error
+    given = os.environ.get("STORECTL_PASSPHRASE")
+    if given is not None:
+        return given
+    if not sys.stdin.isatty():
+        raise ConfigError(
+            "there is no terminal to ask at: name a file by --passphrase-file, or set STORECTL_PASSPHRASE"
+        )
+    return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=is_new, err=True))
+
+
+def _state_directory(state: Path | None) -> StateFolder:
+    if state is None:
+        fail("name the state directory by --state DIR or STORECTL_STATE", exits.USAGE)
+    return StateFolder(state.absolute())
+
+
+@contextmanager
+def _exit_on_error() -> Iterator[None]:
+    try:
+        yield
+    except (ConfigError, SealedError) as error:
+        fail(str(error), exits.CONFIG)
+    except OSError as error:
+        fail(str(error), exits.FAILED)

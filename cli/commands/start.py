@@ -1,0 +1,138 @@
+"""The command `node start`. It loads no other command: a node would keep them in memory for all its life."""
+
+import sys
+from pathlib import Path
+
+import click
+
+from cli import exits
+from cli.exits import fail
+from cli.loading import without_full_collections
+from cli.options import CONFIG_FILE, STATE
+
+
+@click.command("start")
+@click.option(
+    "--drives",
+    multiple=True,
+    metavar="'DIR{1...6}'",
+    help="Folders that are drives. May be repeated.",
+)
+@click.option(
+    "--name", help="What the status, the log and commands call this node. Default: the host name."
+)
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    help="Address of the S3 listener. :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one.",
+)
+@click.option(
+    "--peer-listen", metavar="HOST:PORT", help="Address for the other nodes, UDP and TCP."
+)
+@click.option(
+    "--peer-address",
+    metavar="HOST:PORT",
+    help="Where the other nodes reach this one, if not at --peer-listen.",
+)
+@click.option(
+    "--machine",
+    metavar="NAME",
+    help="Nodes that name one machine are lost together; without it the node has one for itself.",
+)
+@click.option(
+    "--workers",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Processes; later starts know it. Default: one for each core, but one with --peer-listen.",
+)
+@STATE
+@click.option("--erasure", metavar="K+M", help="Data and parity shards, for example 4+2.")
+@click.option(
+    "--bootstrap",
+    type=click.IntRange(min=1),
+    metavar="NODES",
+    default=None,
+    help="Form a new cluster of so many nodes on empty drives: this one waits for the others.",
+)
+@click.option(
+    "--seed",
+    "seeds",
+    multiple=True,
+    metavar="HOST:PORT",
+    help="The --peer-listen of another node: to join its cluster, or to find peers that have moved. May be repeated.",
+)
+@click.option(
+    "--token-file",
+    type=click.Path(path_type=Path),
+    help="The token that lets the node in; `storectl node token` prints one.",
+)
+@click.option(
+    "--allow-root",
+    is_flag=True,
+    help="Let root start a store of another user, who then needs `chown -R` to start it again.",
+)
+@click.option(
+    "--memory",
+    is_flag=True,
+    help="For tests: run an empty store in memory, and print its endpoint and keys for a shell.",
+)
+@CONFIG_FILE
+def node_start(
+    *,
+    drives: tuple[str, ...],
+    name: str | None,
+    listen: str | None,
+    peer_listen: str | None,
+    peer_address: str | None,
+    machine: str | None,
+    workers: int | None,
+    state: Path | None,
+    erasure: str | None,
+    bootstrap: int | None,
+    seeds: tuple[str, ...],
+    token_file: Path | None,
+    allow_root: bool,
+    memory: bool,
+    config_file: Path | None,
+) -> None:
+    """Start a node. With a new state folder and empty drives, form a store on them first, or join one.
+
+    A restart needs neither --bootstrap nor --seed; they do no harm.
+    """
+    flags = {
+        "drives": drives or None,
+        "name": name,
+        "listen": listen,
+        "peer_listen": peer_listen,
+        "peer_address": peer_address,
+        "machine": machine,
+        "workers": workers,
+        "state": str(state) if state is not None else None,
+        "erasure": erasure,
+        "allow_root": allow_root or None,
+    }
+    if memory:
+        if any([*(flags | {"listen": None}).values(), bootstrap, seeds, token_file, config_file]):
+            fail("--memory goes with --listen alone", exits.USAGE)
+        _run_in_memory(listen or "127.0.0.1:0")
+        return
+    # The other commands need not wait until a whole node is loaded.
+    with without_full_collections():
+        from cli.serve.start import start_node  # noqa: PLC0415
+
+    start_node(config_file, flags, bootstrap=bootstrap, seeds=seeds, token_file=token_file)
+
+
+def _run_in_memory(listen: str) -> None:
+    """Runs a store for tests until it is stopped. It is gone at the end."""
+    from storectl.testing import StoreError, running_store  # noqa: PLC0415 - other nodes need neither
+
+    try:
+        with running_store(listen=listen) as store:
+            lines = [f"export {name}={value}\n" for name, value in store.environment.items()]
+            print("".join(lines), end="", flush=True)
+            sys.exit(store.process.wait())
+    except StoreError as error:
+        fail(str(error), exits.FAILED)
+    except KeyboardInterrupt:
+        pass

@@ -1,0 +1,144 @@
+"""Runs a cluster on this machine: each node is a `storectl node start` with folders of its own."""
+
+import http.client
+import os
+import shlex
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import closing
+from pathlib import Path
+
+import attrs
+
+from cluster.state.directory import ENDPOINT_FILE, NODE_FILE
+from cluster.state.secrets import write_private
+
+DRIVES, CODE = 2, "4+2"  # for three nodes
+_START_SECONDS = 120.0
+_LOOK_SECONDS = 0.1
+
+
+class StartError(Exception):
+    """The cluster cannot be started; the message says why."""
+
+
+@attrs.define
+class LocalNode:
+    """One node of the cluster, and its process while that runs."""
+
+    root: Path  # of the cluster
+    number: int
+    s3: str
+    peers: str
+    settings: Mapping[str, str] = attrs.field(factory=dict)  # variables of its environment
+    process: "subprocess.Popen[bytes] | None" = None
+
+    @property
+    def folder(self) -> Path:
+        """Everything of this node lies there."""
+        return self.root / f"node{self.number}"
+
+    @property
+    def state(self) -> Path:
+        """The node's state folder."""
+        return self.folder / "state"
+
+    @property
+    def log(self) -> Path:
+        """What the node says since its last start."""
+        return self.folder / "log"
+
+    @property
+    def command(self) -> str:
+        """What starts the node once it is a member, for people to copy."""
+        drives = f"'{self.folder}/drive{{1...{DRIVES}}}'"
+        return (
+            f".venv/bin/storectl node start --name node{self.number} --state {self.state} "
+            f"--drives {drives} --listen {self.s3} --peer-listen {self.peers}"
+        )
+
+    def start(self, *arguments: str) -> None:
+        """Start the process."""
+        self.folder.mkdir(mode=0o700, exist_ok=True)
+        (self.state / ENDPOINT_FILE).unlink(missing_ok=True)
+        command = [sys.executable, "-m", "cli.main", *shlex.split(self.command)[1:], *arguments]
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(  # noqa: S603
+                command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=os.environ | self.settings
+            )  # fmt: skip
+        (self.folder / "pid").write_text(f"{self.process.pid}\n")
+
+    def is_ready(self) -> bool:
+        """Whether the node serves clients. Raises StartError where its process has ended."""
+        assert self.process is not None
+        if self.process.poll() is not None:
+            raise StartError(f"node {self.number} did not start:\n{self.log.read_text()}")
+        if not (self.state / ENDPOINT_FILE).exists():
+            return False  # whoever listens there already is somebody else
+        try:
+            with closing(http.client.HTTPConnection(self.s3, timeout=5)) as connection:
+                connection.request("GET", "/-/ready")
+                return connection.getresponse().status == 200
+        except (OSError, http.client.HTTPException):
+            return False
+
+
+def start_cluster(nodes: Sequence[LocalNode]) -> None:
+    """Start all nodes, and wait until they serve. Those that never came up form the cluster, or join it.
+
+    Raises StartError.
+    """
+    first, *others = nodes
+    is_new = {node.number: not (node.state / NODE_FILE).exists() for node in nodes}
+    forming = ["--bootstrap", str(len(nodes)), "--erasure", CODE] if is_new[first.number] else []
+    first.start(*forming)
+    token = first.root / "token"
+    joining = [node for node in others if is_new[node.number]]
+    for node in others:
+        if node not in joining:
+            node.start()
+    deadline = time.monotonic() + _START_SECONDS
+    if joining:
+        write_private(token, _make_token(first, len(others), deadline))
+    for node in joining:
+        node.start("--seed", first.peers, "--token-file", str(token))
+    while len(nodes) > sum(
+        [node.is_ready() for node in nodes]
+    ):  # all are asked: any may have ended
+        _check(deadline, first.root)
+        time.sleep(_LOOK_SECONDS)
+    token.unlink(missing_ok=True)
+
+
+def _make_token(first: LocalNode, uses: int, deadline: float) -> bytes:
+    command = [sys.executable, "-m", "cli.main", "node", "token", "--state", str(first.state)]
+    while True:
+        answer = subprocess.run(  # noqa: S603
+            [*command, "--uses", str(uses)], check=False, capture_output=True
+        )
+        if answer.returncode == 0:
+            return answer.stdout
+        first.is_ready()  # raises where it has ended
+        _check(deadline, first.root)
+        time.sleep(_LOOK_SECONDS)
+
+
+def _check(deadline: float, root: Path) -> None:
+    if time.monotonic() > deadline:
+        raise StartError(
+            f"the cluster is not ready after {_START_SECONDS:.0f} s: see {root}/node*/log"
+        )
+
+
+def stop_cluster(nodes: Sequence[LocalNode]) -> None:
+    """Stop all nodes gracefully, at the same time. After Ctrl-C the terminal has told them already."""
+    processes = [node.process for node in nodes if node.process is not None]
+    for process in processes:
+        process.terminate()
+    while any(process.poll() is None for process in processes):
+        try:
+            time.sleep(_LOOK_SECONDS)
+        except KeyboardInterrupt:
+            continue  # they stop as fast as requests in flight allow

@@ -1,0 +1,88 @@
+"""`make cluster`: three nodes of two local folders each as one cluster, and what to try next. Each is a `storectl node start`."""
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
+from cli.demo.quickstart import write_environment
+from cluster.state.directory import CREDENTIALS_FILE
+
+_FOLDER = Path("storectl-cluster")
+_NODES = 3
+_LOOK_SECONDS = 0.1
+
+
+def main() -> int:
+    """Start the nodes, print what to try, and stay with them; the exit status."""
+    s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
+    peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
+    nodes = [
+        LocalNode(_FOLDER, number + 1, f"127.0.0.1:{s3 + number}", f"127.0.0.1:{peers + number}")
+        for number in range(_NODES)
+    ]
+    _FOLDER.mkdir(mode=0o700, exist_ok=True)
+    for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
+        signal.signal(number, signal.default_int_handler)
+    try:
+        print(f"starting {_NODES} nodes; their logs are {_FOLDER}/node*/log", flush=True)
+        start_cluster(nodes)
+        _explain(nodes)
+        _stay(nodes)
+    except StartError as error:
+        print(f"storectl: {error}", file=sys.stderr)
+        return 1
+    except KeyboardInterrupt:
+        return 0
+    finally:
+        stop_cluster(nodes)
+    return 0
+
+
+def _explain(nodes: list[LocalNode]) -> None:
+    environment = write_environment(_FOLDER, nodes[0].state, f"http://{nodes[0].s3}")
+    endpoints = "\n".join(f"  node {node.number}       http://{node.s3}" for node in nodes)
+    print(
+        f"""
+storectl is running: a cluster of {_NODES} nodes with {DRIVES} folders each as drives below {_FOLDER}/, erasure code {CODE}.
+Every node serves every object, and any one of them may die.
+
+{endpoints}
+  keys         in {nodes[0].state}/{CREDENTIALS_FILE} (mode 0600)
+
+Things to try, in another terminal:
+
+  . {environment}                    # the keys, for S3 clients
+  aws --endpoint-url http://{nodes[0].s3} s3 mb s3://my-bucket
+  aws --endpoint-url http://{nodes[0].s3} s3 cp README.md s3://my-bucket/
+  kill -9 $(cat {nodes[1].folder}/pid)
+  aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
+  .venv/bin/storectl cluster status --state {nodes[0].state}
+
+Ctrl-C stops the cluster; `make cluster` takes the data up again.
+""",
+        flush=True,
+    )
+
+
+def _stay(nodes: list[LocalNode]) -> None:
+    """Until no node runs any more; says of each that ends how to start it again."""
+    running = list(nodes)
+    while running:
+        for node in list(running):
+            status = node.process.poll() if node.process is not None else None
+            if status is not None:
+                running.remove(node)
+                how = f"was killed (signal {-status})" if status < 0 else f"ended (status {status})"
+                print(
+                    f"node {node.number} {how}; {len(running)} of {_NODES} run. To start it again, in another terminal:\n"
+                    f"\n  {node.command}\n",
+                    flush=True,
+                )
+        time.sleep(_LOOK_SECONDS)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,101 @@
+"""Runs `make start`: starts a node on six local folders by `storectl node start`, and prints what to try next."""
+
+import json
+import os
+import shlex
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from cli.serve.capacity import usable_cores
+from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
+from cluster.state.secrets import write_private
+
+_FOLDER = Path("storectl-data")
+_FEW_CORES = 2  # on so many, a second worker gains nothing: the clients run here, too
+_START_SECONDS = 60.0
+
+
+def main() -> int:
+    """Starts the node, explains it once it listens, and waits for its end. Returns its exit status."""
+    root = _FOLDER.absolute()
+    state = root / "storectl-state"
+    listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
+    root.mkdir(mode=0o700, exist_ok=True)
+    command = [sys.executable, "-m", "cli.main", "node", "start", "--listen", listen]
+    if not state.exists() and usable_cores() <= _FEW_CORES:
+        os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
+    node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
+    for number in (signal.SIGTERM, signal.SIGHUP):  # the node itself outlives its terminal
+        signal.signal(number, lambda *_: node.terminate())
+    deadline = time.monotonic() + _START_SECONDS
+    while not (endpoint := _find_endpoint(state, node.pid)):
+        if node.poll() is not None or time.monotonic() > deadline:
+            return _end(node)
+        time.sleep(0.05)
+    _explain(endpoint, state)
+    return _end(node)
+
+
+def _find_endpoint(state: Path, pid: int) -> str:
+    """Finds where that node listens; empty: not yet. The file may be that of another one, running or killed."""
+    try:
+        found = json.loads((state / ENDPOINT_FILE).read_text())
+    except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
+        return ""
+    return str(found["s3"]) if found["pid"] == pid else ""
+
+
+def write_environment(folder: Path, state: Path, endpoint: str) -> Path:
+    """Writes a file for shells that gives S3 clients the endpoint and the root key pair."""
+    keys = json.loads((state / CREDENTIALS_FILE).read_text())
+    path, values = folder / "env", {
+        "AWS_ENDPOINT_URL": endpoint,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_ACCESS_KEY_ID": keys["access_key"],
+        "AWS_SECRET_ACCESS_KEY": keys["secret_key"],
+    }  # fmt: skip
+    lines = [f"export {name}={shlex.quote(value)}\n" for name, value in values.items()]
+    write_private(path, "".join(lines).encode())
+    return path
+
+
+def _explain(endpoint: str, state: Path) -> None:
+    shown, environment = os.path.relpath(state), write_environment(_FOLDER, state, endpoint)
+    print(
+        f"""
+storectl is running: one node, six folders as drives below {_FOLDER}/, erasure code 4+2.
+
+  endpoint     {endpoint}
+  keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)
+
+Things to try, in another terminal:
+
+  . {environment}                   # endpoint and keys, for S3 clients
+  aws s3 mb s3://my-bucket
+  aws s3 cp README.md s3://my-bucket/
+
+  curl --aws-sigv4 aws:amz:us-east-1:s3 --user "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \\
+       -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {endpoint}/my-bucket/README.md
+
+  .venv/bin/storectl cluster status --state {shown}
+
+Back up the secrets, without which no access key works: .venv/bin/storectl cluster backup FILE --state {shown}
+Ctrl-C stops it; `make start` takes the data up again.
+""",
+        flush=True,
+    )
+
+
+def _end(node: "subprocess.Popen[bytes]") -> int:
+    while True:
+        try:
+            return node.wait()
+        except KeyboardInterrupt:
+            continue  # the node got the signal, too, and stops gracefully
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,110 @@
+"""Writes events as lines on standard error: as text for people, or as JSON. No event has a secret.
+
+Events contain text that strangers choose, such as the key of an unsigned request. So values are quoted: none can end a
+line or look like another field.
+"""
+
+import json
+import sys
+import threading
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from enum import Enum
+from typing import Any
+
+import msgspec
+
+from cli.output.escaping import escaped
+from cli.serve.line_writer import LineWriter
+from cluster.base.supervision import TaskFailed
+from s3.gateway import Answered, Failure
+
+_STDERR = 2
+_CLOSE_SECONDS = 2.0  # longest wait for a reader that stalls while the node stops
+
+
+class Log:
+    """Logs the events of a node. `requests`: none, errors or all. It never blocks and never raises."""
+
+    def __init__(
+        self, *, as_json: bool, requests: str, fd: int = _STDERR, worker: int | None = None
+    ) -> None:
+        """`worker`: the number of this process, which each line tells; None: the node has no others."""
+        self._json, self._requests = as_json, requests
+        self._common = {} if worker is None else {"worker": worker}
+        self._lines = LineWriter(fd, lambda count: self._text("log_lines_lost", {"lines": count}))
+
+    def __call__(self, event: object) -> None:
+        """Logs an event, unless the settings leave it out."""
+        if isinstance(event, Answered):
+            if self._requests == "none" or (self._requests == "errors" and event.status < 500):
+                return
+            self.line("request", **msgspec.structs.asdict(event))
+        elif isinstance(event, Failure):
+            trace = "".join(traceback.format_exception(event.error))
+            self.line("bug", request_id=event.request_id, trace=trace)
+        elif isinstance(event, TaskFailed):
+            trace = "".join(traceback.format_exception(event.error))
+            self.line("bug", task=event.task, trace=trace)
+        elif isinstance(event, msgspec.Struct):
+            self.line(type(event).__name__, **msgspec.structs.asdict(event))
+        else:
+            self.line(str(event))
+
+    def configure(self, *, as_json: bool, requests: str) -> None:
+        """Changes the settings for the lines that follow."""
+        self._json, self._requests = as_json, requests
+
+    def line(self, what: str, /, **facts: Any) -> None:
+        """Writes one line. In text a `trace` follows on indented lines."""
+        self._lines.put(self._text(what, facts))
+
+    def uncaught(self, error: Any) -> None:
+        """Logs an exception that nothing has caught in a thread or finalizer. Python's hooks call it."""
+        trace = traceback.format_exception(error.exc_type, error.exc_value, error.exc_traceback)
+        self.line("bug", trace="".join(trace))
+
+    def close(self) -> None:
+        """Writes the last lines. Waits a short time for a reader that stalls."""
+        self._lines.close(_CLOSE_SECONDS)
+
+    def _text(self, what: str, facts: dict[str, Any]) -> str:
+        facts = facts | self._common
+        now = datetime.now(UTC).isoformat(timespec="milliseconds")
+        if self._json:
+            return json.dumps({"time": now, "event": what, **facts}, default=_plain) + "\n"
+        trace = facts.pop("trace", "")
+        shown = [f"{name}={_quoted(value)}" for name, value in facts.items() if value is not None]
+        lines = [" ".join([now, _quoted(what), *shown])]
+        lines += [f"    | {escaped(line)}" for line in trace.splitlines()]
+        return "\n".join(lines) + "\n"
+
+
+@contextmanager
+def open_log(*, as_json: bool, requests: str, worker: int | None = None) -> Iterator[Log]:
+    """Opens the log of this process for the time of the block."""
+    log = Log(as_json=as_json, requests=requests, worker=worker)
+    # By default Python prints these exceptions itself, and waits for a reader that stalls.
+    before = sys.unraisablehook, threading.excepthook
+    sys.unraisablehook = threading.excepthook = log.uncaught
+    try:
+        yield log
+    finally:
+        sys.unraisablehook, threading.excepthook = before
+        log.close()
+
+
+def _plain(value: object) -> Any:
+    if isinstance(value, bytes):
+        return value.hex()
+    return value.value if isinstance(value, Enum) else str(value)
+
+
+def _quoted(value: object) -> str:
+    """Writes a value, in quotes if it has spaces, quotes or unprintable characters, so that its end is clear."""
+    text = str(round(value, 6) if isinstance(value, float) else _plain(value))
+    if text and text.isprintable() and " " not in text and '"' not in text:
+        return text
+    return '"' + escaped(text.replace("\\", "\\\\").replace('"', '\\"')) + '"'

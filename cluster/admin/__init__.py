@@ -1,0 +1,1 @@
+"""The operations with which an operator inspects and changes a cluster."""

@@ -1,0 +1,72 @@
+"""Carries out a forced recovery on a surviving node: finds the survivors, and puts the forced layout in force.
+
+There is one step that changes anything: the node adopts the forced layout. From there it spreads like any other
+layout, and the first node that reads the layout's register stores it there. So an interrupted recovery has either not
+begun, or restores the quorum by itself.
+"""
+
+import trio
+
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.ids import DriveId
+from cluster.drives.drive import ANSWERING, DriveStatus
+from cluster.healing.outdated_buckets import catch_up_with_fences
+from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
+from cluster.node.core import Core, ask_status
+from cluster.topology.forced_recovery import ForcedRecovery, Survivors, plan_recovery
+
+_STORE_SECONDS = 20.0  # for the survivors to adopt the forced layout, and to store it
+_RETRY_SECONDS = 0.2
+
+
+async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, DriveStatus]]:
+    """Asks all drives for their status, and plans the recovery. Changes nothing.
+
+    Raises ConfigError on a node that was excluded, and what `plan_recovery` raises.
+    """
+    if core.excluded.is_set():
+        raise ConfigError(EXCLUDED)
+    layout, statuses = core.layout, dict[DriveId, DriveStatus]()
+
+    async def ask(ref: DriveRef) -> None:
+        statuses[ref.drive] = await ask_status(core.layout_drives.drive(ref))
+
+    async with trio.open_nursery() as nursery:
+        for ref in layout.all_drives():
+            nursery.start_soon(ask, ref)
+    nodes = frozenset(n for n in layout.members if n == core.me or core.peers.node(n).is_up)
+    reachable = [ref.drive for ref in layout.all_drives() if ref.node in nodes]
+    rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)
+    answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}
+    survivors = Survivors(nodes=nodes, drives=rolled_back | answering, rolled_back=rolled_back)
+    # The clock has merged those of all survivors, and these are past all ballots on their drives.
+    now_ms = core.clock.tick().hlc
+    return plan_recovery(layout, survivors, now_ms, core.runtime.wall_ms()), statuses
+
+
+async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
+    """Puts the forced layout in force, and goes on as `finish_recovery`."""
+    await core.agreement.adopt(encode_layout(planned.layout))
+    await finish_recovery(core)
+
+
+async def finish_recovery(core: Core) -> None:
+    """Waits until the survivors have stored the forced layout, and repairs the records of buckets that were undone.
+
+    It may be repeated at any time. Raises UnavailableError.
+    """
+    problem = "the drives do not answer"
+    with trio.move_on_after(_STORE_SECONDS):
+        while True:
+            try:
+                await core.agreement.refresh(core.table)
+                await catch_up_with_fences(core.table, core.layout)
+            except UnavailableError as error:
+                problem = str(error)
+                await trio.sleep(_RETRY_SECONDS)
+            else:
+                return
+    raise UnavailableError(
+        f"the forced layout is in force on this node, but not on all survivors yet ({problem}). "
+        "Run `storectl cluster recover` again"
+    )

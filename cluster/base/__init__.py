@@ -1,0 +1,1 @@
+"""What every part of the store uses: errors, ids, clocks, the interface to the machine, and task supervision."""

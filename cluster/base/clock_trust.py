@@ -1,0 +1,94 @@
+"""Decides whether a wall clock can be trusted to expire data: it has not jumped, and it agrees with the majority.
+
+Pure. A wall clock is described by its offset from this process's steady clock (`Runtime.steady_ms`), so a reading stays
+true until somebody sets that clock. All times are in milliseconds.
+"""
+
+from collections.abc import Collection
+
+import msgspec
+
+from cluster.base.clock import MAX_SKEW_MS
+
+SETTLING_MS = 3_600_000  # after which a harmless jump is accepted
+HARMLESS_MS = 15 * 60_000  # S3 lets the clocks of client and server differ by as much
+_UNITS = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
+
+
+class ClockReading(msgspec.Struct, frozen=True):
+    """What is known of one node's wall clock."""
+
+    offset_ms: int  # from this process's steady clock
+    jumped_ms: int = (
+        0  # by how much it has jumped forward (negative: back) since it was last trusted
+    )
+
+    def agrees_with(self, other: "ClockReading") -> bool:
+        """Whether both clocks show the same time, within MAX_SKEW_MS."""
+        return abs(self.offset_ms - other.offset_ms) <= MAX_SKEW_MS
+
+
+class JumpDetector:
+    """Compares this node's wall clock with the time that it should show."""
+
+    def __init__(self, trusted_ms: int, now_ms: int) -> None:
+        """`trusted_ms`: the offset of a correct wall clock. `now_ms` is steady time, here and below."""
+        self._trusted_ms = self._stable_ms = trusted_ms
+        self._stable_since_ms = now_ms
+
+    def read(self, offset_ms: int, now_ms: int) -> ClockReading:
+        """Judge the present offset of the wall clock.
+
+        A jump ends when the clock is set back to the trusted time. A jump back, which only delays expiry, and one of at
+        most HARMLESS_MS also end when the clock has run for SETTLING_MS without another.
+        """
+        if abs(offset_ms - self._stable_ms) > MAX_SKEW_MS:
+            self._stable_ms, self._stable_since_ms = offset_ms, now_ms
+        has_settled = now_ms - self._stable_since_ms >= SETTLING_MS
+        if has_settled and offset_ms - self._trusted_ms <= HARMLESS_MS:
+            self.accept(offset_ms, now_ms)
+        jumped_ms = offset_ms - self._trusted_ms
+        return ClockReading(offset_ms, jumped_ms if abs(jumped_ms) > MAX_SKEW_MS else 0)
+
+    def accept(self, offset_ms: int, now_ms: int) -> None:
+        """Trust this offset from now on."""
+        self._trusted_ms = self._stable_ms = offset_ms
+        self._stable_since_ms = now_ms
+
+
+def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: int) -> bool:
+    """Whether the other nodes show that a jump was a correction. `nodes`: of the cluster, heard or not.
+
+    A majority of all nodes must agree with the clock, and so must most of the clocks that have not jumped: a bad time
+    server moves all clocks together.
+    """
+    agreeing = 1 + sum(clock.agrees_with(other) for other in others)
+    witnesses = [clock.agrees_with(other) for other in others if not other.jumped_ms]
+    return 2 * agreeing > nodes and 2 * sum(witnesses) > len(witnesses)
+
+
+def describe_problem(clock: ClockReading, heard: Collection[ClockReading]) -> str:
+    """Complete the sentence "The clock ..."; empty: it can be trusted. `heard`: all known clocks, this one included."""
+    differences = sorted(
+        clock.offset_ms - other.offset_ms for other in heard if not clock.agrees_with(other)
+    )
+    if 2 * len(differences) >= len(heard):
+        ahead_ms = differences[len(differences) // 2]
+        others = "another node's" if len(differences) == 1 else "those of most nodes"
+        return (
+            f"is {_duration(ahead_ms)} {'ahead of' if ahead_ms > 0 else 'behind'} {others}. "
+            "Synchronize the clocks by NTP"
+        )
+    if clock.jumped_ms:
+        return (
+            f"has jumped {'forward' if clock.jumped_ms > 0 else 'back'} by {_duration(clock.jumped_ms)}. "
+            "Correct it or, if it is right now, run `storectl node accept-clock` on that node"
+        )
+    return ""
+
+
+def _duration(ms: int) -> str:
+    for unit, length in _UNITS:
+        if abs(ms) >= 1.9 * length:
+            return f"{abs(ms) / length:.0f} {unit}"
+    return f"{abs(ms) / 1000:.0f} seconds"

@@ -1,0 +1,182 @@
+"""Opens a drive's folder: its lock, its index and the values that the index kept.
+
+Everything here blocks: for threads.
+"""
+
+from contextlib import ExitStack
+from pathlib import Path
+
+import apsw
+
+from cluster.base.ids import DriveId
+from cluster.drives.index.check import IndexCheck
+from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rollback
+from cluster.drives.index.rows import Batch
+from cluster.drives.index.sqlite import INDEX_FILE, Index
+from cluster.drives.local.ballast import Ballast
+from cluster.drives.local.directory_lock import DriveLock, FolderGuard
+from cluster.drives.local.file_ops import FileOps, make_private
+from cluster.drives.local.format import SYSTEM_ENTRIES
+from cluster.drives.local.shards.files import make_folders, skip_empty_folders
+from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.drives.rows.layout_copy import restart_commits_at
+
+RECONCILED = "reconciled"  # the control value with the next folder of shards to reconcile
+SCRUB = "scrub"  # the control value with the plan of the check of all data
+# Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
+# new one, and would vote as if it had promised nothing.
+_OPENED_FILE = "opened"
+_READ_BYTES = 1 << 20
+NO_ROOM = "there is no room even for deletions: make some on its file system"
+
+
+class DriveFolder:
+    """An open folder. Opening recovers the index from its log, and may read the whole log.
+
+    The log is always read from the medium. After a failed fsync the page cache holds a commit that the disk lacks, and
+    a power cut would lose every commit that was appended behind that gap.
+
+    `acknowledged`: the number of the last commit that the drive is known to have reported as durable; an index with a
+    lower one was rolled back. `check_index`: read and check the whole index from the medium, too.
+
+    Raises ConfigError where another process has the drive, OSError, apsw.Error, IndexVersionError.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        drive: DriveId,
+        files: FileOps,
+        vfs: str,
+        *,
+        ballast_bytes: int,
+        acknowledged: int = 0,
+        check_index: bool = False,
+    ) -> None:
+        self.root, self._vfs = root, vfs
+        self.is_out_of_space = False  # the last batch did not fit, even without the ballast
+        self.may_retry = False  # the last batch failed for a reason outside the drive
+        self._lock = DriveLock(root)
+        with ExitStack() as on_error:
+            on_error.callback(self._lock.release)
+            for path in root.iterdir():
+                if path.name not in SYSTEM_ENTRIES:
+                    make_private(path)  # a restored backup, or Kubernetes, has left more rights
+            _evict_index(root, files, whole=check_index)
+            self.writer = Index(root, vfs=vfs, writable=True)
+            on_error.callback(self.writer.close, checkpoint=False)
+            if check_index:
+                self._check_pages()
+            files.sync_directory(root)
+            self.control = self.writer.control()
+            self.was_clean = self.writer.value("clean") == b"1"
+            self.last_body = self.writer.last_body()
+            self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
+            if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
+                self.writer.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
+                self.durable = restart
+            was_opened = _was_opened(root, drive)
+            if was_opened and not acknowledged and self.writer.value("clean") is None:
+                raise apsw.CorruptError("it is missing or empty")
+            # Why the drive must stay out of service: an earlier start found that it was rolled back. Empty: it was not.
+            self.rollback = (self.writer.value(ROLLBACK) or b"").decode()
+            lost = describe_rollback(acknowledged=acknowledged, found=self.durable)
+            if lost and not self.rollback:
+                self.rollback = lost
+                self.writer.apply(Batch(ctl={ROLLBACK: lost.encode()}))
+            self.scrub = self.writer.value(SCRUB)
+            make_folders(root, files)  # a file system check may have dropped some
+            # After a crash any folder may hold files without a row.
+            reconciled = self.writer.value(RECONCILED) if self.was_clean else None
+            self.reconciled = skip_empty_folders(root, int(reconciled or 0))
+            self.writer.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
+            if not was_opened:  # needs no sync: if a crash loses it, the next opening writes it
+                (root / _OPENED_FILE).write_text(drive.hex())
+            self.checkpointer = Index(root, vfs=vfs)
+            on_error.callback(self.checkpointer.close)
+            self.guard = FolderGuard(root, drive)
+            self._ballast = Ballast(root, files, ballast_bytes)
+            self._ballast.restore()
+            on_error.pop_all()
+
+    def _check_pages(self) -> None:
+        check = self.open_check()
+        try:
+            check.check_pages()
+        finally:
+            check.close()
+
+    def open_reader(self) -> Index:
+        """Open another connection to the index, for a reading thread."""
+        return Index(self.root, vfs=self._vfs)
+
+    def open_check(self) -> IndexCheck:
+        """Open another connection to the index, for a thread that checks it."""
+        return IndexCheck(self.root, vfs=self._vfs)
+
+    def apply(self, batch: Batch) -> None:
+        """Commit a batch; on a full file system, remove the ballast and try again. Raises apsw.Error, OSError."""
+        try:
+            self.writer.apply(batch)
+        except apsw.FullError:
+            self._ballast.release()
+            try:
+                self.writer.apply(batch)  # the failed transaction was rolled back as a whole
+            except apsw.FullError:
+                self.is_out_of_space = True
+                raise
+        except Exception as error:
+            self.may_retry = classify_error(error) is ErrorClass.PASSING
+            raise
+
+    def checkpoint(self, limit: int, file_limit: int) -> bool:
+        """Shorten the log if it is longer than `limit` bytes; False: nothing was done. Raises apsw.Error.
+
+        Its file keeps its size, unless that is above `file_limit`.
+        """
+        is_too_large = self.checkpointer.log_file_bytes > file_limit
+        if self.checkpointer.log_bytes <= limit and not is_too_large:
+            return False
+        try:
+            self.checkpointer.checkpoint(truncate=is_too_large)
+        except apsw.FullError:
+            self._ballast.release()
+            return False
+        except apsw.BusyError:
+            return False  # a reader still uses the log: next time
+        return True
+
+    def close(self, *, checkpoint: bool = True) -> None:
+        """Close the index. No thread may use it any more. After an I/O error there must be no `checkpoint`."""
+        self.checkpointer.close(checkpoint=checkpoint)
+        self.writer.close(checkpoint=checkpoint)
+
+    def release(self) -> None:
+        """Unlock the folder for other processes. Never blocks."""
+        self._lock.release()
+
+
+def _was_opened(root: Path, drive: DriveId) -> bool:
+    try:
+        return (root / _OPENED_FILE).read_bytes() == drive.hex().encode()
+    except FileNotFoundError:
+        return False
+
+
+def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:
+    """Drop the log from the page cache; with `whole`, also the database file, and read that again.
+
+    SQLite's own check reports a page that cannot be read as corrupt. The plain read raises OSError instead.
+    """
+    index = root / INDEX_FILE
+    for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):
+        if log.exists():
+            files.evict(log)
+    if whole and index.exists():
+        files.evict(index)
+        fd, buffer, offset = files.open_read(index), bytearray(_READ_BYTES), 0
+        try:
+            while count := files.read(fd, [buffer], offset):
+                offset += count
+        finally:
+            files.close(fd)

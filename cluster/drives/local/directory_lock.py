@@ -1,0 +1,78 @@
+"""Locks an open drive's folder, and notices when another folder or none is at its path (I15)."""
+
+import errno
+import fcntl
+import os
+from pathlib import Path
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveState
+from cluster.drives.index.sqlite import INDEX_FILE
+from cluster.drives.local.format import inspect_folder
+from cluster.drives.local.shards.files import find_missing_folders
+from cluster.drives.os_errors import is_shortage
+
+LOCK_FILE = "lock"
+
+
+class DriveLock:
+    """A lock that keeps other processes of this machine from opening the drive."""
+
+    def __init__(self, root: Path) -> None:
+        self._fd = os.open(root / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            os.close(self._fd)
+            raise ConfigError(
+                f"{root} is in use by another storectl process: stop that one first"
+            ) from error
+
+    def release(self) -> None:
+        """Unlock the drive. Idempotent."""
+        if self._fd >= 0:
+            os.close(self._fd)
+            self._fd = -1
+
+
+class FolderGuard:
+    """Compares the folder with the one that was opened: it may be unmounted, swapped or emptied."""
+
+    def __init__(self, root: Path, drive: DriveId) -> None:
+        self._root, self._drive = root, drive
+        stat = root.stat()
+        self._identity = (stat.st_dev, stat.st_ino)
+
+    def check(self) -> tuple[DriveState, str] | None:
+        """The state and reason if the folder has changed; None: it has not.
+
+        Raises OSError if the process lacks files or memory.
+        """
+        try:
+            stat = self._root.stat()
+        except OSError as error:
+            if is_shortage(error):
+                raise
+            if error.errno == errno.EIO:
+                return DriveState.FAULTY, f"{self._root} cannot be read ({error.strerror})"
+            return DriveState.MISSING, f"{self._root} is gone: mount the drive"
+        if (stat.st_dev, stat.st_ino) != self._identity:
+            return (
+                DriveState.MISSING,
+                f"{self._root} is another folder than before: was the drive unmounted?",
+            )
+        found = inspect_folder(self._root)
+        if found.has_io_error:
+            return DriveState.FAULTY, f"{self._root} {found.detail}"
+        if found.format is None:
+            return (
+                DriveState.MISSING,
+                f"{self._root} has lost its format.json: put the drive back",
+            )
+        if found.format.drive != self._drive:
+            return DriveState.WRONG, f"{self._root} carries another drive's identity"
+        # The next opening makes the directories anew, and finds out what has become of the index.
+        if not (self._root / INDEX_FILE).exists() or find_missing_folders(self._root):
+            return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
+        return None

@@ -1,0 +1,1 @@
+"""The shard files of a local drive: writes, reads and verifies them."""

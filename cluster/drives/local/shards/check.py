@@ -1,0 +1,103 @@
+"""Reads a shard file from its disk, and checks every byte of it. Blocking: for worker threads."""
+
+import mmap
+from collections.abc import Iterator
+from pathlib import Path
+
+import crc32c
+from msgspec.structs import replace
+
+from cluster.base.ids import ClusterId
+from cluster.drives.drive import ShardCorruptError, ShardMissingError
+from cluster.drives.index.rows import ShardRow
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.files import shard_path
+from cluster.erasure.shard_format import (
+    CRC_BYTES,
+    DIGEST_BYTES,
+    SHARD_HEADER_BYTES,
+    TRAILER_BYTES,
+    ShardFormatError,
+    block_offset,
+    check_header,
+    pack_owner,
+    seed,
+    unpack_footer,
+    unpack_header,
+    unpack_owner,
+)
+
+_PIECE_BYTES = 1 << 20  # read by one call: a client's read waits for it on a disk
+_PAGE_BYTES = 4096  # reads past the page cache begin and end at its multiples
+
+
+def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -> Iterator[int]:
+    """Check the file of a shard against its row, a piece at each step. Yields how many bytes were read.
+
+    Raises ShardMissingError, ShardCorruptError, OSError.
+    """
+    path = shard_path(root, row.data_id, row.position)
+    try:
+        fd = files.open_past_cache(path)
+    except FileNotFoundError as error:
+        raise ShardMissingError(path.name) from error
+    try:
+        yield from _check(_Pieces(fd, path.stat().st_size, files), cluster, row)
+    except ShardFormatError as error:
+        raise ShardCorruptError(f"{path.name}: {error}") from error
+    finally:
+        files.close(fd)
+
+
+def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int]:
+    head = bytes(pieces.read(0, SHARD_HEADER_BYTES))
+    header = replace(unpack_header(head), owner=row.owner)
+    if (header.data_id, header.position) != (row.data_id, row.position):
+        raise ShardFormatError("it is another shard")
+    check_header(head, header, cluster)
+    blocks = -(-row.payload_bytes // header.block)
+    counted = 0
+    for number in range(blocks):
+        if pieces.bytes_read - counted >= _PIECE_BYTES:
+            yield pieces.bytes_read - counted
+            counted = pieces.bytes_read
+        length = min(header.block, row.payload_bytes - number * header.block)
+        start = block_offset(number, header.block)
+        data = pieces.read(start, start + length + CRC_BYTES)
+        crc = crc32c.crc32c(data[:length], seed(row.data_id, row.position, number))
+        if crc.to_bytes(CRC_BYTES, "little") != data[length:]:
+            raise ShardFormatError(f"block {number} fails its checksum")
+    owner_at = SHARD_HEADER_BYTES + row.payload_bytes + blocks * CRC_BYTES
+    footer_at = owner_at + len(pack_owner(header))
+    stop = footer_at + blocks * DIGEST_BYTES + TRAILER_BYTES
+    if stop != pieces.size:
+        raise ShardFormatError(f"it has {pieces.size} bytes, not {stop}")
+    owner, _ = unpack_owner(bytes(pieces.read(owner_at, footer_at)), row.data_id)
+    footer = unpack_footer(bytes(pieces.read(footer_at, stop)), row.data_id)
+    if owner != row.owner or footer.payload_bytes != row.payload_bytes:
+        raise ShardFormatError("its footer contradicts its row")
+    yield pieces.bytes_read - counted
+
+
+class _Pieces:
+    """Bytes of a file, which are read in large pieces, in order."""
+
+    def __init__(self, fd: int, size: int, files: FileOps) -> None:
+        self._fd, self.size, self._files = fd, size, files
+        pages = (
+            min(size, _PIECE_BYTES) // _PAGE_BYTES + 2
+        )  # a block may begin in the middle of a page
+        self._buffer = memoryview(mmap.mmap(-1, pages * _PAGE_BYTES))
+        self._start = self._stop = 0
+        self.bytes_read = 0
+
+    def read(self, start: int, stop: int) -> memoryview:
+        """Bytes start..stop-1, valid until the next call. Raises ShardFormatError where the file ends before."""
+        if not self._start <= start <= stop <= self._stop:
+            self._start = start - start % _PAGE_BYTES
+            count = self._files.read(self._fd, [self._buffer], self._start)
+            self._stop = self._start + count
+            self.bytes_read += count
+            if stop > self._stop:
+                raise ShardFormatError("it is shorter than its row says")
+        return self._buffer[start - self._start : stop - self._start]

@@ -1,0 +1,350 @@
+"""Writes and reads shard files.
+
+A file is written once, under its final name. Only what repairs a bad shard has another name until it is complete: the
+good blocks of the old file may still be needed. Blocking: for worker threads.
+
+A shard exists when its index row does, not when its file does: the row is committed after the file and its directory
+entry are durable. The folder follows from time bits of the data id, so that PUTs of the same moment sync one directory.
+"""
+
+import os
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, pairwise
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.whole_pages import DISK_PAGE, WholePages
+from cluster.erasure.shard_format import (
+    CRC_BYTES,
+    DIGEST_BYTES,
+    SHARD_HEADER_BYTES,
+    TRAILER_BYTES,
+    Footer,
+    ShardFormatError,
+    ShardHeader,
+    block_crc,
+    block_offset,
+    check_header,
+    footer_bytes,
+    pack_footer,
+    pack_header,
+    pack_owner,
+    unpack_footer,
+    unpack_header,
+    unpack_owner,
+)
+
+FANOUT = 256
+_FOLDER_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
+REPAIR_SUFFIX = ".repair"  # of a file that will take the place of a bad one
+_BLOCKS_AT_A_TIME = 16  # of a file that is read through
+
+
+def shard_path(root: Path, data_id: DataId, position: int) -> Path:
+    """The path of a shard's file. Names are made of random ids, never of keys."""
+    return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
+
+
+def find_missing_folders(root: Path) -> list[Path]:
+    """The directories for shards that a drive lacks, each after its parent. Raises OSError."""
+    shards = root / "shards"
+    try:
+        present, missing = {entry.name for entry in shards.iterdir()}, []
+    except FileNotFoundError:
+        present, missing = set(), [shards]
+    return missing + [shards / name for name in _FOLDER_NAMES if name not in present]
+
+
+def make_folders(root: Path, files: FileOps) -> None:
+    """Create the directories for shards that a drive lacks, durably. Raises OSError."""
+    if missing := find_missing_folders(root):
+        for folder in missing:
+            folder.mkdir()
+        files.sync_directory(root / "shards")
+        files.sync_directory(root)
+
+
+class ShardWriter:
+    """Writes one shard file. Call `begin` first."""
+
+    def __init__(self, root: Path, cluster: ClusterId, header: ShardHeader, files: FileOps) -> None:
+        self._files = files
+        self._cluster, self._header = cluster, header
+        self._final_path = shard_path(root, header.data_id, header.position)
+        self._path = self._final_path  # of the file that is being written
+        self._fd = -1
+        self._is_made = False  # an older file of that name must not be removed
+        self._offset = 0
+        self._pages: WholePages | None = None  # None: the blocks go to the page cache
+        self._blocks = 0
+        self.payload_bytes = 0
+
+    def begin(self) -> None:
+        """Create the file, beside the old one if there is one."""
+        try:
+            self._fd = self._files.create(self._path)
+        except FileExistsError:
+            self._path = self._final_path.with_name(self._final_path.name + REPAIR_SUFFIX)
+            self._files.unlink(self._path)  # a crash may have left it
+            self._fd = self._files.create(self._path)
+        self._is_made = True
+
+    def write(self, blocks: Sequence[Blob]) -> None:
+        """Append blocks, in one call.
+
+        More will follow, so the shard is a large one. Then parity goes past the page cache: as long as all drives
+        serve, clients read data alone.
+        """
+        if not self._offset and self._header.position >= self._header.k:
+            self._pages = WholePages(self._fd, self._files)
+        self._append(self._frame(blocks))
+
+    def _frame(self, blocks: Sequence[Blob]) -> list[Blob]:
+        """The next blocks with their CRCs, behind the header if they are the first."""
+        data_id, position = self._header.data_id, self._header.position
+        buffers: list[Blob] = [] if self._offset else [pack_header(self._header, self._cluster)]
+        for block in blocks:
+            buffers.append(block)
+            buffers.append(block_crc(data_id, position, self._blocks, block))
+            self._blocks += 1
+            self.payload_bytes += len(block)
+        return buffers
+
+    def _append(self, buffers: Sequence[Blob]) -> None:
+        if self._pages is not None:
+            self._offset += self._pages.append(buffers)
+        else:
+            self._offset += self._files.append(self._fd, self._offset, buffers)
+
+    def finish(self, digests: bytes, last: Sequence[Blob]) -> None:
+        """Write the last blocks and the footer, and make the file and its directory entry durable."""
+        buffers = self._frame(last)
+        footer = pack_footer(self._header, self.payload_bytes, digests)
+        self._append([*buffers, pack_owner(self._header), footer])
+        if self._pages is not None:
+            self._pages.finish()
+        self._files.sync_file(self._fd)
+        self.close()
+        if self._path != self._final_path:
+            self._files.replace(self._path, self._final_path)
+            self._path = self._final_path
+        self._files.sync_directory(self._path.parent)
+
+    def close(self) -> None:
+        """Close the file. Idempotent."""
+        if self._fd >= 0:
+            fd, self._fd = self._fd, -1
+            self._files.close(fd)
+
+    def discard(self) -> None:
+        """Remove the file."""
+        self.close()
+        if self._is_made:
+            self._files.unlink(self._path)
+
+
+def read_blocks(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    lengths: Sequence[int],
+    files: FileOps,
+    room: memoryview | None = None,
+) -> list[memoryview]:
+    """Read blocks first, first+1, … of a shard file, into `room` if there is one. Raises as fill_blocks."""
+    if room is None:
+        # One buffer for all would be new memory, which the system clears page by page: that takes longer than the read.
+        blocks = [memoryview(bytearray(length)) for length in lengths]
+    else:
+        blocks = [room[start:stop] for start, stop in pairwise(accumulate(lengths, initial=0))]
+    fill_blocks(root, header, first, blocks, files)
+    return blocks
+
+
+def fill_blocks(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    blocks: Sequence[memoryview],
+    files: FileOps,
+) -> None:
+    """Read blocks first, first+1, … of a shard file into these buffers, and check their CRCs.
+
+    Raises ShardMissingError, ShardCorruptError, OSError.
+    """
+    path = shard_path(root, header.data_id, header.position)
+    crcs = memoryview(bytearray(CRC_BYTES * len(blocks)))
+    buffers: list[memoryview] = []
+    for at, block in enumerate(blocks):
+        buffers += (block, crcs[CRC_BYTES * at : CRC_BYTES * (at + 1)])
+    fd = _open(path, files)
+    try:
+        got = files.read(fd, buffers, block_offset(first, header.block))
+    finally:
+        files.close(fd)
+    _check_blocks(path, header, first, buffers, got)
+
+
+def room_for_pages(lengths: Sequence[int]) -> int:
+    """Bytes of the whole pages that hold such blocks, wherever in their file they begin."""
+    return ((sum(lengths) + CRC_BYTES * len(lengths)) // DISK_PAGE + 2) * DISK_PAGE
+
+
+def read_past_cache(
+    root: Path,
+    header: ShardHeader,
+    first: int,
+    lengths: Sequence[int],
+    room: memoryview,
+    files: FileOps,
+) -> list[memoryview]:
+    """See LocalShard.read_uncached. Raises ShardCorruptError, OSError."""
+    path = shard_path(root, header.data_id, header.position)
+    page, before = divmod(block_offset(first, header.block), DISK_PAGE)
+    fd = files.open_past_cache(path)
+    try:
+        got = files.read(fd, [room], page * DISK_PAGE)
+    finally:
+        files.close(fd)
+    buffers, at = list[memoryview](), before
+    for length in lengths:
+        buffers += (room[at : at + length], room[at + length : at + length + CRC_BYTES])
+        at += length + CRC_BYTES
+    _check_blocks(path, header, first, buffers, got - before)
+    return buffers[::2]
+
+
+def _check_blocks(
+    path: Path, header: ShardHeader, first: int, buffers: Sequence[memoryview], got: int
+) -> None:
+    """`buffers`: blocks and their CRCs in turn, of which `got` bytes were read."""
+    if got < sum(map(len, buffers)):
+        raise ShardCorruptError(f"{path.name}: shorter than its record says")
+    for number, (block, crc) in enumerate(zip(buffers[::2], buffers[1::2], strict=True), first):
+        if block_crc(header.data_id, header.position, number, block) != crc:
+            raise ShardCorruptError(f"{path.name}: block {number} fails its checksum")
+
+
+def read_footer(
+    root: Path, cluster: ClusterId, header: ShardHeader, stripes: int, files: FileOps
+) -> Footer:
+    """Read the footer of a shard file, and check its header. Raises like read_blocks."""
+    path = shard_path(root, header.data_id, header.position)
+    fd = _open(path, files)
+    try:
+        head = memoryview(bytearray(SHARD_HEADER_BYTES))
+        files.read(fd, [head], 0)
+        size = path.stat().st_size
+        tail = memoryview(bytearray(min(size, TRAILER_BYTES + stripes * DIGEST_BYTES)))
+        files.read(fd, [tail], size - len(tail))
+        check_header(bytes(head), header, cluster)
+        footer = unpack_footer(bytes(tail), header.data_id)
+    except ShardFormatError as error:
+        raise ShardCorruptError(f"{path.name}: {error}") from error
+    finally:
+        files.close(fd)
+    return footer
+
+
+def _open(path: Path, files: FileOps) -> int:
+    try:
+        return files.open_read(path)
+    except FileNotFoundError as error:
+        raise ShardMissingError(path.name) from error
+
+
+def list_shards(root: Path) -> Iterator[tuple[DataId, int, Path]]:
+    """List every shard file of a drive. See list_folder."""
+    for number in range(FANOUT):
+        yield from list_folder(root, number)
+
+
+def list_folder(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
+    """List the shard files of one fan-out folder: (data id, position, path).
+
+    Unfinished repairs are among them, and have paths that end in REPAIR_SUFFIX. Other files are ignored.
+    """
+    folder = root / "shards" / f"{number:02x}"
+    with os.scandir(folder) as entries:
+        for entry in entries:
+            name, _, position = entry.name.removesuffix(REPAIR_SUFFIX).partition(".")
+            try:
+                yield DataId(bytes.fromhex(name)), int(position), folder / entry.name
+            except ValueError:
+                continue
+
+
+def skip_empty_folders(root: Path, first: int) -> int:
+    """The first fan-out folder from `first` on that holds a shard, or is missing; FANOUT: there is none."""
+    for number in range(first, FANOUT):
+        try:
+            if next(list_folder(root, number), None) is not None:
+                return number
+        except FileNotFoundError:
+            return number
+    return FANOUT
+
+
+class FoundShard(msgspec.Struct, frozen=True):
+    """The identity and condition of a shard file, read from the file alone."""
+
+    header: ShardHeader
+    payload_bytes: int
+    flaw: str  # what is wrong with the blocks; empty: nothing
+
+
+def verify_unknown_shard(
+    root: Path, cluster: ClusterId, path: Path, files: FileOps
+) -> FoundShard | None:
+    """Read and check a shard file that has no index row; None: the file is incomplete.
+
+    Raises FileNotFoundError, OSError.
+
+    All blocks are checked: after a power cut the end of a file may be there while earlier parts are not. They are
+    read from the medium: after a failed fsync the page cache may hold a complete file that the disk does not have.
+    """
+    files.evict(path)
+    fd = files.open_read(path)
+    try:
+        header, payload_bytes = _read_identity(fd, path.stat().st_size, cluster, files)
+    except ShardFormatError:
+        return None
+    finally:
+        files.close(fd)
+    blocks, rest = divmod(payload_bytes, header.block)
+    lengths = [header.block] * blocks + [rest] * bool(rest)
+    try:
+        for first in range(0, len(lengths), _BLOCKS_AT_A_TIME):
+            read_blocks(root, header, first, lengths[first : first + _BLOCKS_AT_A_TIME], files)
+    except ShardCorruptError as error:
+        return FoundShard(header, payload_bytes, str(error))
+    return FoundShard(header, payload_bytes, "")
+
+
+def _read_identity(
+    fd: int, size: int, cluster: ClusterId, files: FileOps
+) -> tuple[ShardHeader, int]:
+    """Header and payload bytes. Raises ShardFormatError."""
+
+    def read(start: int, stop: int) -> bytes:
+        data = bytearray(max(0, stop - start))
+        files.read(fd, [data], start)
+        return bytes(data)
+
+    if size < SHARD_HEADER_BYTES + TRAILER_BYTES:
+        raise ShardFormatError("the shard has no footer")
+    head = read(0, SHARD_HEADER_BYTES)
+    header = unpack_header(head)
+    footer_at = max(0, size - footer_bytes(read(size - TRAILER_BYTES, size)))
+    payload_bytes = unpack_footer(read(footer_at, size), header.data_id).payload_bytes
+    blocks = -(-payload_bytes // header.block)
+    owner_at = SHARD_HEADER_BYTES + payload_bytes + blocks * CRC_BYTES
+    owner, home = unpack_owner(read(owner_at, footer_at), header.data_id)
+    header = replace(header, owner=owner, home=home)
+    check_header(head, header, cluster)
+    return header, payload_bytes

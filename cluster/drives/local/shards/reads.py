@@ -1,0 +1,132 @@
+"""Reads shards of a LocalDrive from index rows or files. A shard that cannot be read becomes heal debt."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TypeVar
+
+from cluster.base.ids import ClusterId, DataId
+from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
+from cluster.drives.index.rows import IndexReads, ShardRow
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.file_threads import FileThreads
+from cluster.drives.local.io_priority import low_priority
+from cluster.drives.local.shards.check import check_shard
+from cluster.drives.local.shards.files import read_blocks, read_footer, shard_path
+from cluster.drives.local.shards.stage import is_row_shard
+from cluster.drives.os_errors import ErrorClass, classify_error
+from cluster.drives.rows.shards import ShardRows
+from cluster.erasure.shard_format import ShardHeader
+
+_T = TypeVar("_T")
+
+
+class ShardReads:
+    """Does the shard reads of cluster.drives.drive.Drive."""
+
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        files: FileOps,
+        threads: FileThreads,
+        rows: ShardRows,
+        *,
+        bad_shards_allowed: int,
+        on_broken: Callable[[str], None],
+    ) -> None:
+        self._root, self._cluster, self._files = root, cluster, files
+        self._threads, self._rows = threads, rows
+        self._bad_shards_allowed, self._on_broken = bad_shards_allowed, on_broken
+        self._bad_shards: set[tuple[DataId, int]] = set()
+        self.reads = 0  # by clients and repairs, also of shards in the page cache
+
+    async def read_blocks(
+        self, header: ShardHeader, first: int, lengths: Sequence[int], room: memoryview | None
+    ) -> Sequence[memoryview]:
+        """See Drive."""
+        self.reads += 1
+        if is_row_shard(first, lengths):
+            row = await self._find_row_shard(header)
+            if row is not None:
+                if len(row[1]) != lengths[0]:
+                    raise self._report_corrupt(
+                        header, "the shard's row is not as long as its record says"
+                    )
+                return [memoryview(row[1])]
+        return await self._read_file(
+            header, lambda: read_blocks(self._root, header, first, lengths, self._files, room)
+        )
+
+    async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
+        """See Drive."""
+        if stripes == 1:
+            row = await self._find_row_shard(header)
+            if row is not None and row[0].digests is not None:
+                return row[0].digests
+        footer = await self._read_file(
+            header, lambda: read_footer(self._root, self._cluster, header, stripes, self._files)
+        )
+        return footer.digests
+
+    async def stat(self, data_id: DataId, position: int) -> int | None:
+        """See Drive.stat_shard."""
+        row = await self._rows.find(data_id, position)
+        if row is None:
+            return None
+        path = shard_path(self._root, data_id, position)
+        is_here = row.body is not None or await self._threads.run(path.exists)
+        return row.payload_bytes if is_here else None
+
+    def begin_check(self, row: ShardRow) -> Callable[[], Awaitable[int | None]]:
+        """Begin to check a shard's whole file. Each call of the result checks a piece of it.
+
+        Such a call returns how many bytes it has read, None at the end, and raises like read_blocks.
+        """
+        pieces = check_shard(self._root, self._cluster, row, self._files)
+
+        def work() -> int | None:
+            with low_priority():
+                return next(pieces, None)
+
+        return lambda: self._read_file(row, work, may_take_long=True)
+
+    async def _find_row_shard(self, header: ShardHeader) -> tuple[ShardRow, bytes] | None:
+        """The row and payload of a shard that lies in the index; None: the shard is a file, or missing."""
+
+        def work(index: IndexReads) -> tuple[ShardRow, bytes | None] | None:
+            row = index.shard(header.data_id, header.position)
+            return None if row is None or row.body is None else (row, index.body(row.body))
+
+        found = await self._rows.read(work)
+        if found is None:
+            return None
+        row, data = found
+        if data is None:
+            # It is one block, so nothing of it is good.
+            self._rows.withdraw(row, "the shard's row fails its checksum")
+            raise ShardCorruptError("the shard's row fails its checksum")
+        return row, data
+
+    def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
+        self._rows.add_debt(header, reason)
+        return ShardCorruptError(reason)
+
+    async def _read_file(
+        self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False
+    ) -> _T:
+        """Run `work` in a thread, and record heal debt if it cannot read the shard's file."""
+        try:
+            return await self._threads.run(work, may_take_long=may_take_long)
+        except (ShardMissingError, ShardCorruptError) as error:
+            # Without a row the file was collected meanwhile, or is still being written: no heal debt.
+            if not await self._rows.find(header.data_id, header.position):
+                raise ShardMissingError(str(error)) from error
+            self._rows.add_debt(header, str(error))
+            raise
+        except OSError as error:
+            if classify_error(error) is ErrorClass.PASSING:
+                raise DriveError(str(error)) from error
+            self._bad_shards.add((header.data_id, header.position))
+            if len(self._bad_shards) >= self._bad_shards_allowed:
+                self._on_broken(f"reads fail: {error}")
+            raise self._report_corrupt(header, str(error)) from error

@@ -1,0 +1,158 @@
+"""Writes one shard to a LocalDrive. The shard counts once its index row is committed."""
+
+import threading
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+import trio
+
+from cluster.base.ids import ClusterId
+from cluster.drives.drive import FULL, STAGING, Blob, DriveError, DriveFullError, DriveState
+from cluster.drives.index.rows import ShardRow
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.file_threads import FileThreads
+from cluster.drives.local.health import DriveHealth
+from cluster.drives.local.shards.files import ShardWriter
+from cluster.drives.rows.shards import ShardKey, ShardRows
+from cluster.erasure.shard_format import ShardHeader
+
+ROW_SHARD_BYTES = 16 * 1024  # shards up to this are index rows: a file would cost two more syncs
+
+
+def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
+    """Whether a read is of a shard that is small enough to be an index row: its only block is short."""
+    return first == 0 and len(lengths) == 1 and lengths[0] <= ROW_SHARD_BYTES
+
+
+class LocalStage:
+    """See cluster.drives.drive.Stage.
+
+    A small shard stays in memory until `close` and becomes an index row; a larger one is a file.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        cluster: ClusterId,
+        header: ShardHeader,
+        *,
+        health: DriveHealth,
+        rows: ShardRows,
+        threads: FileThreads,
+        files: FileOps,
+        discard_later: Callable[[Callable[[], None]], None],
+        writing: set[ShardKey],
+        states: Collection[DriveState] = STAGING,
+    ) -> None:
+        """`discard_later` takes the call that removes the file of an aborted stage, for a worker thread.
+
+        The shard is in `writing` until it is kept, or until its row and file are gone again.
+        """
+        self._root, self._cluster, self._header = root, cluster, header
+        self._health, self._rows, self._threads, self._files = health, rows, threads, files
+        # The states in which the drive goes on with this shard. One that was admitted may use half of the reserve.
+        self._states = {*states, DriveState.READONLY}
+        self._discard_later = discard_later
+        self._buffered: list[bytes] = []
+        self._bytes = 0
+        self._writer: ShardWriter | None = None
+        self._has_file = False  # or may soon have
+        self._is_over = False
+        # An abandoned thread may still be writing when the file is to be removed.
+        self._lock = threading.Lock()
+        self._writing = writing
+        writing.add((header.data_id, header.position))
+
+    async def write(self, blocks: Sequence[Blob]) -> None:
+        """See Stage."""
+        left = self._buffer(blocks)
+        if left:
+            await self._run_file_work(lambda: self._open_writer().write(left))
+
+    def _buffer(self, blocks: Sequence[Blob]) -> Sequence[Blob]:
+        """Keep the blocks of a small shard in memory. Returns those that have to be written to its file now."""
+        if self._has_file:
+            return blocks
+        self._bytes += sum(map(len, blocks))
+        if self._bytes <= ROW_SHARD_BYTES:
+            self._buffered += [bytes(block) for block in blocks]
+            return ()
+        blocks, self._buffered = [*self._buffered, *blocks], []
+        return blocks
+
+    def _open_writer(self) -> ShardWriter:
+        if self._writer is None:
+            self._writer = ShardWriter(self._root, self._cluster, self._header, self._files)
+            self._writer.begin()
+        return self._writer
+
+    async def _run_file_work(self, work: Callable[[], None]) -> None:
+        """Run `work` in a thread. Any error, and a cancellation, aborts the stage. Raises DriveError."""
+        if self._is_over or self._health.state not in self._states:
+            kind = DriveFullError if self._health.state in FULL else DriveError
+            raise kind(self._health.reason or "the stage was aborted")
+        self._has_file = True
+
+        def locked() -> None:
+            with self._lock:
+                if not self._is_over:
+                    work()
+
+        try:
+            await self._threads.run(locked)
+        except OSError as error:
+            self.abort()
+            raise self._health.handle_write_error(error) from error
+        except (trio.Cancelled, DriveError):
+            self.abort()
+            raise
+        if self._is_over:
+            raise DriveError("the stage was aborted")
+
+    def abort(self) -> None:
+        """See Stage."""
+        if not self._is_over:
+            self._is_over = True
+            self._remove_file()
+
+    def _remove_file(self) -> None:
+        if self._has_file:
+            self._discard_later(self._discard)
+        else:
+            self._release()
+
+    def _discard(self) -> None:
+        with self._lock:
+            if self._writer is not None:
+                self._writer.discard()
+        self._release()
+
+    def _release(self) -> None:
+        """Let others write the shard. For any thread."""
+        self._writing.discard((self._header.data_id, self._header.position))
+
+    async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
+        """See Stage. A shard that comes at once is written and synced by one thread, without another change."""
+        header, left = self._header, self._buffer(last)
+        if not self._has_file and not left:
+            body = b"".join(self._buffered)
+            row = ShardRow(
+                data_id=header.data_id, position=header.position, owner=header.owner,
+                payload_bytes=len(body), digests=digests, home=header.home,
+            )  # fmt: skip
+            await self._commit(row, body)
+            return
+        await self._run_file_work(lambda: self._open_writer().finish(digests, left))
+        assert self._writer is not None
+        row = ShardRow(
+            data_id=header.data_id, position=header.position, owner=header.owner,
+            payload_bytes=self._writer.payload_bytes, home=header.home,
+        )  # fmt: skip
+        await self._commit(row, None)
+
+    async def _commit(self, row: ShardRow, body: bytes | None) -> None:
+        try:
+            await self._rows.add(row, body, self._remove_file)
+            self._release()
+        finally:
+            self._is_over = True  # from now on the file is removed only after its row

@@ -1,0 +1,89 @@
+"""Heal debt: the bodies whose shard a drive should hold, and lacks or cannot read. It stays until the shard is here."""
+
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from cluster.base.ids import DataId
+from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.index.group_read import GroupRead
+from cluster.drives.index.rows import CheckKind, IndexReads
+from cluster.drives.rows.no_work import NoWork
+from cluster.register.acceptor import Acceptor
+from cluster.register.anti_entropy import (
+    CheckPage,
+    DebtPage,
+    DropDebts,
+    FindLacking,
+    Lacking,
+    ListChecks,
+    ListDebts,
+    ShardDebt,
+)
+from cluster.register.messages import Done, Failed, Reply, ReplyTo
+from cluster.register.remote_bodies import ReferenceCheck
+
+_decoder = msgspec.msgpack.Decoder(ReferenceCheck)
+
+
+class ShardDebts:
+    """Answers what healing asks about the debt."""
+
+    def __init__(
+        self,
+        acceptor: Acceptor,
+        commits: GroupCommit,
+        reads: GroupRead,
+        reply_when_durable: Callable[[int, ReplyTo, Reply], None],
+    ) -> None:
+        self._acceptor, self._commits, self._reads = acceptor, commits, reads
+        self._reply_when_durable = reply_when_durable
+        self._no_debt = NoWork(commits)
+
+    def handle(
+        self, request: ListDebts | FindLacking | DropDebts | ListChecks, reply: ReplyTo
+    ) -> None:
+        """Answer one message."""
+        refusal = self._acceptor.check_epoch(request.epoch)
+        if refusal is not None:
+            reply(refusal)
+        elif isinstance(request, ListDebts) and not any(request.after):
+            self._list_from_start(request, reply)
+        elif isinstance(request, DropDebts):
+            for data_id in request.data:
+                self._commits.batch.heal[data_id, self._acceptor.position] = None
+            self._commits.schedule()
+            self._reply_when_durable(self._commits.newest, reply, Done())
+        else:
+            self._reads.submit(
+                partial(_answer, request), lambda found, error: reply(found or Failed(error))
+            )
+
+    def _list_from_start(self, request: ListDebts, reply: ReplyTo) -> None:
+        if self._no_debt.is_known:
+            reply(DebtPage([], None))
+            return
+        end_read = self._no_debt.begin_read()
+
+        def on_read(found: Reply | None, error: str) -> None:
+            end_read(isinstance(found, DebtPage) and not found.debts)
+            reply(found or Failed(error))
+
+        self._reads.submit(partial(_answer, request), on_read)
+
+
+def _answer(request: ListDebts | FindLacking | ListChecks, index: IndexReads) -> Reply:
+    if isinstance(request, FindLacking):
+        return Lacking(index.lacking(request.data))
+    if isinstance(request, ListChecks):
+        packed = index.checks_after(int(CheckKind.OWN), request.after, request.limit)
+        checks = [_decoder.decode(check) for check in packed]
+        is_full = len(checks) == request.limit
+        return CheckPage(checks, DataId(checks[-1].data_id) if is_full else None)
+    found = index.debts_after(request.after, request.limit)
+    debts = [
+        ShardDebt(data_id, owner, None if check is None else _decoder.decode(check).home)
+        for data_id, owner, check in found
+    ]
+    return DebtPage(debts, found[-1][0] if len(found) == request.limit else None)

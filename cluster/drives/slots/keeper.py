@@ -1,0 +1,388 @@
+"""Keeps one drive in service: opens it, and opens it again after a fault has passed.
+
+A drive may return after any time, provided that it still has every commit that it has acknowledged: then its votes are
+true, and the other drives know what it has missed. Each opening checks that (see DriveFolder). ADR 18 has the argument.
+
+    missing, wrong   opened when its directory is back
+    hung             opened when all its calls have returned
+    I/O error        opened when that succeeds, after its whole index was read from the medium
+    corruption       as after an I/O error, but only at a restart or on request
+    rollback         kept in quarantine, until it is replaced or a forced recovery takes it back
+"""
+
+import errno
+import math
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Protocol, TypeVar
+
+import apsw
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime, lacks_thread_or_memory
+from cluster.base.supervision import TaskFailed
+from cluster.base.threads import run_in_thread
+from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
+from cluster.drives.index.sqlite import IndexVersionError
+from cluster.drives.local.directory import NO_ROOM
+from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.drive import LocalDrive, open_local_drive
+from cluster.drives.local.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import heal_copies, store_fault
+from cluster.drives.local.settings import DriveSettings
+from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
+from cluster.drives.running import Brake
+from cluster.drives.slots.absent_drive import AbsentDrive
+from cluster.drives.slots.flap_damping import FlapDamping
+from cluster.drives.slots.quarantine import QuarantinedDrive
+from cluster.drives.slots.start_plan import Plan, Slot, find_drive
+
+_T = TypeVar("_T")
+_NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
+OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
+_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
+_LONGEST_RETRY_SECONDS = 60.0  # after a verification that took long, and failed
+
+
+class DriveNotOpened(msgspec.Struct, frozen=True):
+    """Event: a drive could not be opened at the start of the node, or was found unfit to return."""
+
+    path: str
+    state: DriveState
+    reason: str
+
+
+class DriveReturned(msgspec.Struct, frozen=True):
+    """Event: a drive has come into service while the node runs."""
+
+    drive: DriveId
+    path: str
+
+
+class DriveHeldOut(msgspec.Struct, frozen=True):
+    """Event: a drive has failed repeatedly, and stays out for a while even if its disk works."""
+
+    drive: DriveId
+    path: str
+    seconds: int
+
+
+class SlotOwner(Protocol):
+    """What a SlotKeeper needs of the node's list of drives."""
+
+    plan: Plan
+    runtime: Runtime
+    settings: DriveSettings
+    files: FileOps
+    marks: FaultMarks
+    search_seconds: float
+    is_needed: Callable[[DriveId], bool]
+
+    def publish(self, drive: LocalDrive | AbsentDrive) -> None:
+        """Send the requests for a drive to this object from now on."""
+        ...
+
+    def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
+        """The other drives that can store that this one was rolled back."""
+        ...
+
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """Remove the mark of a rollback from the lists that the drives of the node store."""
+        ...
+
+
+class SlotKeeper:
+    """The life of one drive in a running node. `known` is set once it is open, or cannot be opened."""
+
+    def __init__(self, slot: Slot, owner: SlotOwner) -> None:
+        self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
+        self.drive_id, self.known = slot.member.drive, trio.Event()
+        self.brake = Brake()  # pretended faults outlast each opening, as those of a disk do
+        self.mark = owner.marks.get(self.drive_id)
+        if slot.state is DriveState.FAULTY:
+            self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
+        self._acknowledged = owner.marks.acknowledged(self.drive_id)
+        self._damping = FlapDamping(owner.settings.hung_seconds)
+        self._hold_seconds = self._retry_seconds = 0.0
+        self._requested, self._attempted = trio.Event(), trio.Event()
+        self._thread = trio.CapacityLimiter(1)  # a disk that hangs takes no thread from other work
+        self._is_serving = False
+
+    @property
+    def fault(self) -> FaultKind | None:
+        """Why the drive is out; None: it is in service, or merely missing."""
+        return self.mark.kind if self.mark is not None else None
+
+    @property
+    def acknowledged(self) -> int:
+        """The commit number that the drive had reached when it last left service, or before the node's start."""
+        return self._acknowledged
+
+    async def run(self) -> None:
+        """Run until cancelled. Raises ConfigError, but only before `known` is set."""
+        try:
+            while True:
+                if self._slot.state is DriveState.ACTIVE:
+                    await self._attempt()
+                self.show()
+                if self.fault is FaultKind.ROLLBACK:
+                    await self._wait_until_taken_back()
+                else:
+                    self._stay_out()
+                    await self._wait_for_next_attempt()
+        finally:
+            self.brake.set(0.0)
+
+    async def readmit(self) -> None:
+        """Forget the drive's penalty, try to open it now, and wait for the result. That may take for ever."""
+        self._damping.reset()
+        self._hold_seconds = 0.0
+        if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
+            self._requested.set()
+            await self._attempted.wait()
+
+    def _stay_out(self) -> None:
+        """Tell those who wait for the drive that it was not opened."""
+        if not self.known.is_set():
+            self._report_not_opened()
+            self.known.set()
+        self._end_attempt()
+
+    def _end_attempt(self) -> None:
+        if self._is_serving or not self._requested.is_set() or self.fault is FaultKind.ROLLBACK:
+            attempted, self._attempted = self._attempted, trio.Event()
+            attempted.set()
+
+    # -- what others see
+
+    def describe(self) -> AbsentDrive:
+        """The drive while it is out of service, with the cause and the way out."""
+        slot, mark = self._slot, self.mark
+        state, reason = slot.state, slot.reason
+        if mark is not None and (mark.kind is not FaultKind.HANG or reason == mark.reason):
+            state = DriveState.HUNG if mark.kind is FaultKind.HANG else DriveState.FAULTY
+            reason = mark.explain(reason)
+        if self._hold_seconds:
+            reason += (
+                f". It has failed repeatedly, and is first held out for {math.ceil(self._hold_seconds)} seconds, "
+                "unless its set needs it or you run `storectl drive readmit`"
+            )
+        return describe_absent(replace(slot, state=state, reason=reason))
+
+    def show(self) -> None:
+        """Publish the drive as out of service."""
+        self._owner.publish(self.describe())
+
+    def _report_not_opened(self) -> None:
+        absent = self.describe()
+        self._emit(DriveNotOpened(str(absent.root), absent.state, absent.reason))
+
+    # -- in service
+
+    async def _attempt(self) -> None:
+        """Open the drive, and run it until it is out of service and closed."""
+        self._requested = trio.Event()
+        try:
+            await self._serve()
+        except Exception as error:
+            if not self.known.is_set():
+                raise
+            if isinstance(error, ConfigError):
+                self._slot = replace(self._slot, state=DriveState.WRONG, reason=str(error))
+            else:
+                self._emit(TaskFailed(task=f"the drive {self._slot.path}", error=error))
+                reason = f"a bug: {error!r}"
+                self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
+
+    async def _serve(self) -> None:
+        """Raises ConfigError: another process has the drive."""
+        owner, slot, begun = self._owner, self._slot, trio.current_time()
+        drive, self._retry_seconds = None, 0.0
+        try:
+            async with open_local_drive(
+                slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
+                files=owner.files, brake=self.brake, acknowledged=self._acknowledged,
+                check_index=self.mark is not None and self.mark.needs_index_check,
+            ) as drive:  # fmt: skip
+                if drive.state in ANSWERING:
+                    await self._enter_service(drive)
+                await drive.health.out_of_service.wait()
+                await self._leave_service(drive)
+        except OPENING_ERRORS as error:
+            if self._slot.state is DriveState.ACTIVE:
+                self._retry_seconds = min(4 * (trio.current_time() - begun), _LONGEST_RETRY_SECONDS)
+                await self._note_opening_error(error)
+        finally:
+            self._is_serving = False
+        if drive is not None:
+            # No call of this opening may land after one of the next. It also bounds the threads.
+            await drive.wait_closed()
+            if self.fault is FaultKind.HANG and drive.write_error:  # the call has failed in the end
+                await self._set_mark(classify_failure(drive.write_error), drive.write_error)
+
+    async def _enter_service(self, drive: LocalDrive) -> None:
+        self._is_serving, self._hold_seconds, self.mark = True, 0.0, None
+        self._owner.publish(drive)
+        if self.known.is_set():
+            self._emit(DriveReturned(drive.drive_id, str(drive.root)))
+        self.known.set()
+        self._end_attempt()
+        await self._owner.marks.put(self.drive_id, None, self._emit)
+
+    async def _leave_service(self, drive: LocalDrive) -> None:
+        self._is_serving, self._acknowledged = False, drive.watermark.durable
+        self._requested = trio.Event()
+        self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
+        if drive.folder.rollback:
+            await self._set_mark(FaultKind.ROLLBACK, drive.folder.rollback)
+        elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
+            is_hung = drive.state is DriveState.HUNG
+            kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
+            if kind is not FaultKind.CORRUPTION:
+                self._hold_seconds = self._damping.record_failure(trio.current_time())
+            await self._set_mark(kind, drive.reason)
+        else:
+            self.show()
+
+    async def _note_opening_error(self, error: Exception) -> None:
+        self._slot = slot = explain_opening_error(self._slot, error)
+        kind = classify_failure(slot.reason)
+        if slot.state is DriveState.FAULTY and kind is not self.fault:
+            await self._set_mark(kind, slot.reason)
+            if self.known.is_set():
+                self._report_not_opened()
+
+    async def _set_mark(self, kind: FaultKind, reason: str) -> None:
+        self.mark = FaultMark(kind, reason, self._acknowledged)
+        self._slot = replace(self._slot, reason=reason)
+        self.show()
+        stored = None if kind is FaultKind.ROLLBACK else self.mark
+        await self._owner.marks.put(self.drive_id, stored, self._emit)
+
+    # -- rolled back
+
+    async def _wait_until_taken_back(self) -> None:
+        """Keep the drive in quarantine whenever it can be opened, until a forced recovery takes it back."""
+        owner, cleared = self._owner, replace(self._slot.member, faulty="")
+        await self._store_rollback()
+        while True:
+            slot = await self._offload(
+                partial(find_drive, replace(self._slot, member=cleared), owner.plan)
+            )
+            with suppress(*OPENING_ERRORS, ConfigError):  # then it is merely out
+                if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
+                    break
+            self.show()
+            self._stay_out()
+            await trio.sleep(owner.search_seconds)
+        self._slot, self.mark, self._acknowledged = slot, None, 0
+
+    async def _quarantine(self, slot: Slot) -> bool:
+        """Show the drive to a forced recovery. True: one has taken it back; False: its disk has failed or gone."""
+        owner = self._owner
+        async with open_local_drive(
+            slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
+            files=owner.files, brake=self.brake, quarantine=True,
+        ) as drive:  # fmt: skip
+            owner.publish(QuarantinedDrive(drive, await self.describe().status()))
+            self._stay_out()
+            while drive.state in ANSWERING and not drive.is_taken_back:
+                await trio.sleep(owner.search_seconds)
+                await drive.upkeep.guard_folder()
+            is_taken_back = drive.is_taken_back
+            if is_taken_back:
+                await owner.forget_rollback(self.drive_id)
+            self.show()
+        await drive.wait_closed()
+        return is_taken_back
+
+    async def _store_rollback(self) -> None:
+        """Write the rollback into another drive, in case this one loses its own record of it, too."""
+        owner = self._owner
+        assert self.mark is not None
+        while not self._slot.member.faulty and (others := owner.find_witnesses(self.drive_id)):
+            roots = [drive.root for drive in others]
+            note = partial(store_fault, roots, self.drive_id, self.mark.reason, owner.files)
+            with trio.CancelScope(shield=True):  # a node that is stopped must know when it starts
+                if await self._offload(note):
+                    return
+            await trio.sleep(owner.search_seconds)
+
+    # -- out of service
+
+    async def _wait_for_next_attempt(self) -> None:
+        """Wait until the drive may be opened again, and its directory is there."""
+        owner = self._owner
+        if self.fault is FaultKind.CORRUPTION:
+            await self._requested.wait()
+        await self._hold_out()
+        while self._slot.state is not DriveState.ACTIVE:
+            with trio.move_on_after(max(owner.search_seconds, self._retry_seconds)):
+                await self._requested.wait()
+            self._requested, self._retry_seconds = trio.Event(), 0.0
+            self._slot = await self._offload(partial(find_drive, self._slot, owner.plan))
+            if self._slot.state is not DriveState.ACTIVE:
+                self.show()
+                self._end_attempt()
+        with suppress(OSError):  # the opening will report the error
+            heal = partial(heal_copies, files=owner.files)
+            await self._offload(partial(call_for_folders, heal, [self._slot.path]))
+
+    async def _hold_out(self) -> None:
+        """Keep a drive that flaps out of service, as long as its set can do without it."""
+        if not self._hold_seconds:
+            return
+        self._emit(DriveHeldOut(self.drive_id, str(self._slot.path), math.ceil(self._hold_seconds)))
+        with trio.move_on_after(self._hold_seconds):
+            while not self._requested.is_set() and not self._owner.is_needed(self.drive_id):
+                with trio.move_on_after(self._owner.search_seconds):
+                    await self._requested.wait()
+        self._hold_seconds = 0.0
+        self.show()
+
+    async def _offload(self, work: Callable[[], _T]) -> _T:
+        """Run `work` in the slot's thread, and wait for one if none can be started."""
+        while True:
+            try:
+                return await run_in_thread(work, self._thread, abandon_on_cancel=True)
+            except (RuntimeError, MemoryError) as error:
+                if not lacks_thread_or_memory(error):
+                    raise
+                await trio.sleep(_SHORTAGE_SECONDS)
+
+
+def describe_absent(slot: Slot) -> AbsentDrive:
+    """The stand-in for the drive of a slot."""
+    member = slot.member
+    status = DriveStatus(
+        drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
+        state=slot.state, reason=slot.reason, usage=None, heal_debt=None,
+    )  # fmt: skip
+    return AbsentDrive(status)
+
+
+def explain_opening_error(slot: Slot, error: Exception) -> Slot:
+    """The slot's state after a failed opening.
+
+    The drive is FAULTY, unless free space, a mount, a chmod or a retry can help.
+    """
+    reason = f"{slot.path} cannot be opened: {error}"
+    if isinstance(error, apsw.Error):
+        reason = describe_index_error(error, "opened")
+    if isinstance(error, IndexVersionError):
+        return replace(slot, state=DriveState.WRONG, reason=reason)
+    code = error.errno if isinstance(error, OSError) else None
+    if classify_error(error) is ErrorClass.FULL:
+        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_ROOM}: {reason}")
+    if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
+        return replace(
+            slot, state=DriveState.WRONG, reason=f"{reason}: let storectl read and write there"
+        )
+    state = DriveState.MISSING if classify_error(error) is ErrorClass.PASSING else DriveState.FAULTY
+    return replace(slot, state=state, reason=reason)

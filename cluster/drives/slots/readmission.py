@@ -1,0 +1,138 @@
+"""Verifies drives that are out of service and clears their marks, in a running node or a stopped one.
+
+It needs no quorum: a drive that has all its acknowledged commits may vote whatever the others have done meanwhile.
+"""
+
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+from typing import Literal, TypeAlias
+
+import msgspec
+import trio
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.base.supervision import Emit
+from cluster.drives.drive import ANSWERING, DriveState
+from cluster.drives.index.sqlite import CHECKSUM_VFS
+from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_lock import DriveLock
+from cluster.drives.local.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.slots.keeper import OPENING_ERRORS, explain_opening_error
+from cluster.drives.slots.slots import DriveSlots
+from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_folders, plan_known_drives
+from cluster.state.directory import StateFolder
+
+Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
+_ANSWER_SECONDS = 20.0  # less than a command waits for the node
+
+
+class Readmission(msgspec.Struct, frozen=True):
+    """The result for one drive. "pending": the running node is still waiting for its disk, or verifying it."""
+
+    drive: str
+    path: str
+    outcome: Outcome
+    reason: str = ""
+
+
+async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> list[Readmission]:
+    """Have a running node verify these drives at once, however often they have failed. Waits up to 20 seconds."""
+    was_out = {drive for drive in drives if slots.by_id[drive].state not in ANSWERING}
+    pending = set(drives)
+
+    async def readmit(drive: DriveId) -> None:
+        await slots.keepers[drive].readmit()
+        pending.remove(drive)
+
+    with trio.move_on_after(_ANSWER_SECONDS):
+        async with trio.open_nursery() as nursery:
+            for drive in drives:
+                nursery.start_soon(readmit, drive)
+    results = []
+    for one in slots.drives:
+        name = partial(Readmission, one.drive_id.hex(), str(one.root))
+        if one.drive_id not in drives:
+            continue
+        if one.state in ANSWERING:
+            results.append(name("readmitted" if one.drive_id in was_out else "healthy"))
+        else:
+            results.append(name("pending" if one.drive_id in pending else "refused", one.reason))
+    return results
+
+
+async def readmit_stopped(
+    state: StateFolder, drives: Collection[str], emit: Emit
+) -> list[Readmission]:
+    """Verify the drives with these ids, of one worker of a stopped node. Raises ConfigError.
+
+    The caller holds the lock of the node's state directory. This reads each index once, and blocks meanwhile.
+    """
+    record = state.read_record()
+    if record is None:
+        return []
+    founds = inspect_folders(list(dict.fromkeys(record.drives.values())))
+    chosen = {drive: path for drive, path in record.drives.items() if drive.hex() in drives}
+    if not any(found.format for found in founds):
+        details = {found.path: found.detail or "is empty" for found in founds}
+        return [
+            Readmission(
+                drive.hex(), str(path), "refused", f"{path} {details[path]}: mount the drive"
+            )
+            for drive, path in chosen.items()
+        ]
+    plan = plan_known_drives(
+        founds, code=None, owner=(record.cluster, record.node), last_places=record.drives
+    )
+    slots = [slot for slot in plan.slots if slot.member.drive in chosen]
+    answering = call_for_folders(_probe, [s.path for s in slots if s.state is DriveState.ACTIVE])
+    marks, results = FaultMarks(state.path), []
+    for slot in slots:
+        drive = slot.member.drive
+        name, before = partial(Readmission, drive.hex(), str(slot.path)), marks.get(drive)
+        if slot.state is DriveState.FAULTY:
+            problem = FaultMark(FaultKind.ROLLBACK, slot.reason).explain()
+        elif slot.state is not DriveState.ACTIVE:
+            problem = slot.reason
+        elif slot.path not in answering:
+            problem = f"{slot.path} {NO_ANSWER}"
+        else:
+            mark, problem = _verify(slot, before, marks.acknowledged(drive))
+            await marks.put(drive, mark, emit)
+        if problem:
+            results.append(name("refused", problem))
+        else:
+            results.append(name("healthy" if before is None else "readmitted"))
+    return results
+
+
+def _probe(root: Path) -> None:
+    """Make calls that hang if the disk does. Their errors show again when the drive is opened."""
+    try:
+        DriveLock(root).release()
+        FileOps().sync_directory(root)
+    except (OSError, ConfigError):
+        return
+
+
+def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
+    """Open a drive as after an I/O error, and close it. Returns its new mark, and why it must stay out."""
+    try:
+        folder = DriveFolder(
+            slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,
+            check_index=True,
+        )  # fmt: skip
+    except ConfigError as error:
+        return mark, str(error)
+    except OPENING_ERRORS as error:
+        failed = explain_opening_error(slot, error)
+        if failed.state is not DriveState.FAULTY:
+            return mark, failed.reason
+        mark = FaultMark(classify_failure(failed.reason), failed.reason, acknowledged)
+        return mark, mark.explain()
+    folder.close()
+    folder.release()
+    return None, folder.rollback and FaultMark(FaultKind.ROLLBACK, folder.rollback).explain()

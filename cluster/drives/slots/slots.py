@@ -1,0 +1,270 @@
+"""Keeps the drives of a node open, one in each slot.
+
+Slots come and go while the node runs: `add` formats a folder as another drive, `remove` lets a drive go for good. While
+a drive cannot be used, an AbsentDrive stands in its slot, and its SlotKeeper decides when it returns.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError, OverloadedError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import DriveState
+from cluster.drives.local.drive import LocalDrive
+from cluster.drives.local.fault_marks import FaultKind, FaultMarks
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import store_fault
+from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
+from cluster.drives.local.settings import DriveSettings
+from cluster.drives.slots.absent_drive import AbsentDrive
+from cluster.drives.slots.drive_list import drop_from_list, take_in_folder
+from cluster.drives.slots.keeper import DriveNotOpened, SlotKeeper, describe_absent
+from cluster.drives.slots.start_plan import Plan, Slot
+
+_T = TypeVar("_T")
+_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
+OPEN_SECONDS = 10.0  # a start does not wait longer for a drive
+_WATERMARK_SECONDS = 30.0
+_SEARCH_SECONDS = 2.0  # between two searches for a missing folder
+
+
+class _RunningSlot(msgspec.Struct, frozen=True):
+    """The task of a slot."""
+
+    scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
+    ended: trio.Event = msgspec.field(default_factory=trio.Event)
+
+
+class DriveSlots:
+    """The drives of a node. Made by open_slots."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        runtime: Runtime,
+        nursery: trio.Nursery,
+        *,
+        settings: DriveSettings,
+        files: FileOps,
+        marks: FaultMarks,
+        search_seconds: float,
+    ) -> None:
+        self.plan, self.runtime, self._nursery = plan, runtime, nursery
+        self.settings, self.files, self.marks = settings, files, marks
+        self.search_seconds = search_seconds
+        # Whether the drive's set needs it so much that it is not held out for flapping.
+        self.is_needed: Callable[[DriveId], bool] = lambda _: False
+        self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
+        self.by_id: Mapping[DriveId, LocalDrive | AbsentDrive] = {}
+        self.keepers: dict[DriveId, SlotKeeper] = {}
+        self._running: dict[DriveId, _RunningSlot] = {}
+        self._changed = trio.Event()
+        self._list_lock = trio.Lock()  # for changes of the node's list of drives
+
+    @property
+    def drives(self) -> Sequence[LocalDrive | AbsentDrive]:
+        """All drives of the node, in the order in which they were formatted."""
+        return list(self.by_id.values())
+
+    def publish(self, drive: LocalDrive | AbsentDrive) -> None:
+        """See SlotOwner."""
+        self._use({**self.by_id, drive.drive_id: drive})
+
+    def _use(self, drives: Mapping[DriveId, LocalDrive | AbsentDrive]) -> None:
+        self.by_id = drives  # a new mapping: requests under way go on with the old one
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
+
+    async def wait_changed(self) -> None:
+        """Wait until a drive enters or leaves service, or is out for another reason."""
+        await self._changed.wait()
+
+    async def store_watermarks(self) -> None:
+        """Note in the state directory how far each drive has come, so that the next start detects an older copy."""
+        commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
+        for drive in self.drives:
+            if isinstance(drive, LocalDrive) and drive.drive_id in commits:
+                commits[drive.drive_id] = max(commits[drive.drive_id], drive.watermark.durable)
+        await self.marks.put_watermarks(commits, self.runtime.emit)
+
+    async def keep_watermarks(self) -> None:
+        """Store the watermarks periodically, in case the node is killed. Runs until cancelled."""
+        while True:
+            await trio.sleep(_WATERMARK_SECONDS)
+            await self.store_watermarks()
+
+    def find_open_roots(self, without: DriveId | None = None) -> list[Path]:
+        """The folders of the drives that are open, and so are certainly this node's."""
+        return [
+            drive.root
+            for drive in self.by_id.values()
+            if isinstance(drive, LocalDrive) and drive.drive_id != without
+        ]
+
+    def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
+        """See SlotOwner."""
+        return [one for one in self.drives if isinstance(one, LocalDrive) and one.drive_id != drive]
+
+    async def forget_rollback(self, drive: DriveId) -> None:
+        """See SlotOwner."""
+        async with self._list_lock:  # drives that are taken back together change the same files
+            roots = [one.root for one in self.drives if one.layout is not None]
+            await self._offload(partial(store_fault, roots, drive, "", self.files))
+            slots = (
+                replace(slot, member=replace(slot.member, faulty=""), state=DriveState.ACTIVE)
+                if slot.member.drive == drive
+                else slot
+                for slot in self.plan.slots
+            )
+            self.plan = replace(self.plan, slots=tuple(slots))
+
+    def find_damaged(self) -> list[DriveId]:
+        """The drives that can only return as replacements: their indexes are corrupt, or lack commits."""
+        final = {FaultKind.CORRUPTION, FaultKind.ROLLBACK}
+        return [drive for drive, keeper in self.keepers.items() if keeper.fault in final]
+
+    def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
+        """The drive with its fault, if it is faulty or given up: then its own directory can become its replacement."""
+        keeper = self.keepers.get(drive) if drive is not None else None
+        if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
+            return {keeper.drive_id: "it was given up by a forced recovery"}
+        if keeper is None or keeper.mark is None or keeper.fault is FaultKind.HANG:
+            return {}
+        return {keeper.drive_id: keeper.mark.reason}
+
+    def pretend(self, drive: DriveId, fault: PretendedFault) -> None:
+        """Let a drive behave as with a bad disk, whether it is in service or not."""
+        found = self.by_id[drive]
+        if isinstance(found, LocalDrive):
+            found.pretend(fault)
+        else:
+            apply_pretended_fault(self.keepers[drive].brake, fault)
+
+    # -- drives come and go
+
+    async def add(self, path: Path, drive_id: DriveId, replacing: DriveId | None = None) -> None:
+        """Format a folder as another drive, and open it. Raises ConfigError.
+
+        The folder is empty, or holds the faulty drive `replacing`, whose index is then removed.
+        """
+        async with self._list_lock:
+            faulty = self.find_reusable(replacing)
+            roots = self.find_open_roots(without=replacing if faulty else None)
+            if path in roots:
+                raise ConfigError(f"{path} is a drive that is open")
+            take_in = partial(take_in_folder, self.plan, path, drive_id, roots, self.files, faulty)
+            with trio.CancelScope(shield=True):  # what the drives store must be known here
+                for former in faulty:
+                    await self._stop(former)  # it must not be opened while it loses its index
+                    self.keepers[former].show()
+                try:
+                    self.plan = await self._offload(take_in)
+                except ConfigError:
+                    for former in faulty:
+                        self._run(self.keepers[former])
+                    raise
+            keeper = self.start(self.plan.slots[-1])
+            keeper.known.set()  # an error of this drive does not end the node
+            being_opened = self.by_id[drive_id]
+        with trio.move_on_after(OPEN_SECONDS):
+            while self.by_id[drive_id] is being_opened:
+                await self._changed.wait()
+
+    async def remove(self, drive_id: DriveId) -> None:
+        """Close a drive, and never open it again. Its folder stays as it is. Raises ConfigError."""
+        async with self._list_lock:
+            if drive_id not in self.by_id:
+                return
+            others = self.find_open_roots(without=drive_id)
+            drop = partial(drop_from_list, self.plan, drive_id, others, self.files)
+            with trio.CancelScope(shield=True):
+                self.plan = await self._offload(drop)
+                await self._stop(drive_id)
+            del self.keepers[drive_id]
+            self._use({i: drive for i, drive in self.by_id.items() if i != drive_id})
+            await self.marks.put(drive_id, None, self.runtime.emit)
+
+    # -- one slot
+
+    def start(self, slot: Slot) -> SlotKeeper:
+        """Begin to open the drive of a slot."""
+        keeper = self.keepers[slot.member.drive] = SlotKeeper(slot, self)
+        self.publish(describe_absent(slot))
+        self._run(keeper)
+        return keeper
+
+    def start_without(self, slot: Slot) -> None:
+        """Let the node start while a drive is still being opened. The drive gets into service when it is open."""
+        reason = (
+            f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified"
+        )
+        self.publish(describe_absent(replace(slot, state=DriveState.MISSING, reason=reason)))
+        self.runtime.emit(DriveNotOpened(str(slot.path), DriveState.MISSING, reason))
+
+    def _run(self, keeper: SlotKeeper) -> None:
+        running = self._running[keeper.drive_id] = _RunningSlot()
+
+        async def run() -> None:
+            try:
+                with running.scope:
+                    await keeper.run()
+            finally:
+                running.ended.set()
+
+        self._nursery.start_soon(run)
+
+    async def _stop(self, drive: DriveId) -> None:
+        running = self._running.pop(drive, None)
+        if running is not None:
+            running.scope.cancel()
+            await running.ended.wait()
+
+    async def _offload(self, work: Callable[[], _T]) -> _T:
+        """Run `work` in a thread, and wait for one if none can be started."""
+        while True:
+            try:
+                return await self.runtime.offload(work)
+            except OverloadedError:
+                await trio.sleep(_SHORTAGE_SECONDS)
+
+
+@asynccontextmanager
+async def open_slots(
+    plan: Plan,
+    runtime: Runtime,
+    *,
+    settings: DriveSettings,
+    files: FileOps,
+    state: Path,
+    search_seconds: float = _SEARCH_SECONDS,
+    open_seconds: float = OPEN_SECONDS,
+) -> AsyncIterator[DriveSlots]:
+    """Run the drives of the node while the block runs.
+
+    `state`: the directory with their fault marks. Raises (in a group) ConfigError where another process has a drive.
+    """
+    marks = await runtime.offload(partial(FaultMarks, state))
+    async with trio.open_nursery() as nursery:
+        slots = DriveSlots(
+            plan, runtime, nursery, settings=settings, files=files, marks=marks, search_seconds=search_seconds
+        )  # fmt: skip
+        starting = [(slot, slots.start(slot).known) for slot in plan.slots]
+        with trio.move_on_after(open_seconds):
+            for _, known in starting:
+                await known.wait()
+        for slot, known in starting:
+            if not known.is_set():
+                slots.start_without(slot)
+                known.set()
+        nursery.start_soon(slots.keep_watermarks)
+        yield slots
+        await slots.store_watermarks()
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,408 @@
+"""Decides at a start which folders are opened as drives, which are formatted, and which are left alone.
+
+A folder is formatted only when no folder of the node has an identity yet, or when the other drives say `forming`: then
+an earlier first start was interrupted, and this one finishes it. A drive is recognised by its id, not by its path. A
+folder that should have an identity and has none is MISSING, because an unmounted drive looks just like an empty folder.
+A folder with foreign content, another node's drive or a copy of a drive is WRONG: nothing is written there, and the
+node serves without it.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import TypeAlias
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.drives.drive import DriveState
+from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.format import (
+    FolderContent,
+    Format,
+    FoundFolder,
+    NodeDrive,
+    describe_unreadable,
+    inspect_folder,
+    write_format,
+)
+from cluster.drives.local.shards.files import make_folders
+
+Owner: TypeAlias = tuple[ClusterId, NodeId]
+NO_ANSWER = "does not answer (its disk may hang)"
+
+
+class Slot(msgspec.Struct, frozen=True, kw_only=True):
+    """One drive of the node, and what is to be done with it."""
+
+    member: NodeDrive
+    path: Path
+    state: DriveState  # ACTIVE: open it
+    reason: str = ""
+    format_it: bool = False
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """The node's drives. `forming`: this is the first start, or continues one that was interrupted."""
+
+    cluster: ClusterId
+    node: NodeId
+    code: str
+    slots: tuple[Slot, ...]
+    forming: bool
+    # The folders that the operator named: a missing drive may come back in any of them.
+    folders: tuple[Path, ...]
+    left_out: tuple[FoundFolder, ...] = ()  # named folders that hold no drive of the node
+    revision: int = 0  # of the list of drives: see Format
+    copies: Mapping[Path, DriveId] = msgspec.field(
+        default_factory=dict
+    )  # folders with a copy of a drive
+
+    @property
+    def is_new(self) -> bool:
+        """Whether all drives are formatted at this start."""
+        return all(slot.format_it for slot in self.slots)
+
+
+class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
+    """The ids that a cluster gives to a new node and its drives."""
+
+    cluster: ClusterId
+    node: NodeId
+    code: str
+    drives: tuple[DriveId, ...]  # in the order of the folders
+
+
+def inspect_folders(paths: Sequence[Path]) -> list[FoundFolder]:
+    """Inspect folders without changing them. A folder that cannot be read, or whose disk hangs, counts as damaged."""
+
+    def work(path: Path) -> FoundFolder:
+        try:
+            return inspect_folder(path)
+        except OSError as error:
+            return describe_unreadable(path, error)
+
+    answers = call_for_folders(work, paths)
+    return [
+        answers.get(path) or FoundFolder(path=path, content=FolderContent.DAMAGED, detail=NO_ANSWER)
+        for path in paths
+    ]
+
+
+def plan_drives(
+    founds: Sequence[FoundFolder],
+    *,
+    code: str | None,
+    arrange: Callable[[int], tuple[str, Sequence[tuple[int, int]]]],
+    new_id: Callable[[], bytes],
+    owner: Owner | None = None,
+    last_places: Mapping[DriveId, Path] | None = None,
+    names: AssignedNames | None = None,
+) -> Plan:
+    """Decide what to do with the folders. Raises ConfigError with a message that says what the operator can do.
+
+    `arrange` takes a number of new drives, and gives the code and the (set, position) of each; `new_id` draws 16 random
+    bytes. `owner` and `last_places` come from the state folder: the node that the drives should belong to, and where
+    each drive was. `names`: ids for new drives; None: they are drawn here.
+    """
+    if not any(found.format for found in founds):
+        refuse_used_folders(founds)
+        if names is not None:  # the layout will tell the real places
+            return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
+        code, arranged = arrange(len(founds))
+        return _plan_first_start(founds, _draw_names(code, len(founds), new_id), arranged)
+    return plan_known_drives(founds, code=code, owner=owner, last_places=last_places)
+
+
+def plan_known_drives(
+    founds: Sequence[FoundFolder],
+    *,
+    code: str | None,
+    owner: Owner | None,
+    last_places: Mapping[DriveId, Path] | None,
+) -> Plan:
+    """Like plan_drives, where at least one folder holds a drive."""
+    owner = find_owner(founds, owner)
+    founds = [_reject_foreign_drive(found, owner) for found in founds]
+    formats = [found.format for found in founds if found.format is not None]
+    # A format that is no longer forming is newer than others. Each fault may be stored on another drive.
+    reference = max(formats, key=lambda form: (not form.forming, form.revision))
+    if code is not None and code != reference.code:
+        raise ConfigError(
+            f"these drives are formatted as {reference.code}, not {code}: leave --erasure out, or name other folders"
+        )
+    faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
+    members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
+    places = {m.drive: Path(m.path) for m in members} | dict(last_places or {})
+    copies = _find_copies(founds, places)
+    founds = [_reject_copy(found, copies) for found in founds]
+    founds = [_reject_former_drive(found, members) for found in founds]
+    forming = all(form.forming for form in formats)
+    assigned = _assign_folders(members, founds, places)
+    slots = tuple(
+        _make_slot(member, found, founds, forming=forming)
+        for member, found in zip(members, assigned, strict=True)
+    )
+    in_use = {slot.path for slot in slots}
+    left_out = tuple(_explain_unused(found) for found in founds if found.path not in in_use)
+    return Plan(
+        cluster=reference.cluster,
+        node=reference.node,
+        code=reference.code,
+        slots=slots,
+        forming=forming,
+        folders=tuple(found.path for found in founds),
+        left_out=left_out,
+        revision=reference.revision,
+        copies=copies,
+    )
+
+
+def _draw_names(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
+    return AssignedNames(
+        code=code, drives=tuple(DriveId(new_id()) for _ in range(drives)), cluster=ClusterId(new_id()),
+        node=NodeId(int.from_bytes(new_id()[:4], "big")),
+    )  # fmt: skip
+
+
+def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
+    """Find the node that the drives belong to: `owner` if it has any of them, else the node with most.
+
+    Raises ConfigError.
+    """
+    counts = Counter((f.format.cluster, f.format.node) for f in founds if f.format is not None)
+    if owner is not None and owner in counts:
+        return owner
+    (first, most), *others = counts.most_common()
+    if owner is None and all(count < most for _, count in others):
+        return first
+    if {cluster for cluster, _ in counts} == {(owner or first)[0]}:
+        raise ConfigError(_explain_other_nodes(founds, owner))
+    listed = ", ".join(f"{f.path} ({f.format.cluster.hex()[:8]})" for f in founds if f.format)
+    if owner is None:
+        raise ConfigError(
+            f"these folders belong to different clusters: {listed}. Name the folders of one."
+        )
+    raise ConfigError(
+        f"the state folder belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
+        "Mount that cluster's drives, or name the state folder of these by --state."
+    )
+
+
+def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> str:
+    """Says what to do with drives of the right cluster that belong to several nodes, or to another than `owner`."""
+    paths: dict[NodeId, list[str]] = {}
+    for found in founds:
+        if found.format is not None:
+            paths.setdefault(found.format.node, []).append(str(found.path))
+    listed = "; ".join(f"node {node} has {', '.join(own)}" for node, own in paths.items())
+    problem = (
+        "these drives belong to several nodes of one cluster"
+        if owner is None
+        else f"the state directory belongs to node {owner[1]}, and these drives do not"
+    )
+    return (
+        f"{problem}: {listed}. Start each node with its own drives, state directory and ports; they may run on one "
+        "machine. `storectl cluster restore FILE --state DIR` makes a state directory from the backup, and --seed tells "
+        "a node the new address of another. To copy the objects out instead, use `storectl salvage`."
+    )
+
+
+def _reject_foreign_drive(found: FoundFolder, owner: Owner) -> FoundFolder:
+    """The folder, marked as FOREIGN if it holds a drive of another node."""
+    form = found.format
+    if form is None or (form.cluster, form.node) == owner:
+        return found
+    whose = "another cluster" if form.cluster != owner[0] else "another node"
+    return FoundFolder(
+        path=found.path, content=FolderContent.FOREIGN, detail=f"holds a drive of {whose}"
+    )
+
+
+def _find_copies(
+    founds: Sequence[FoundFolder], places: Mapping[DriveId, Path]
+) -> dict[Path, DriveId]:
+    """Find folders with the identity of a drive that still lies at its old place.
+
+    If no folder with that identity lies at the old place, nothing tells the copy from the drive.
+    """
+    drives = {found.path: found.format.drive for found in founds if found.format is not None}
+    return {
+        path: drive
+        for path, drive in drives.items()
+        if (place := places.get(drive)) not in {None, path} and drives.get(place) == drive
+    }
+
+
+def _reject_copy(found: FoundFolder, copies: Mapping[Path, DriveId]) -> FoundFolder:
+    if found.format is None or copies.get(found.path) != found.format.drive:
+        return found
+    return FoundFolder(
+        path=found.path, content=FolderContent.FOREIGN, detail="holds a copy of another drive"
+    )
+
+
+def _reject_former_drive(found: FoundFolder, members: Sequence[NodeDrive]) -> FoundFolder:
+    """The folder, marked as FOREIGN if it holds a drive that was replaced or retired."""
+    if found.format is None or found.format.drive in {member.drive for member in members}:
+        return found
+    return FoundFolder(
+        path=found.path,
+        content=FolderContent.FOREIGN,
+        detail="holds a drive that has left this node",
+    )
+
+
+def _explain_unused(found: FoundFolder) -> FoundFolder:
+    if found.content is not FolderContent.EMPTY:
+        return found
+    return replace(found, detail="is empty, and no drive yet: `storectl drive add` takes it in")
+
+
+def _assign_folders(
+    members: Sequence[NodeDrive], founds: Sequence[FoundFolder], places: Mapping[DriveId, Path]
+) -> list[FoundFolder]:
+    """Assign a folder to each drive: the one with its identity, else the one at its old place, else any other."""
+    by_path = {found.path: found for found in founds}
+    assigned: dict[DriveId, FoundFolder] = {}
+    for found in founds:
+        if found.format is not None:
+            assigned.setdefault(found.format.drive, found)
+    left = {found.path for found in founds} - {found.path for found in assigned.values()}
+    for member in members:
+        place = places[member.drive]
+        if member.drive not in assigned and place in left:
+            assigned[member.drive] = by_path[place]
+            left.remove(place)
+    spare = [found for found in founds if found.path in left]
+    for member in members:
+        if member.drive not in assigned:
+            nowhere = FoundFolder(
+                path=places[member.drive], content=FolderContent.UNNAMED, detail="was not named"
+            )
+            assigned[member.drive] = spare.pop(0) if spare else nowhere
+    return [assigned[member.drive] for member in members]
+
+
+def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
+    """Raise ConfigError for a folder that must not be formatted."""
+    for found in founds:
+        if found.content is FolderContent.FOREIGN:
+            raise ConfigError(
+                f"{found.path} {found.detail}: storectl only formats empty folders. Empty it or name another."
+            )
+        if found.content is FolderContent.DAMAGED:
+            raise ConfigError(
+                f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node was "
+                "named. Name all drives of the node."
+            )
+
+
+def _plan_first_start(
+    founds: Sequence[FoundFolder], names: AssignedNames, places: Sequence[tuple[int, int]]
+) -> Plan:
+    if len(founds) != len(names.drives):
+        raise ConfigError(
+            f"this node's first start began with {len(names.drives)} drives, and {len(founds)} are named now: "
+            "name the same ones. `storectl drive add` adds others later"
+        )
+    members = tuple(
+        NodeDrive(drive=drive, path=str(found.path), set_id=set_id, position=position)
+        for found, drive, (set_id, position) in zip(founds, names.drives, places, strict=True)
+    )
+    return Plan(
+        cluster=names.cluster,
+        node=names.node,
+        code=names.code,
+        slots=tuple(
+            Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+            for member, found in zip(members, founds, strict=True)
+        ),
+        forming=True,
+        folders=tuple(found.path for found in founds),
+    )
+
+
+def _make_slot(
+    member: NodeDrive, found: FoundFolder, founds: Sequence[FoundFolder], *, forming: bool
+) -> Slot:
+    """Decide the state of a drive whose assigned folder is `found`."""
+
+    def unusable(state: DriveState, reason: str) -> Slot:
+        return Slot(member=member, path=found.path, state=state, reason=reason)
+
+    if member.faulty:
+        return unusable(DriveState.FAULTY, member.faulty)
+    here = [f.path for f in founds if f.format is not None and f.format.drive == member.drive]
+    if len(here) > 1:
+        listed = " and ".join(str(path) for path in here)
+        return unusable(DriveState.WRONG, f"{listed} carry the same identity: remove the copy")
+    if here:
+        return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
+    if forming and found.content in {FolderContent.EMPTY, FolderContent.ABSENT}:
+        return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
+    if found.detail == NO_ANSWER:
+        return unusable(DriveState.HUNG, f"{found.path} {NO_ANSWER}: it returns when it does")
+    if found.has_io_error:
+        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again")
+    if found.content in {FolderContent.FOREIGN, FolderContent.DAMAGED}:
+        reason = f"{found.path} {found.detail}: put the drive back"
+        return unusable(DriveState.WRONG, reason)
+    if found.format is not None:
+        reason = (
+            f"{found.path} holds another drive of this node, and none holds this one: put it back"
+        )
+        return unusable(DriveState.MISSING, reason)
+    if found.content is FolderContent.UNNAMED:
+        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: name it by --drives")
+    what = "is empty" if found.content is FolderContent.EMPTY else found.detail
+    return unusable(DriveState.MISSING, f"{found.path} {what}: mount the drive")
+
+
+def find_drive(slot: Slot, plan: Plan) -> Slot:
+    """Search the node's folders for a drive of the running node. Blocking; nothing is formatted here."""
+    owner = plan.cluster, plan.node
+    founds = [_reject_foreign_drive(found, owner) for found in inspect_folders(plan.folders)]
+    copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
+    founds = [_reject_copy(found, copies) for found in founds]
+    here = [f for f in founds if f.format is not None and f.format.drive == slot.member.drive]
+    at = next((found for found in (*here, *founds) if here or found.path == slot.path), None)
+    return slot if at is None else _make_slot(slot.member, at, founds, forming=False)
+
+
+def format_drives(plan: Plan, files: FileOps) -> None:
+    """Format the new drives. They say `forming` until mark_formed: the next start continues an interrupted one."""
+    members = tuple(slot.member for slot in plan.slots)
+    for slot in plan.slots:
+        if not slot.format_it:
+            continue
+        slot.path.mkdir(parents=True, exist_ok=True)
+        form = Format(
+            cluster=plan.cluster,
+            node=plan.node,
+            drive=slot.member.drive,
+            code=plan.code,
+            forming=True,
+            members=members,
+        )
+        write_format(slot.path, form, files)
+    for slot in plan.slots:
+        if plan.forming and slot.state is DriveState.ACTIVE:
+            make_folders(slot.path, files)
+
+
+def mark_formed(plan: Plan, files: FileOps) -> None:
+    """Write into the drives that the cluster is formed: the first start is over."""
+
+    def work(path: Path) -> None:
+        try:
+            form = inspect_folder(path).format
+        except OSError:
+            return  # the drive has failed since the node started, and the others suffice
+        if form is not None and form.forming:
+            write_format(path, replace(form, forming=False), files)
+
+    call_for_folders(work, [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE])

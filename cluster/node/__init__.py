@@ -1,0 +1,1 @@
+"""A running node: how it starts, joins a cluster, takes in drives, and stops."""

@@ -1,0 +1,79 @@
+"""Judges whether the cluster serves reads and writes, as one node sees it.
+
+Anyone may ask. So the answers come from memory, except that of `can_stop`, which is cached.
+"""
+
+import math
+
+import trio
+
+from cluster.drives.drive import ANSWERING
+from cluster.layout.document import SYSTEM
+from cluster.node.running import Node
+
+_FAULTS_SHOWN = 4
+_YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # for how long an answer of the stop gate is given again
+_PAUSE_FACTOR = 3
+
+
+class NodeHealth:
+    """Implements s3.health.Health, whose docstrings hold here."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._asking = trio.Lock()
+        self._can_stop, self._known_until = False, -math.inf
+
+    async def ready(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._node.ready()
+
+    async def can_write(self) -> tuple[bool, str]:
+        """See Health."""
+        why = self._node.describe_absence() or self._node.core.describe_lost_quorum()
+        return not why, why or "all sets can be read and written"
+
+    async def can_read(self) -> tuple[bool, str]:
+        """See Health."""
+        why = self._node.describe_absence() or self._describe_unreadable_set()
+        return not why, why or "all sets can be read"
+
+    async def can_stop(self) -> tuple[bool, str]:
+        """See Health. Callers that come during a check share its result."""
+        core = self._node.core
+        async with self._asking:
+            begun = trio.current_time()
+            if begun >= self._known_until:
+                self._can_stop = await core.stop_gate.check(core.maintenance.workers) is None
+                now = trio.current_time()
+                # Strangers must not be able to keep the search of long repair queues running.
+                pause = max(_NO_SECONDS, _PAUSE_FACTOR * (now - begun))
+                self._known_until = now + (_YES_SECONDS if self._can_stop else pause)
+        if self._can_stop:
+            return True, "this node can be stopped"
+        return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"
+
+    def describe_faults(self) -> str:
+        """See Health."""
+        reasons = [peer.reason for peer in self._node.core.peers.known() if not peer.is_up]
+        reasons += [
+            f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"
+            for erasure_set in self._node.layout.sets
+            for position, drive in zip(
+                erasure_set.positions, self._node.table.members_of(erasure_set.set_id).drives, strict=True
+            )
+            if drive.state not in ANSWERING and self._node.core.is_up(position.node)
+        ]  # fmt: skip
+        more = len(reasons) - _FAULTS_SHOWN
+        return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+
+    def _describe_unreadable_set(self) -> str:
+        layout = self._node.layout
+        for set_id in (*(one.set_id for one in layout.sets), SYSTEM):
+            members = self._node.table.members_of(set_id)
+            if members.electorate.read.is_lost(members.unable()):
+                return self._node.core.describe_lost_quorum(set_id)
+            answering = sum(drive.state in ANSWERING for drive in members.drives)
+            if set_id != SYSTEM and answering < (k := layout.code_of(set_id).k):
+                return f"set {set_id}: {answering} drives answer, and object data needs {k}"
+        return ""

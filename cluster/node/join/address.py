@@ -1,0 +1,75 @@
+"""Finds the address of a node for its peers, and proves it: a new node listens there, and the seed connects to it."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+import trio
+
+from cluster.base.errors import ConfigError
+from cluster.base.listening import bound_port, open_listeners
+from cluster.node.join.messages import JoinError
+from cluster.state.config import Config
+from cluster.transport.base import PeerDownError
+from cluster.transport.dialling import split_address
+
+_DIAL_SECONDS = 3.0
+_ANY_HOST = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - compared, not bound
+
+
+def peer_address(config: Config, port: int = 0) -> str:
+    """Returns the address at which the other nodes reach this one. Raises ConfigError."""
+    if config.peer_address:
+        return config.peer_address
+    host, listens = split_address(config.peer_listen)
+    if host in _ANY_HOST:
+        raise ConfigError(
+            f"the node listens for peers at {config.peer_listen}, which is no address for others: "
+            "name one by --peer-address"
+        )
+    return f"[{host}]:{port or listens}" if ":" in host else f"{host}:{port or listens}"
+
+
+@asynccontextmanager
+async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator[int]:
+    """Listens at the node's address, and tells every caller the node's key. Gives the port. Raises ConfigError."""
+    host, port = split_address(listen)
+    try:
+        listeners = await open_listeners(host, port)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot listen for peers at {listen} (node.peer_listen): {error}"
+        ) from error
+
+    async def answer(stream: trio.SocketStream) -> None:
+        with trio.move_on_after(_DIAL_SECONDS):
+            with suppress(trio.BrokenResourceError):  # whoever asked has gone
+                await stream.send_all(key_fingerprint)
+        await trio.aclose_forcefully(stream)
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(trio.serve_listeners, answer, listeners)
+        yield bound_port(listeners)
+        nursery.cancel_scope.cancel()
+
+
+async def check_address(address_untrusted: str, key_fingerprint: bytes) -> None:
+    """Connects to the address. Raises JoinError unless the node with this key listens there."""
+    advice = "name one by --peer-address that the other nodes can reach, and open its port for TCP and UDP"
+    said = b""
+    with trio.move_on_after(_DIAL_SECONDS):
+        try:
+            host, port = split_address(address_untrusted)
+            async with await trio.open_tcp_stream(host, port) as stream:
+                while len(said) < len(key_fingerprint):
+                    piece = await stream.receive_some(len(key_fingerprint) - len(said))
+                    if not piece:
+                        break
+                    said += piece
+        except (OSError, ValueError, PeerDownError, trio.BrokenResourceError) as error:
+            raise JoinError(
+                f"the seed cannot reach the new node at {address_untrusted}: {advice}"
+            ) from error
+    if said != key_fingerprint:
+        raise JoinError(
+            f"the seed reaches somebody else, or nobody, at {address_untrusted}: {advice}"
+        )

@@ -1,0 +1,87 @@
+"""Asks the seeds of a cluster to let this new node in, until one does."""
+
+from collections.abc import Sequence
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ConfigError
+from cluster.base.runtime import Runtime
+from cluster.node.join.admission import Invitation
+from cluster.node.join.messages import (
+    JoinError,
+    JoinRequest,
+    Refuse,
+    Wait,
+    Welcome,
+    decode_reply,
+    encode_word,
+)
+from cluster.node.join.tokens import Token, TokenError, decode_token
+from cluster.transport.base import PeerDownError, StreamBrokenError
+from cluster.transport.dialling import split_address
+from cluster.transport.identity import IdentityError, ValidityError
+from cluster.transport.joining import MAX_REPLY_BYTES, open_joining
+
+AGAIN_SECONDS = 1.0
+
+
+class JoiningWaits(msgspec.Struct, frozen=True):
+    """Event: the node is not in the cluster yet, and keeps asking."""
+
+    reason: str
+
+
+async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Runtime) -> Welcome:
+    """Asks until the node is a member, also while no seed answers. Raises ConfigError if the operator must act."""
+    if not invitation.token:
+        raise ConfigError(
+            "there is no join token: `storectl node token` prints one on a node of the cluster; "
+            "put it into a file, and name that by --token-file"
+        )
+    try:
+        token = decode_token(invitation.token)
+    except TokenError as error:
+        raise ConfigError(str(error)) from error
+    told = ""
+    while True:
+        reasons = []
+        for seed in invitation.seeds:
+            try:
+                reply = await _ask(seed, token, request, runtime)
+            except (PeerDownError, StreamBrokenError, ValidityError) as error:
+                reasons.append(f"seed {seed}: {error}")
+                continue
+            except (IdentityError, JoinError) as error:
+                raise ConfigError(f"seed {seed}: {error}") from error
+            if isinstance(reply, Welcome):
+                return reply
+            if isinstance(reply, Refuse):
+                raise ConfigError(f"seed {seed} refuses this node: {reply.reason}")
+            reasons = [reply.reason]
+            break
+        reason = "; ".join(reasons)
+        if reason != told:
+            told = reason
+            runtime.emit(JoiningWaits(reason))
+        await trio.sleep(AGAIN_SECONDS)
+
+
+async def _ask(
+    seed: str, token: Token, request: JoinRequest, runtime: Runtime
+) -> Welcome | Refuse | Wait:
+    host, port = split_address(seed)
+    now_ms = runtime.wall_ms()
+    async with open_joining(host, port, token.authority, now_ms) as (channel, _):
+        await channel.send(encode_word(replace(request, now_ms=now_ms)))
+        return decode_reply(await channel.receive(MAX_REPLY_BYTES))
+
+
+def check_seeds(seeds: Sequence[str]) -> None:
+    """Raises ConfigError if a seed is not an address."""
+    for seed in seeds:
+        try:
+            split_address(seed)
+        except PeerDownError as error:
+            raise ConfigError(f"--seed {seed}: {error}") from error

@@ -1,0 +1,206 @@
+"""Brings a node with fresh drives into a cluster of several nodes: it forms one with others, or joins one."""
+
+from collections.abc import Sequence, Set as AbstractSet
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.access.keyring import sealing_key_made
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.node.join.address import listen_for_proof, peer_address
+from cluster.node.join.admission import Admission, Invitation, Lobby, StartOptions, keep_admission
+from cluster.node.join.bootstrap import Gathering
+from cluster.node.join.client import ask_to_join
+from cluster.node.join.messages import PROTOCOL, FurtherWorker, JoinRequest, Welcome
+from cluster.node.join.peer_identity import (
+    PeerIdentity,
+    make_identity,
+    read_identity,
+    read_key,
+    write_identity,
+)
+from cluster.node.join.renewal import renew_certificate
+from cluster.node.join.server import (
+    Applicant,
+    ClusterSecrets,
+    Founder,
+    JoinDesk,
+    NotYetError,
+    node_of,
+)
+from cluster.node.join.tokens import TokenError, decode_token
+from cluster.node.join.worker_parts import drive_ids, present_workers
+from cluster.node.preparation import find_clusters
+from cluster.state.config import Config
+from cluster.state.directory import KEY_BYTES, StateFolder
+from cluster.transport.dialling import split_address
+from cluster.transport.identity import Authority, key_fingerprint, make_request, request_fingerprint
+from cluster.transport.peer_transport import open_peer_transport
+
+
+class ClusterGathers(msgspec.Struct, frozen=True):
+    """Event: the first node of a cluster waits for the others."""
+
+    present: int
+    wanted: int
+    address: str
+    advice: str
+
+
+async def enter_cluster(
+    config: Config,
+    options: StartOptions,
+    paths: Sequence[Path],
+    state: StateFolder,
+    runtime: Runtime,
+) -> Admission | None:
+    """Forms or joins a cluster. None: the drives are not fresh, so this is a restart. Raises ConfigError."""
+    clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
+    if clusters:
+        if options.invitation is not None:
+            _refuse_members_of_others(options.invitation, clusters)
+        return None  # a restart
+    if not options.wants_peers:
+        alone = "" if config.peer_listen else ". For a store of its own: --bootstrap 1"
+        raise ConfigError(
+            f"this node was on its way into a cluster, and is no member yet ({state.path}): start it as before, "
+            f"with --seed or --bootstrap NODES{alone}"
+        )
+    if not config.peer_listen:
+        raise ConfigError(
+            "nodes talk to each other: name the address for that by --peer-listen HOST:PORT"
+        )
+    if not state.is_joining:
+        await runtime.offload(state.archive_former_store)
+    if options.invitation is not None:
+        return await join_cluster(config, options.invitation, paths, state, runtime)
+    assert options.lobby is not None
+    return await found_cluster(config, options.bootstrap, paths, state, runtime, options.lobby)
+
+
+def _refuse_members_of_others(invitation: Invitation, clusters: AbstractSet[ClusterId]) -> None:
+    """Raises ConfigError unless one of the drives belongs to the token's cluster."""
+    try:
+        invited = decode_token(invitation.token).cluster
+    except TokenError:
+        return  # a restart needs no token
+    if invited not in clusters:
+        listed = " and ".join(sorted(cluster.hex()[:8] for cluster in clusters))
+        raise ConfigError(
+            f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node "
+            "joins with empty folders and a new state folder. To take these drives up, start without --seed"
+        )
+
+
+async def found_cluster(
+    config: Config,
+    wanted: int,
+    paths: Sequence[Path],
+    state: StateFolder,
+    runtime: Runtime,
+    lobby: Lobby,
+) -> Admission:
+    """Waits until this many nodes are there, this one included, and lays out their drives. Raises ConfigError."""
+    identity = await runtime.offload(partial(found_identity, state, runtime))
+    sealing_key = await runtime.offload(state.read_key)
+    name, complete = identity.name, trio.Event()
+    secrets = ClusterSecrets(
+        cluster=name.cluster, authority=identity.authority, sealing_key=sealing_key
+    )
+    async with present_workers(config, paths, state.path, runtime) as workers, open_peer_transport(
+        identity.credentials, runtime, config.peer_listen,
+        address_of=lambda _: None, is_member=lambda _: False,
+    ) as transport:  # fmt: skip
+        port = split_address(transport.address)[1]
+        entry = NodeEntry(
+            node=name.node, address=peer_address(config, port), machine=config.machine,
+            fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
+        )  # fmt: skip
+        drives = drive_ids(identity.credentials.key, paths)
+        founders = [Founder(entry, drives), *workers]
+        gathering = Gathering(name.cluster, founders, wanted, config.erasure or None)
+
+        advice = (
+            f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
+            "with it (--token-file), and with this address as --seed"
+        )
+
+        def tell() -> None:
+            runtime.emit(ClusterGathers(gathering.present, wanted, entry.address, advice))
+
+        async def admit(applicant: Applicant) -> Layout:
+            before = gathering.present
+            gathering.add(applicant)
+            if gathering.present > before:
+                tell()
+            if gathering.present == wanted:
+                complete.set()
+                raise NotYetError("all nodes are there: the cluster is being formed")
+            raise NotYetError(
+                f"the cluster is formed when {wanted} nodes are there: {gathering.present} are"
+            )
+
+        desk = JoinDesk(secrets, runtime, admit)
+        async with lobby(desk), trio.open_nursery() as nursery:
+            tell()
+            nursery.start_soon(transport.serve_joining, desk.handle)
+            nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
+            await complete.wait()
+            nursery.cancel_scope.cancel()
+    layout = gathering.layout()
+    admission = Admission(name.node, drives, encode_layout(layout), gathering.uses)
+    return await runtime.offload(partial(keep_admission, state, admission))
+
+
+def found_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
+    """Makes the identity of a new cluster. It is the same at every try, because tokens name it."""
+    if not state.has_key:
+        state.write_key(runtime.rng.randbytes(KEY_BYTES))
+        runtime.emit(sealing_key_made(state))
+    known = read_identity(state.path)
+    if known is not None:
+        return known
+    cluster = ClusterId(runtime.rng.randbytes(16))
+    node = node_of(request_fingerprint(make_request(read_key(state.path))))
+    return make_identity(state.path, cluster, node, runtime.wall_ms())
+
+
+async def join_cluster(
+    config: Config,
+    invitation: Invitation,
+    paths: Sequence[Path],
+    state: StateFolder,
+    runtime: Runtime,
+) -> Admission:
+    """Joins the cluster of the seeds. Waits for seeds that do not answer. Raises ConfigError."""
+    key = await runtime.offload(partial(read_key, state.path))
+    signing_request = make_request(key)
+    drives = drive_ids(key, paths)
+    async with (
+        listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port,
+        present_workers(config, paths, state.path, runtime) as workers,
+    ):
+        request = JoinRequest(
+            protocol=PROTOCOL, token=invitation.token, signing_request=signing_request,
+            address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
+            name=config.node_name,
+            workers=tuple(
+                FurtherWorker(one.entry.fingerprint, one.entry.address, one.drives) for one in workers
+            ),
+        )  # fmt: skip
+        welcome = await ask_to_join(invitation, request, runtime)
+    return await runtime.offload(partial(_settle_in, state, welcome, drives))
+
+
+def _settle_in(state: StateFolder, welcome: Welcome, drives: tuple[DriveId, ...]) -> Admission:
+    write_identity(
+        state.path, Authority(welcome.authority, welcome.authority_key), welcome.certificate
+    )
+    if not state.has_key or state.read_key() != welcome.sealing_key:
+        state.write_key(welcome.sealing_key)
+    return keep_admission(state, Admission(NodeId(welcome.node), drives, welcome.layout))

@@ -1,0 +1,135 @@
+"""Does the duties of a member: lets new nodes in, keeps its entry in the layout true, renews its certificate."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.ids import NodeId
+from cluster.base.runtime import Runtime
+from cluster.layout.document import SYSTEM, Layout
+from cluster.node.core import Core
+from cluster.node.join.address import peer_address
+from cluster.node.join.own_entry import keep_own_entry
+from cluster.node.join.peer_identity import (
+    PeerIdentity,
+    read_identity,
+    recover_identity,
+)
+from cluster.node.join.renewal import renew_certificate
+from cluster.node.join.server import Applicant, ClusterSecrets, JoinDesk
+from cluster.node.join.token_uses import use_token
+from cluster.node.recovery_advice import LAST_RESORT
+from cluster.state.config import Config
+from cluster.state.directory import StateFolder
+from cluster.topology.members import add_node
+from cluster.transport.dialling import split_address
+from cluster.transport.identity import PeerName, key_fingerprint
+from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
+
+
+class ClusterMember:
+    """This node as a member of the cluster. Made by open_member."""
+
+    def __init__(
+        self, transport: PeerTransport, identity: PeerIdentity, config: Config, state: StateFolder, core: Core,
+        runtime: Runtime,
+    ) -> None:  # fmt: skip
+        self.transport = transport
+        self.desk: JoinDesk | None = None  # None: the node has not come up, and can let nobody in
+        self._identity, self._config, self._state = identity, config, state
+        self._core, self._runtime = core, runtime
+        self._opened = trio.Event()
+
+    def open(self, sealing_key: bytes) -> None:
+        """Starts to let new nodes in, with this sealing key. Called when this node is up, or the key was replaced."""
+        secrets = ClusterSecrets(
+            cluster=self._identity.name.cluster, authority=self._identity.authority, sealing_key=sealing_key
+        )  # fmt: skip
+        if self.desk is None:
+            self.desk = JoinDesk(secrets, self._runtime, self._admit)
+            self._opened.set()
+        self.desk.secrets = secrets
+
+    async def serve_joining(self) -> None:
+        """Lets new nodes in, until cancelled."""
+        await self._opened.wait()
+        assert self.desk is not None
+        await self.transport.serve_joining(self.desk.handle)
+
+    async def _admit(self, applicant: Applicant) -> Layout:
+        """Makes a node a member. Raises TokenError, ClusterError."""
+        core, entry = self._core, applicant.entry
+        known = {(node.node, node.fingerprint) for node in core.layout.nodes}
+        if (entry.node, entry.fingerprint) in known:
+            return (
+                core.layout
+            )  # it asks again: the answer was lost, or the cluster was only just formed
+        if lost := core.describe_lost_quorum(SYSTEM):
+            raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
+        await use_token(core.table, applicant.token, entry.node, self._runtime.wall_ms())
+        return await core.agreement.propose(core.table, partial(add_node, node=entry))
+
+    async def keep_entry(self) -> None:
+        """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
+        await self._opened.wait()
+        address = self._core.membership.addresses.own
+        fingerprint = key_fingerprint(self._identity.credentials.certificate)
+        facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
+        await keep_own_entry(self._core, name=self._config.node_name, **facts)
+
+    async def renew(self) -> None:
+        """Keeps the certificate valid, until cancelled."""
+        await renew_certificate(self._identity, self._state.path, self.transport, self._runtime)
+
+
+@asynccontextmanager
+async def open_member(
+    config: Config, state: StateFolder, core: Core, runtime: Runtime
+) -> AsyncIterator[ClusterMember]:
+    """Opens the transport to the peers while the block runs. Raises ConfigError."""
+    layout = core.layout
+    if config.peer_listen:
+        peer_address(config)  # refuses an address that the layout could not name to other nodes
+    identity = await runtime.offload(partial(_find_identity, state, layout, core.me, runtime))
+    book = core.membership.addresses
+    async with open_peer_transport(
+        identity.credentials, runtime, _listen_address(config, book.address_of(core.me)),
+        address_of=book.address_of, is_member=book.is_member, search=book,
+        why_refused=book.why_refused,
+        settings=TransportSettings(
+            prefer=config.transport,  # type: ignore[arg-type]
+            sockets=Path(config.peer_sockets) if config.peer_sockets else None,
+        ),
+    ) as transport:  # fmt: skip
+        if transport.address:
+            book.own = peer_address(config, split_address(transport.address)[1])
+        yield ClusterMember(transport, identity, config, state, core, runtime)
+
+
+def _find_identity(
+    state: StateFolder, layout: Layout, me: NodeId, runtime: Runtime
+) -> PeerIdentity:
+    """Reads or makes the node's identity. Blocks. Raises ConfigError."""
+    identity = read_identity(state.path)
+    if identity is None:
+        name, has_peers = PeerName(layout.cluster, me), len(layout.nodes) > 1
+        return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
+    if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
+        raise ConfigError(
+            f"the certificate in {state.path} is that of another node: name the state folder of these drives by --state"
+        )
+    return identity
+
+
+def _listen_address(config: Config, known: str | None) -> str:
+    """Returns the address to listen at; empty: none. Port 0 becomes the port that the peers know, if they know one."""
+    if not config.peer_listen:
+        return ""
+    host, port = split_address(config.peer_listen)
+    if port == 0 and known:
+        port = split_address(known)[1]
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

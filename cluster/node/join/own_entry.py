@@ -1,0 +1,24 @@
+"""Keeps a node's entry in the layout equal to the settings that the node was started with."""
+
+from contextlib import suppress
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError
+from cluster.node.core import Core
+from cluster.topology.members import change_node
+
+_POLL_SECONDS = 5.0
+
+
+async def keep_own_entry(core: Core, **fields: object) -> None:
+    """Changes the layout whenever this node's NodeEntry differs from these fields, until cancelled."""
+    while True:
+        if any(now.node == core.me and replace(now, **fields) != now for now in core.layout.nodes):
+            with suppress(ClusterError):  # without a quorum, the next poll tries again
+                await core.agreement.propose(
+                    core.table, partial(change_node, node=core.me, **fields)
+                )
+        await trio.sleep(_POLL_SECONDS)

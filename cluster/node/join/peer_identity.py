@@ -1,0 +1,123 @@
+"""Reads and writes the files that prove who this node is, and that let it sign for others. Everything here blocks."""
+
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId, NodeId
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    CERTIFICATE_FILE,
+    CERTIFICATE_KEY_FILE,
+    StateFolder,
+)
+from cluster.state.secrets import read_private, write_private
+from cluster.transport.identity import (
+    Authority,
+    IdentityError,
+    PeerCredentials,
+    PeerName,
+    issue_certificate,
+    make_authority,
+    make_key,
+    make_request,
+)
+
+
+class PeerIdentity(msgspec.Struct, frozen=True):
+    """A node's certificate, and the authority that has signed it."""
+
+    authority: Authority
+    credentials: PeerCredentials
+
+    @property
+    def name(self) -> PeerName:
+        """The node and the cluster that the certificate names."""
+        return self.credentials.name
+
+
+def read_key(state: Path) -> bytes:
+    """Reads the node's private key. A missing or damaged key is replaced, and the node then tells the layout."""
+    path = state / CERTIFICATE_KEY_FILE
+    if path.exists():
+        with suppress(IdentityError):
+            key = read_private(path)
+            make_request(key)
+            return key
+    write_private(path, key := make_key())
+    return key
+
+
+def read_identity(state: Path) -> PeerIdentity | None:
+    """Reads the node's certificate. Raises ConfigError for a file that this user may not read.
+
+    Returns None if the certificate, its key or the authority is missing or damaged: see `recover_identity`.
+    """
+    files = state / CERTIFICATE_FILE, state / CERTIFICATE_KEY_FILE
+    authority = read_authority(state) if all(file.exists() for file in files) else None
+    if authority is None or not authority.is_intact:
+        return None
+    certificate, key = map(read_private, files)
+    try:
+        return PeerIdentity(authority, PeerCredentials(certificate, key, (authority.certificate,)))
+    except IdentityError:
+        return None
+
+
+def read_authority(state: Path) -> Authority | None:
+    """Reads the authority that signs the cluster's certificates. None: there is no file. Raises ConfigError."""
+    found = StateFolder(state).read_authority()
+    return None if found is None else Authority(*found)
+
+
+def write_identity(state: Path, authority: Authority, certificate: bytes) -> PeerIdentity:
+    """Stores a certificate for the node's key. Raises ConfigError if the two do not belong together."""
+    if read_authority(state) != authority:  # the file may be a read-only mount
+        write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
+    write_private(state / CERTIFICATE_FILE, certificate)  # last: with it there is an identity
+    identity = read_identity(state)
+    if identity is None:
+        raise ConfigError(f"the new certificate in {state} does not match its key or its authority")
+    return identity
+
+
+def make_identity(state: Path, cluster: ClusterId, node: NodeId, now_ms: int) -> PeerIdentity:
+    """Makes the authority of a new cluster, and a certificate for its first node."""
+    return sign_for_itself(state, make_authority(cluster, now_ms), PeerName(cluster, node), now_ms)
+
+
+def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: bool) -> PeerIdentity:
+    """Makes a certificate for a member that has none: it is damaged or lost, or the node has never had peers.
+
+    `has_peers`: the cluster has nodes with other state directories, which would not accept a new authority.
+    Raises ConfigError if the authority is missing or damaged then, or if it belongs to another cluster.
+    """
+    authority, path = read_authority(state), state / AUTHORITY_FILE
+    if authority is not None and authority.is_intact:
+        if authority.is_of(name.cluster):
+            return sign_for_itself(state, authority, name, now_ms)
+        problem = (
+            f"{path} belongs to another cluster than these drives ({name.cluster.hex()[:8]}). "
+            f"Move {state} away."
+        )
+    elif not has_peers:
+        return make_identity(state, name.cluster, name.node, now_ms)
+    elif authority is None:
+        problem = (
+            f"{path} is missing: name the node's own state directory by --state, or restore it."
+        )
+    else:
+        problem = f"{path} is damaged: remove it, and restore it."
+    raise ConfigError(
+        f"{problem} Run `storectl cluster restore FILE --state {state}`, where FILE is a backup that `storectl cluster "
+        "backup` has made, earlier or now, on any node of the cluster. If there is no backup, and no node has the file "
+        "any more, see `storectl cluster new-authority --help`"
+    )
+
+
+def sign_for_itself(state: Path, authority: Authority, name: PeerName, now_ms: int) -> PeerIdentity:
+    """Signs a new certificate for the node's own key. Every member has the authority, so every member can."""
+    certificate = issue_certificate(authority, make_request(read_key(state)), name, now_ms)
+    return write_identity(state, authority, certificate)

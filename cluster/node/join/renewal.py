@@ -1,0 +1,44 @@
+"""Renews a running node's certificate when it is old, or when the clock was wrong at the time it was signed."""
+
+from functools import partial
+from pathlib import Path
+
+import attrs
+import msgspec
+
+from cluster.base.runtime import Runtime
+from cluster.base.timers import sleep_at_most
+from cluster.node.join.peer_identity import PeerIdentity
+from cluster.state.directory import CERTIFICATE_FILE
+from cluster.state.secrets import write_private
+from cluster.transport.identity import issue_certificate, make_request
+from cluster.transport.peer_transport import PeerTransport
+
+CHECK_SECONDS = 3.0  # short, because peers refuse the node until it has followed a corrected clock
+
+
+class CertificateRenewed(msgspec.Struct, frozen=True):
+    """Event: the node has signed a new certificate for itself."""
+
+    not_stored: str | None  # why it is in memory only; the next start then renews it again
+
+
+async def renew_certificate(
+    identity: PeerIdentity, state: Path, transport: PeerTransport, runtime: Runtime
+) -> None:
+    """Keep the transport's certificate valid by this node's wall clock, until cancelled. The key stays the same."""
+    credentials = identity.credentials
+    while True:
+        now_ms = runtime.wall_ms()
+        if credentials.needs_renewal(now_ms):
+            request = make_request(credentials.key)
+            certificate = issue_certificate(identity.authority, request, identity.name, now_ms)
+            credentials = attrs.evolve(credentials, certificate=certificate)
+            transport.replace_credentials(credentials)
+            problem = None
+            try:
+                await runtime.offload(partial(write_private, state / CERTIFICATE_FILE, certificate))
+            except OSError as error:
+                problem = str(error)
+            runtime.emit(CertificateRenewed(problem))
+        await sleep_at_most(CHECK_SECONDS)

@@ -1,0 +1,161 @@
+"""Answers nodes that want to join: checks the request, asks `admit` for a layout, and sends what a member needs."""
+
+from collections.abc import Awaitable, Callable
+
+import attrs
+import msgspec
+
+from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.names import name_of
+from cluster.node.join.address import check_address
+from cluster.node.join.messages import (
+    JoinError,
+    JoinReply,
+    JoinRequest,
+    Refuse,
+    Wait,
+    Welcome,
+    decode_request,
+    encode_word,
+)
+from cluster.node.join.tokens import (
+    Token,
+    TokenError,
+    check_token,
+    decode_token,
+    encode_token,
+    sign_token,
+)
+from cluster.transport.identity import (
+    Authority,
+    IdentityError,
+    PeerName,
+    fingerprint,
+    issue_certificate,
+    request_fingerprint,
+)
+from cluster.transport.joining import JoinChannel
+
+
+class NodeJoins(msgspec.Struct, frozen=True):
+    """Event: a node became a member, or asks to become one."""
+
+    node: str  # its name
+    address: str
+    outcome: str
+
+
+@attrs.frozen(kw_only=True)
+class ClusterSecrets:
+    """The secrets that every member holds. A node that has them can let others in."""
+
+    cluster: ClusterId
+    authority: Authority
+    sealing_key: bytes = attrs.field(repr=False)
+
+
+class Founder(msgspec.Struct, frozen=True):
+    """A node of the first layout, with its drives."""
+
+    entry: NodeEntry
+    drives: tuple[DriveId, ...]
+
+
+class Applicant(msgspec.Struct, frozen=True, kw_only=True):
+    """A node that asks to join, and whose request is in order."""
+
+    entry: NodeEntry  # as the layout would name it
+    drives: tuple[DriveId, ...]
+    token: Token
+    workers: tuple[Founder, ...] = ()  # beside its first one; a member adds them itself
+
+
+class NotYetError(Exception):
+    """The cluster cannot take the node in now. The node asks again later."""
+
+
+Admit = Callable[[Applicant], Awaitable[Layout]]
+
+
+class JoinDesk:
+    """Answers nodes that have no certificate yet. Give `handle` to the transport's serve_joining."""
+
+    def __init__(self, secrets: ClusterSecrets, runtime: Runtime, admit: Admit) -> None:
+        """`admit` returns a layout that names the applicant.
+
+        It raises NotYetError, JoinError, TokenError, ClusterError.
+        """
+        self.secrets, self.admit = secrets, admit
+        self._runtime = runtime
+
+    def make_token(self, *, uses: int, seconds: float) -> str:
+        """Makes a token that lets `uses` nodes in within `seconds`."""
+        token = Token(
+            cluster=self.secrets.cluster, authority=fingerprint(self.secrets.authority.certificate),
+            token_id=self._runtime.rng.randbytes(8), uses=uses,
+            expires_ms=self._runtime.wall_ms() + int(seconds * 1000),
+        )  # fmt: skip
+        return encode_token(sign_token(token, self.secrets.sealing_key))
+
+    async def handle(self, channel: JoinChannel) -> None:
+        """Answers one request. Raises StreamBrokenError."""
+        try:
+            reply = await self._answer(decode_request(await channel.receive()))
+        except (NotYetError, UnavailableError) as error:
+            reply = Wait(str(error))
+        except (JoinError, TokenError, IdentityError, ClusterError) as error:
+            reply = Refuse(str(error))
+        await channel.send(encode_word(reply))
+
+    async def _answer(self, request: JoinRequest) -> JoinReply:
+        secrets, now_ms = self.secrets, self._runtime.wall_ms()
+        token = decode_token(request.token)
+        ahead = request.now_ms - now_ms
+        # The clocks come first: by a wrong one, a good token may seem to have expired.
+        if abs(ahead) > MAX_SKEW_MS:
+            raise NotYetError(
+                f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
+                "set both by NTP; the node joins when they agree"
+            )
+        check_token(token, secrets.cluster, secrets.sealing_key, now_ms)
+        key = request_fingerprint(request.signing_request)
+        await check_address(request.address, key)
+        node = node_of(key)
+        entry = NodeEntry(
+            node=node, address=request.address, fingerprint=key, machine=request.machine,
+            name=request.name,
+        )  # fmt: skip
+        drives = tuple(DriveId(drive) for drive in request.drives)
+        workers = await _check_workers(request)
+        layout = await self.admit(
+            Applicant(entry=entry, drives=drives, token=token, workers=workers)
+        )
+        self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
+        name = PeerName(secrets.cluster, node)
+        return Welcome(
+            node=node, layout=encode_layout(layout), sealing_key=secrets.sealing_key,
+            certificate=issue_certificate(secrets.authority, request.signing_request, name, now_ms),
+            authority=secrets.authority.certificate, authority_key=secrets.authority.key,
+        )  # fmt: skip
+
+
+async def _check_workers(request: JoinRequest) -> tuple[Founder, ...]:
+    """Checks the addresses of the node's further workers. Raises JoinError."""
+    founders = []
+    for number, worker in enumerate(request.workers, 1):
+        await check_address(worker.address, worker.key)
+        entry = NodeEntry(
+            node=node_of(worker.key), address=worker.address, fingerprint=worker.key,
+            machine=request.machine, worker=number, name=request.name,
+        )  # fmt: skip
+        founders.append(Founder(entry, tuple(DriveId(drive) for drive in worker.drives)))
+    return tuple(founders)
+
+
+def node_of(key_fingerprint: bytes) -> NodeId:
+    """Derives the id of a node from its key, so that a node that asks again keeps its id."""
+    return NodeId(int.from_bytes(key_fingerprint[:4], "big") or 1)

@@ -1,0 +1,141 @@
+"""Makes and checks join tokens, which an operator carries from a member to a new node. Pure: `now_ms` is passed in.
+
+    "storectl-" ‖ base64url( version(1) ‖ cluster(16) ‖ authority's fingerprint(32) ‖ id(8) ‖ expires, ms(8) ‖ uses(2) ‖ MAC(16) )
+
+The MAC is made with a key that is derived from the cluster's sealing key: every node can make and check tokens, and
+none has to be stored. What is stored, once a token is used, is by whom (see cluster.node.join.token_uses).
+"""
+
+import base64
+import binascii
+import hmac
+import struct
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+import msgspec
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+
+from cluster.base.ids import ClusterId, NodeId
+
+PREFIX: Final = "storectl-"
+MAX_USES: Final = 1000
+_VERSION: Final = 1
+_FIELDS = struct.Struct(">B16s32s8sQH")
+_MAC_BYTES = 16
+
+
+class TokenError(Exception):
+    """The token lets nobody in. The message says why, and what to do."""
+
+
+@attrs.frozen(kw_only=True)
+class Token:
+    """Lets `uses` new nodes into a cluster until it expires."""
+
+    cluster: ClusterId
+    authority: bytes  # SHA-256 of the certificate of the cluster's authority: who joins compares it with the seed's
+    token_id: bytes
+    expires_ms: int
+    uses: int
+    mac: bytes = attrs.field(default=b"", repr=False)
+
+
+class TokenUse(msgspec.Struct, frozen=True, array_like=True):
+    """The nodes that have joined with one token."""
+
+    token_id: bytes
+    expires_ms: int
+    nodes: tuple[int, ...]
+
+
+def sign_token(token: Token, sealing_key: bytes) -> Token:
+    """Adds the MAC to a token."""
+    assert len(token.authority) == 32
+    assert len(token.token_id) == 8
+    assert 1 <= token.uses <= MAX_USES
+    return attrs.evolve(token, mac=_mac(token, sealing_key))
+
+
+def encode_token(token: Token) -> str:
+    """Encodes a token as one word that people can copy."""
+    data = _pack(token) + token.mac
+    return PREFIX + base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def decode_token(text_untrusted: str) -> Token:
+    """Decodes a token. Raises TokenError if it is none. `check_token` decides whether it is valid."""
+    word = text_untrusted.strip()
+    if not word.startswith(PREFIX):
+        raise TokenError(
+            "this is no join token: make one with `storectl node token` on a node of the cluster"
+        )
+    body = word.removeprefix(PREFIX)
+    try:
+        data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
+    except (binascii.Error, ValueError) as error:
+        raise TokenError("the join token is damaged: copy it as a whole") from error
+    if len(data) != _FIELDS.size + _MAC_BYTES:
+        raise TokenError("the join token is damaged: copy it as a whole")
+    version, cluster, authority, token_id, expires_ms, uses = _FIELDS.unpack(data[: _FIELDS.size])
+    if version != _VERSION:
+        raise TokenError("the join token was made by another version of storectl")
+    return Token(
+        cluster=ClusterId(cluster), authority=authority, token_id=token_id, expires_ms=expires_ms, uses=uses,
+        mac=data[_FIELDS.size :],
+    )  # fmt: skip
+
+
+def check_token(
+    token_untrusted: Token, cluster: ClusterId, sealing_key: bytes, now_ms: int
+) -> None:
+    """Raises TokenError unless this cluster has made the token and it has not expired."""
+    if token_untrusted.cluster != cluster or not hmac.compare_digest(
+        token_untrusted.mac, _mac(token_untrusted, sealing_key)
+    ):
+        raise TokenError(
+            "the token was not made by this cluster: make one with `storectl node token` on one of its nodes"
+        )
+    if now_ms >= token_untrusted.expires_ms:
+        raise TokenError("the token has expired: make another with `storectl node token`")
+
+
+def use_for(
+    token: Token, node: NodeId, uses: Sequence[TokenUse], now_ms: int
+) -> tuple[TokenUse, ...]:
+    """Notes that a node uses the token; the same node may do so again. Raises TokenError.
+
+    Expired tokens are forgotten.
+    """
+    nodes = next((use.nodes for use in uses if use.token_id == token.token_id), ())
+    if node in nodes:
+        return tuple(uses)
+    if len(nodes) >= token.uses:
+        raise TokenError("the token is used up: make another with `storectl node token`")
+    fresh = TokenUse(token.token_id, token.expires_ms, (node,))
+    return merge_uses([use for use in uses if use.expires_ms > now_ms], [fresh])
+
+
+def merge_uses(some: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[TokenUse, ...]:
+    """Merges what two nodes know about the use of tokens."""
+    merged = {use.token_id: use for use in some}
+    for use in more:
+        before = merged.get(use.token_id, use)
+        nodes = tuple(dict.fromkeys((*before.nodes, *use.nodes)))
+        merged[use.token_id] = TokenUse(use.token_id, use.expires_ms, nodes)
+    return tuple(merged.values())
+
+
+def _pack(token: Token) -> bytes:
+    return _FIELDS.pack(
+        _VERSION, token.cluster, token.authority, token.token_id, token.expires_ms, token.uses
+    )
+
+
+def _mac(token: Token, sealing_key: bytes) -> bytes:
+    key = HKDF(
+        algorithm=hashes.SHA256(), length=32, salt=token.cluster, info=b"storectl join token"
+    ).derive(sealing_key)
+    return hmac.digest(key, _pack(token), "sha256")[:_MAC_BYTES]

@@ -1,0 +1,130 @@
+"""Takes this node out of service in a planned way: for maintenance, and at a graceful stop (ADR 23).
+
+The node first announces its intent, and only then checks whether it can stop. So of two nodes that try at once at least
+one sees the other. From the announcement on, new uploads on all nodes do without its drives, so the result of the check
+stays true under any write load.
+"""
+
+import math
+from collections.abc import Sequence
+
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.drives.remote.messages import StopIntent
+from cluster.layout.names import group_workers
+from cluster.node.stop_gate import Obstacle, Outlooks, StopGate
+from cluster.objects.context import StoreContext
+from cluster.objects.stop_notices import NOTICE_SECONDS
+
+_RENEW_SECONDS = NOTICE_SECONDS / 4
+_PREPARED_SECONDS = 4.0  # after an attempt, an announcement is kept so long for the next one
+_RECENT_MS = 30_000  # what is exposed and older is repaired before the node announces anything
+_POLL_SECONDS = 0.2
+_LAST_REPAIR_SECONDS = 8.0  # a node that stops without maintenance waits so long for repairs
+
+
+class Maintenance:
+    """The plans of this node to stop. `run` must be running. A restart forgets them."""
+
+    def __init__(self, context: StoreContext, gate: StopGate) -> None:
+        self._context, self._gate = context, gate
+        self._intent = StopIntent.WITHDRAW
+        self._nodes: Sequence[NodeId] = ()  # that the announcement names
+        self._kept_until = 0.0  # Trio time
+        self._announced = trio.Event()
+        self._attempt = trio.Lock()
+        self._announcing = trio.StrictFIFOLock()  # a renewal must not overtake a withdrawal
+
+    @property
+    def is_on(self) -> bool:
+        """Whether this node is in maintenance. It serves on, and asks load balancers to go elsewhere."""
+        notices, me = self._context.stop_notices, self._context.node_id
+        return notices.is_in_maintenance(me, trio.current_time())
+
+    @property
+    def workers(self) -> list[NodeId]:
+        """This node of the layout, and the other workers that stop with it."""
+        me = self._context.node_id
+        groups = (
+            [one.node for one in group] for group in group_workers(self._context.layout().nodes)
+        )
+        return next((group for group in groups if me in group), [me])
+
+    async def enter(self, *, force: bool = False) -> Obstacle | None:
+        """Makes one attempt to begin maintenance for all workers. Call it again within seconds after an obstacle.
+
+        It takes up to a minute. A node that is in maintenance stays so, whatever is found.
+        """
+        async with self._attempt:
+            nodes, self._kept_until = self.workers, math.inf
+            try:
+                obstacle = None if force else await self._find_obstacle(nodes)
+                if obstacle is None:
+                    await self._announce(nodes, StopIntent.MAINTAIN)
+                return obstacle
+            finally:
+                self._kept_until = trio.current_time() + _PREPARED_SECONDS
+
+    async def _find_obstacle(self, nodes: Sequence[NodeId]) -> Obstacle | None:
+        gate, intent = self._gate, self._intent
+        if intent is StopIntent.WITHDRAW:
+            # New objects get fewer data shards after the announcement. That should not go on during a long repair.
+            obstacle = await gate.check(nodes, spared_ms=_RECENT_MS)
+            if obstacle is not None:
+                return obstacle
+            intent = StopIntent.PREPARE
+        outlooks = await self._announce(nodes, intent)
+        obstacle = gate.find_shortfall(nodes, outlooks)
+        if obstacle is not None:
+            if intent is StopIntent.PREPARE:
+                await self._announce(nodes, StopIntent.WITHDRAW)
+            return obstacle
+        if uploads := sum(one.uploads for one in outlooks.values()):
+            return Obstacle(f"uploads that may use its drives are still in flight ({uploads})")
+        # A drive may have failed during the search.
+        return await gate.find_exposure(nodes, outlooks) or gate.find_shortfall(
+            nodes, await self._announce(nodes, intent)
+        )
+
+    async def leave(self) -> None:
+        """Ends maintenance, or the preparation for it."""
+        async with self._attempt:
+            await self._announce(self.workers, StopIntent.WITHDRAW)
+
+    async def drain(self, seconds: float) -> None:
+        """Prepares the stop of this worker, for at most `seconds`. It cannot be refused.
+
+        Waits for the uploads of all nodes that may use its drives, and briefly for repairs that need them.
+        """
+        if len(self.workers) == len(self._context.layout().nodes):
+            return  # there is no other node that could serve on
+        with trio.move_on_after(seconds):
+            async with self._attempt:
+                self._kept_until, nodes = math.inf, self._nodes or [self._context.node_id]
+                intent = StopIntent.MAINTAIN if self.is_on else StopIntent.PREPARE
+                outlooks = await self._announce(nodes, intent)
+                while any(one.uploads for one in outlooks.values()):
+                    await trio.sleep(_POLL_SECONDS)
+                    outlooks = await self._announce(nodes, intent)
+                if self._gate.find_shortfall(nodes, outlooks) is None:
+                    with trio.move_on_after(_LAST_REPAIR_SECONDS):
+                        await self._gate.find_exposure(nodes, outlooks)
+
+    async def run(self) -> None:
+        """Renews the announcement while there is one, until cancelled."""
+        while True:
+            await self._announced.wait()
+            await trio.sleep(_RENEW_SECONDS)
+            async with self._announcing:
+                if self._intent is StopIntent.PREPARE and trio.current_time() > self._kept_until:
+                    self._intent = StopIntent.WITHDRAW  # the operator has given up
+                await self._gate.announce(self._nodes, self._intent)
+                if self._intent is StopIntent.WITHDRAW:
+                    self._nodes, self._announced = (), trio.Event()
+
+    async def _announce(self, nodes: Sequence[NodeId], intent: StopIntent) -> Outlooks:
+        async with self._announcing:
+            self._nodes, self._intent = nodes, intent
+            self._announced.set()
+            return await self._gate.announce(nodes, intent)

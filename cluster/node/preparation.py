@@ -1,0 +1,179 @@
+"""Prepares the drives of a node that starts: finds those of its store, or formats folders for a new store.
+
+Empty folders become a new store without a question only when the state folder is new. Later, empty folders are taken
+for drives that are not mounted, and a new store needs --bootstrap. That option may stay on a command line for ever: so
+it forms only one store for each state folder, and never replaces that store.
+"""
+
+import os
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import DriveState
+from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.file_ops import FileOps, make_private
+from cluster.drives.local.format import SYSTEM_ENTRIES, FolderContent, FoundFolder, heal_copies
+from cluster.drives.slots.drive_list import store_list
+from cluster.drives.slots.start_plan import (
+    AssignedNames,
+    Plan,
+    format_drives,
+    inspect_folders,
+    plan_drives,
+    refuse_used_folders,
+)
+from cluster.state.config import WORKER_PREFIX, Config, expand_drives
+from cluster.state.directory import SOCKETS, NodeRecord, StateFolder
+from cluster.topology.formation import assign_positions
+
+
+def open_state_folder(path: Path) -> StateFolder:
+    """Create the state folder, if it is missing. Raises ConfigError if this user cannot write to it."""
+    advice = "Give it to this user (chown -R), or name another one with --state"
+    try:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
+    except OSError as error:
+        raise ConfigError(
+            f"cannot use the state directory {path}: {error.strerror}. {advice}"
+        ) from error
+    if not os.access(path, os.W_OK | os.X_OK):
+        raise ConfigError(f"cannot write to the state directory {path}. {advice}")
+    # A folder that holds other folders may have other users: its rights stay.
+    others = (entry for entry in entries if not entry.name.startswith((WORKER_PREFIX, SOCKETS)))
+    if not any(entry.is_dir() for entry in others):
+        make_private(path)
+    return StateFolder(path)
+
+
+def find_clusters(config: Config, state: StateFolder, bootstrap: int) -> frozenset[ClusterId]:
+    """The clusters that the drives belong to: more than one if some drive is in a wrong place. Blocking.
+
+    Empty: all drives are new, and a cluster may be formed on them. Raises ConfigError if it may not.
+    """
+    record = state.read_record()
+    added = record.added if record is not None else ()
+    founds = inspect_folders([*expand_drives(config.drives), *added])
+    clusters = frozenset(found.format.cluster for found in founds if found.format is not None)
+    if not clusters:
+        _check_may_form(config, founds, state, bootstrap)
+        refuse_used_folders(founds)
+    return clusters
+
+
+def prepare_drives(
+    config: Config,
+    paths: Sequence[Path],
+    state: StateFolder,
+    bootstrap: int,
+    runtime: Runtime,
+    files: FileOps,
+    names: AssignedNames | None = None,
+) -> Plan:
+    """Inspect the folders, plan the start, and format the new drives. Blocking. Raises ConfigError.
+
+    `bootstrap`: the number of nodes with which the operator wants to form a new store; 0: the option was not given.
+    `names`: ids from the cluster that the node joins.
+    """
+    record = state.read_record()
+    added = record.added if record is not None else ()
+    founds = inspect_folders(list(dict.fromkeys((*paths, *added))))
+    if not any(found.format for found in founds):
+        _check_may_form(config, founds, state, bootstrap)
+    plan = plan_drives(
+        founds,
+        code=config.erasure or None,
+        arrange=partial(assign_positions, config.erasure or None),
+        new_id=lambda: runtime.rng.randbytes(16),
+        owner=(record.cluster, record.node) if record is not None else None,
+        last_places=record.drives if record is not None else None,
+        names=names,
+    )
+    if bootstrap and not plan.forming and not (record is not None and record.bootstrapped):
+        raise ConfigError(
+            f"these drives hold cluster {plan.cluster.hex()[:8]} already: to take it up, start without --bootstrap; "
+            "for a new store name empty folders"
+        )
+    try:
+        if plan.is_new and names is None:
+            state.archive_former_store()
+        format_drives(plan, files)
+    except OSError as error:
+        raise ConfigError(
+            f"formatting failed: {error}. Correct that and start again: the start continues where it stopped."
+        ) from error
+    healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
+    with suppress(OSError):  # opening the drive will report the error
+        call_for_folders(partial(heal_copies, files=files), healthy)
+    store_list(plan, healthy, files)  # some may have been away when drives came or went
+    return plan
+
+
+def write_node_record(
+    plan: Plan, state: StateFolder, bootstrap: int = 0, *, adding: Path | None = None
+) -> None:
+    """Store the cluster, the node and the places of its drives in the state folder. Blocking.
+
+    `adding`: a folder that is about to become a drive. Every later start finds it, too, without being told.
+    """
+    before = state.read_record()
+    places = {slot.member.drive: slot.path for slot in plan.slots}
+    added = [*(before.added if before is not None else ()), *([adding] if adding else [])]
+    if before is not None:  # a drive that is out of service keeps its old place
+        out = {slot.member.drive for slot in plan.slots if slot.state is not DriveState.ACTIVE}
+        places |= {drive: path for drive, path in before.drives.items() if drive in out}
+    in_use = {*places.values(), adding}
+    record = NodeRecord(
+        cluster=plan.cluster,
+        node=plan.node,
+        drives=places,
+        bootstrapped=bool(bootstrap) if before is None else before.bootstrapped,
+        added=tuple(path for path in dict.fromkeys(added) if path in in_use),
+    )
+    if record != before:
+        state.write_record(record)
+
+
+def _check_may_form(
+    config: Config, founds: Sequence[FoundFolder], state: StateFolder, bootstrap: int
+) -> None:
+    """Raise ConfigError if the drives of the state folder's store are missing, and no new store is wanted.
+
+    A node that listens for peers may be a member of a cluster that is still running. An empty store at its address
+    would tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
+    """
+    record = state.read_record()
+    if record is None and (state.is_joining or not state.has_key):
+        return
+    if bootstrap and not config.peer_listen and not (record is not None and record.bootstrapped):
+        return
+    store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
+    missing = ", ".join(_describe(found) for found in founds)
+    before = {str(path) for path in record.drives.values()} if record is not None else set()
+    elsewhere = sorted(before - {str(found.path) for found in founds})
+    were = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
+    if config.peer_listen:
+        remedy = (
+            "If all disks of this node were replaced, let it rejoin: run `storectl node token` on another node, and "
+            "start this one with that new token (--token-file) and the other node's address (--seed), without "
+            "--bootstrap"
+        )
+    elif bootstrap:
+        remedy = "--bootstrap has formed that store and does not replace it: for a new one name a new state folder by --state"
+    else:
+        remedy = (
+            "To form a new store on these folders on purpose: storectl node start --bootstrap 1"
+        )
+    raise ConfigError(
+        f"no drive is there: {missing}. The state folder {state.path} belongs to {store}{were}: mount the drives. "
+        f"{remedy}"
+    )
+
+
+def _describe(found: FoundFolder) -> str:
+    return f"{found.path} {'is empty' if found.content is FolderContent.EMPTY else found.detail}"

@@ -1,0 +1,461 @@
+"""Starts a node: opens its drives, finds or forms the layout, and reads the keys.
+
+The composition root of the cluster side.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+import trio
+
+from cluster.access.credentials import AccessKeyLookup
+from cluster.access.directory import Directory
+from cluster.access.keyring import ClusterKeys
+from cluster.access.leases import LeaseSettings
+from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import keep_all_running
+from cluster.drives.background_switch import UpkeepSwitch
+from cluster.drives.drive import Drive
+from cluster.drives.local.ballast import ballast_bytes
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.settings import DriveSettings
+from cluster.drives.remote.node import PeerSettings
+from cluster.drives.rows.write_counts import WriteCounts, count_writes
+from cluster.drives.slots.slots import DriveSlots, open_slots
+from cluster.drives.slots.start_plan import Plan, mark_formed
+from cluster.erasure.codec import CODEC, codec_for
+from cluster.erasure.profile import parse_profile
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
+from cluster.layout.names import name_of
+from cluster.node.core import Core, CoreSettings
+from cluster.node.drive_return import is_needed, wait_for_open_drive
+from cluster.node.drives import NodeDrives
+from cluster.node.join.admission import Admission, StartOptions, forget_admission
+from cluster.node.join.optional import enter_if_wanted, open_member_if_reachable
+from cluster.node.join.own_entry import keep_own_entry
+from cluster.node.join.token_uses import add_uses
+from cluster.node.preparation import open_state_folder, prepare_drives, write_node_record
+from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
+from cluster.node.space_warnings import log_unequal_drives
+from cluster.objects.settings import AckPolicy, ObjectSettings
+from cluster.register.mutations import HeadIs
+from cluster.state.config import BUFFERS_MIB, Config, expand_drives
+from cluster.state.directory import CLOCK_JUMP_FILE, StateFolder
+from cluster.state.key_shares import KeyShares
+from cluster.state.secrets import KeyPair, read_root_key_pair
+from cluster.topology import agreement
+from cluster.topology.formation import form_sets
+from cluster.transport.late import LateTransport
+
+if TYPE_CHECKING:
+    from cluster.node.join.member import ClusterMember
+
+RETRY_SECONDS = 1.0  # between two attempts to finish a start; the first ones follow sooner
+_FIRST_RETRY_SECONDS = 0.05
+PEERS_SECONDS = 3.0  # for the peers to answer before the first attempt
+
+
+class NodeWaits(msgspec.Struct, frozen=True):
+    """Event: the node cannot serve clients yet, and answers 503. It tries again until it can."""
+
+    what: str  # that the node waits for
+    reason: str
+
+
+class FolderLeftOut(msgspec.Struct, frozen=True):
+    """Event: a folder that the operator named holds no drive of this node. Nothing is ever written there."""
+
+    path: str
+    reason: str
+
+
+class Node:
+    """A running node. Made by open_node."""
+
+    def __init__(
+        self,
+        slots: DriveSlots,
+        node_drives: NodeDrives,
+        core: Core,
+        keyring: ClusterKeys,
+        member: "ClusterMember | None",
+        emit: Callable[[object], None],
+    ) -> None:
+        self.slots = slots
+        self.node_drives = node_drives
+        self.core = core
+        self.keyring = keyring
+        self.member = member  # None: no other node can reach this one
+        self.table, self.store = core.table, core.store
+        self.waits: NodeWaits | None = None
+        self._emit = emit
+        slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
+        slots.is_given_up = lambda one: one in core.layout.given_up
+
+    @property
+    def plan(self) -> Plan:
+        """The node's identity, and its list of drives."""
+        return self.slots.plan
+
+    @property
+    def drives(self) -> Sequence[Drive]:
+        """All drives of the node, in the order in which they were formatted."""
+        return self.slots.drives
+
+    @property
+    def credentials(self) -> AccessKeyLookup:
+        """Finds the holder of an access key."""
+        return self.core.credentials
+
+    @property
+    def directory(self) -> Directory:
+        """Users, access keys and policies."""
+        return self.core.directory
+
+    @property
+    def layout(self) -> Layout:
+        """The layout in force."""
+        return self.core.layout
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether `storectl node remove` has ended this node's membership.
+
+        A node that missed the layout without it is never sent that layout. It can only tell from its peers: none of
+        them talks to it, and most refuse it as a stranger. A minority that does so may merely have an outdated layout.
+        """
+        if all(entry.node != self.plan.node for entry in self.layout.nodes):
+            return True
+        peers = self.core.peers.known()
+        if not any(NOT_A_MEMBER in peer.reason for peer in peers):
+            return False
+        workers = self.core.maintenance.workers
+        others = [peer for peer in peers if peer.peer not in workers]
+        refusals = sum(NOT_A_MEMBER in peer.reason for peer in others)
+        return 2 * refusals > len(others) and not any(peer.is_up for peer in others)
+
+    def looks_after(self, number: int) -> bool:
+        """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""
+        up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
+        return bool(up) and up[number % len(up)] == self.core.me
+
+    async def replace_sealing_key(self) -> KeyPair | None:
+        """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
+        pair = await self.keyring.replace_key()
+        if pair is not None and self.member is not None and self.member.desk is not None:
+            self.member.open(self.core.vault.key)
+        return pair
+
+    async def keep_key_shares(self) -> None:
+        """Give drives that are added or replaced a share of the master key. Runs until cancelled."""
+        while True:
+            drives = self.slots.by_id
+            await self.keyring.renew_shares()
+            if self.slots.by_id is drives:
+                await self.slots.wait_changed()
+
+    def set_waiting(self, error: Exception) -> None:
+        """Answer clients with 503 until the cause of a failed start is gone."""
+        match error:
+            case _ if self.core.excluded.is_set():
+                what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
+            case _ if self.is_removed:
+                what, error = "the operator: this node was removed", ConfigError(REMOVED)
+            case QuorumError():
+                what = "drives: too few answer to read the layout and the keys"
+            case SealedError():
+                what = "the sealing key"
+            case UnavailableError():
+                what = "the first node"
+            case _:
+                what = "the operator"
+        waits = NodeWaits(what, str(error))
+        if waits != self.waits:
+            self.waits = waits
+            self._emit(waits)
+
+    def describe_absence(self) -> str:
+        """One public line about why this node serves nothing, whatever its peers do; empty: it does serve."""
+        if self.waits is not None:
+            return f"waiting for {self.waits.what}"
+        return "this node was removed from the cluster" if self.is_removed else ""
+
+    async def stop_when_excluded(self) -> None:
+        """Stop serving clients once a peer says that a forced recovery has excluded this node."""
+        await self.core.excluded.wait()
+        self.set_waiting(ConfigError(EXCLUDED))
+        await trio.sleep_forever()
+
+    async def ready(self) -> tuple[bool, str]:
+        """Whether every set has its write quorum, and one line about what is missing. The line is public."""
+        lost = self.describe_absence() or self.core.describe_lost_quorum()
+        if self.core.maintenance.is_on and not lost:
+            return (
+                False,
+                "in maintenance: requests are served, and new ones should go to other nodes",
+            )
+        return not lost, lost or "ready"
+
+
+def find_state_folder(config: Config, paths: Sequence[Path]) -> Path:
+    """The folder for the node's identity, keys and sockets. Raises ConfigError for a folder on a drive."""
+    state = Path(config.state).absolute() if config.state else paths[0].parent / "storectl-state"
+    if set(paths) & {state, *state.parents}:
+        raise ConfigError(
+            f"node.state: {state} lies on a drive, and its keys would be lost, or stolen, with that: name another folder"
+        )
+    return state
+
+
+@asynccontextmanager
+async def open_node(
+    config: Config,
+    runtime: Runtime,
+    environment: Mapping[str, str],
+    options: StartOptions | None = None,
+    writes: WriteCounts | None = None,
+) -> AsyncIterator[Node]:
+    """Run the node while the block runs. Raises ConfigError for mistakes of the operator, QuorumError at a first start.
+
+    `writes`: the counts of writes that this process shares with others of its machine; None: it has its own.
+    At a later start the node waits for its sealing key, and for enough drives to read the other keys. `ready` tells
+    that it waits.
+    """
+    options = options if options is not None else StartOptions()
+    paths = expand_drives(config.drives)
+    state = open_state_folder(find_state_folder(config, paths))
+    given, files = read_root_key_pair(environment), FileOps()
+    admission = await enter_if_wanted(config, options, paths, state, runtime)
+    names = admission.names if admission is not None else None
+    plan = await runtime.offload(
+        partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
+    )
+    for found in plan.left_out:
+        runtime.emit(FolderLeftOut(str(found.path), found.detail))
+    profile = parse_profile(plan.code)
+    codec_for(profile.k, profile.m)
+    async with AsyncExitStack() as stack:
+        upkeep, counted = UpkeepSwitch(), writes or count_writes([plan.node])
+        settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep, counted))
+        slots = await stack.enter_async_context(
+            open_slots(plan, runtime, settings=settings, files=files, state=state.path)
+        )
+        await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
+        layout = _find_layout(plan, slots, admission, config.node_name)
+        transport = LateTransport()
+        nursery = await stack.enter_async_context(trio.open_nursery())
+        stack.callback(nursery.cancel_scope.cancel)
+        core = Core(
+            plan.node, layout, own=lambda: slots.by_id, transport=transport,
+            runtime=runtime, nursery=nursery, settings=_core_settings(config, plan), upkeep=upkeep,
+            writes=counted,
+        )  # fmt: skip
+        await _open_core(core, state)
+        nursery.start_soon(core.run)
+        shares = None  # of workers that share a sealing key, the first one looks after it
+        if not state.key_path.is_symlink():
+            shares = KeyShares(slots.find_open_roots, profile.k, runtime.rng)
+        keyring = ClusterKeys(
+            state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
+            state.members_secret,
+        )  # fmt: skip
+        member = await stack.enter_async_context(
+            open_member_if_reachable(config, options, state, core, runtime)
+        )
+        node_drives = NodeDrives(slots, state, core.agreement, runtime)
+        node = Node(slots, node_drives, core, keyring, member, runtime.emit)
+
+        start = _Start(node, state, runtime, files, options.bootstrap, admission)
+        services: dict[str, Callable[[], Awaitable[object]]] = {
+            "root credentials": keyring.follow,
+            "key shares": node.keep_key_shares,
+            "exclusion": node.stop_when_excluded,
+            "drives that left": node_drives.follow_layout,
+            "unequal drives": partial(log_unequal_drives, core, runtime),
+        }
+        if member is not None:
+            transport.plug(member.transport)
+            core.peers.ping_those_down()  # the first pings had no transport
+            if admission is not None:
+                # The first nodes of a cluster need each other to finish their starts.
+                member.open(await runtime.offload(state.read_key))
+            services |= {
+                "joining": member.serve_joining,
+                "own entry": member.keep_entry,
+                "certificate": member.renew,
+            }
+        else:
+            services["own entry"] = partial(keep_own_entry, core, name=config.node_name)
+        # Clients go to other nodes until this one listens to them: better than 503 from one that knows nobody yet.
+        await core.wait_quorum(PEERS_SECONDS)
+        try:
+            await start.finish()
+        except UnavailableError as error:
+            if plan.forming and len(core.layout.nodes) == 1 and isinstance(error, QuorumError):
+                raise
+            node.set_waiting(error)
+            services["start"] = start.retry
+        nursery.start_soon(keep_all_running, services, runtime.emit)
+        yield node
+
+
+class _Start(msgspec.Struct, frozen=True):
+    """The last step of a node's start. It needs a quorum of drives, and is repeated until there is one."""
+
+    node: Node
+    state: StateFolder
+    runtime: Runtime
+    files: FileOps
+    bootstrap: int
+    admission: Admission | None  # the node joins a cluster, or forms one with other nodes
+
+    async def finish(self) -> None:
+        """Agree on the layout, read or make the keys, and record the start. Raises ConfigError, UnavailableError."""
+        node = self.node
+        for drive in node.slots.drives:
+            # Before this start the wall clock may have run ahead. Drives refuse operations that are dated minutes
+            # before their latest ballots. So this clock begins above these.
+            node.core.clock.advance_past(drive.fenced)
+        is_first = node.layout.nodes[0].node == node.plan.node
+        await _agree_on_layout(node.core, node.plan, is_first=is_first)
+        has_peers = sum(not entry.worker for entry in node.layout.nodes) > 1
+        await node.keyring.open(may_make=is_first, has_peers=has_peers)
+        if self.admission is not None and self.admission.uses:
+            # Join tokens that were used before the cluster could store that.
+            await add_uses(node.table, self.admission.uses)
+        await self.runtime.offload(self._record)
+        if node.member is not None and node.member.desk is None:
+            node.member.open(await self.runtime.offload(self.state.read_key))
+        if node.core.excluded.is_set():
+            raise UnavailableError(EXCLUDED)
+        if warning := warn_of_two_machines(node.layout):
+            self.runtime.emit(TwoNodeCluster(warning))
+        node.waits = None
+
+    def _record(self) -> None:
+        write_node_record(self.node.plan, self.state, self.bootstrap)
+        mark_formed(self.node.plan, self.files)
+        forget_admission(self.state)
+
+    async def retry(self) -> None:
+        """Try to finish the start until it succeeds. Wrong keys or drives that appear meanwhile do not end the node."""
+        pause = _FIRST_RETRY_SECONDS
+        while self.node.waits is not None:
+            await trio.sleep(pause)
+            pause = min(2 * pause, RETRY_SECONDS)
+            try:
+                await self.finish()
+            except (UnavailableError, ConfigError, OSError) as error:
+                self.node.set_waiting(error)
+
+
+async def _open_core(core: Core, state: StateFolder) -> None:
+    await core.agreement.open()
+    await core.clock_watch.keep_jumps_in(state.path / CLOCK_JUMP_FILE)
+
+
+def _drive_settings(
+    config: Config, plan: Plan, upkeep: UpkeepSwitch, writes: WriteCounts
+) -> DriveSettings:
+    """The settings of all drives. Blocking: reads the state of the file systems."""
+    workers = max(1, config.workers)  # each has its share of the keys, and an index on each disk
+    return DriveSettings(
+        cache_bytes=(config.row_cache_mib << 20) // workers,
+        workers=workers,
+        read_grace_ms=int(config.read_grace_seconds * 1000),
+        min_free_bytes=config.min_free_mib << 20,
+        min_free_ratio=config.min_free_ratio,
+        ballast_bytes=ballast_bytes(slot.path for slot in plan.slots),
+        hung_seconds=config.drive_timeout_seconds,
+        scrub_seconds=config.scrub_days * 86400,
+        upkeep=upkeep,
+        on_write=writes.add,
+        on_change=writes.add_change,
+    )
+
+
+def _core_settings(config: Config, plan: Plan) -> CoreSettings:
+    ack: AckPolicy = "node" if config.ack == "node" else "shards"
+    # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
+    of_worker = PeerSettings(ping_timeout_seconds=10.0, pings_together=not config.peer_listen)
+    return CoreSettings(
+        is_restart=not plan.is_new,
+        objects=ObjectSettings(
+            ack=ack,
+            buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,
+            recent_bytes=config.row_cache_mib << 20,
+        ),
+        access=LeaseSettings(outage=config.outage_seconds),
+        healing=HealingSettings(auto_replace=config.auto_replace),
+        peers=of_worker if config.peer_sockets else PeerSettings(),
+    )
+
+
+def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, name: str) -> Layout:
+    """The layout from a drive, from the cluster that the node joins, or a new one.
+
+    Raises ConfigError if none can be had.
+    """
+    copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
+    held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
+    if held:
+        return max(held, key=lambda layout: layout.epoch)
+    if admission is not None:
+        return admission.layout
+    if (
+        len({(slot.member.set_id, slot.member.position) for slot in plan.slots})
+        % parse_profile(plan.code).n
+    ):
+        raise ConfigError(
+            "cannot start, because none of the drives that are open holds the cluster's layout: mount the other drives "
+            "of this node, or run `storectl drive readmit --all` to see why they are out"
+        )
+    return _first_layout(plan, name)
+
+
+def _first_layout(plan: Plan, name: str) -> Layout:
+    profile = parse_profile(plan.code)
+    members = [slot.member for slot in plan.slots]
+    return Layout(
+        epoch=1,
+        cluster=plan.cluster,
+        nodes=(LayoutNode(node=plan.node, address="", name=name),),
+        sets=form_sets([(m.drive, plan.node, m.set_id, m.position) for m in members], profile),
+        system_set=0,
+        k=profile.k,
+        m=profile.m,
+        codec=CODEC,
+    )
+
+
+async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
+    """Read the layout's register; at a first start, write it.
+
+    Raises ConfigError, for example for another erasure code.
+    """
+    table = core.table
+    if await table.read_document(agreement.LAYOUT_DOCUMENT) is None:
+        if not plan.forming:
+            raise ConfigError(
+                "these drives were in use, and have no layout: were they rolled back? Restore them."
+            )
+        if not is_first:
+            first = name_of(core.layout, core.layout.nodes[0].node)
+            raise UnavailableError(
+                f"the cluster is still being formed: node {first} has to finish its first start"
+            )
+        await table.write_document(
+            agreement.LAYOUT_DOCUMENT, core.agreement.encoded, expect=(HeadIs(stamp=None),)
+        )
+        return
+    agreed = await core.agreement.refresh(table)
+    if agreed.codec != CODEC:
+        raise ConfigError(
+            f"the cluster is coded with {agreed.codec}; this program codes with {CODEC}"
+        )

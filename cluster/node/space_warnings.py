@@ -1,0 +1,87 @@
+"""Warns about drives of unequal size, full drives that cannot be repaired, and unused sets that lack drives."""
+
+from collections.abc import Iterator, Sequence
+
+import msgspec
+import trio
+
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import ANSWERING, FULL, DriveStatus
+from cluster.layout.document import ErasureSet, Layout
+from cluster.node.core import Core, ask_status
+from cluster.node.join.worker_folders import disk_of
+
+_EQUAL_ENOUGH = 0.9  # disks that are sold as one size, and their file systems, differ by less
+_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 1.0, 600.0  # while a drive does not report its size
+
+
+class UnequalDrives(msgspec.Struct, frozen=True):
+    """Event: the drives of a set differ in size."""
+
+    warning: str
+
+
+def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    """The warnings for `cluster status`. Those of several workers about one disk are equal. Pure."""
+    by_id = {drive.drive: drive for drive in drives}
+    for erasure_set in layout.sets:
+        members = [by_id[p.drive] for p in erasure_set.positions if p.drive in by_id]
+        if unequal := describe_unequal(members):
+            yield unequal
+        if not erasure_set.is_used and any(drive.state not in ANSWERING for drive in members):
+            yield (
+                f"set {erasure_set.set_id} lacks drives, but holds no data yet. If it is not wanted, run "
+                f"`storectl layout remove {erasure_set.set_id}`"
+            )
+        for drive in members:
+            if drive.state in FULL and drive.heal_debt:
+                yield (
+                    f"{disk_of(drive.path)} has no space for the shards that it lacks. Objects that were written while "
+                    "it was full have all their parity on other drives; others may have less until it has space"
+                )
+
+
+def describe_unequal(drives: Sequence[DriveStatus]) -> str:
+    """Describes how the drives of one set differ in size; empty: they do not, as far as they report one. Pure."""
+    sizes = sorted(
+        (one.usage.total, disk_of(one.path)) for one in drives if one.usage and one.usage.total
+    )
+    if not sizes or sizes[0][0] >= sizes[-1][0] * _EQUAL_ENOUGH:
+        return ""
+    (least, small), (most, large) = sizes[0], sizes[-1]
+    return (
+        f"drives of one set are of unequal size: {small} has {least / most:.0%} of the size of {large}. When it is "
+        "full, new objects go to other sets, or take more space on the other drives. To move to a larger drive: "
+        "`storectl drive add`, then `storectl drive retire`"
+    )
+
+
+async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
+    """Logs unequal drives in this node's sets: at its start, and when a set is formed or gets another drive.
+
+    Runs until cancelled.
+    """
+    checked: set[frozenset[DriveId]] = set()
+    pause = _FIRST_RETRY_SECONDS
+    while True:
+        layout, is_complete = core.layout, True
+        for erasure_set in layout.sets:
+            members = frozenset(position.drive for position in erasure_set.positions)
+            if members in checked or all(p.node != core.me for p in erasure_set.positions):
+                continue
+            drives = await _ask_drives(core, erasure_set)
+            if unequal := describe_unequal(drives):
+                runtime.emit(UnequalDrives(unequal))
+            if unequal or all(drive.usage is not None for drive in drives):
+                checked.add(members)
+            else:
+                is_complete = False
+        if core.layout is layout:
+            with trio.move_on_after(float("inf") if is_complete else pause):
+                await core.agreement.wait_changed()
+        pause = _FIRST_RETRY_SECONDS if is_complete else min(2 * pause, _LAST_RETRY_SECONDS)
+
+
+async def _ask_drives(core: Core, erasure_set: ErasureSet) -> list[DriveStatus]:
+    return [await ask_status(core.layout_drives.drive(p.ref)) for p in erasure_set.positions]

@@ -1,0 +1,220 @@
+"""Decides whether nodes can stop now without failing a request, by asking all nodes and drives (ADR 23)."""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+import trio
+
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import ANSWERING, FULL, DriveError
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.messages import StopIntent
+from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.peers import Peers
+from cluster.healing.copying import Copier
+from cluster.healing.exposure import find_lagging_drive, has_exposed_body
+from cluster.healing.settings import HealingSettings
+from cluster.layout.names import node_names
+from cluster.objects.context import StoreContext
+from cluster.register.remote_bodies import ReferenceCheck
+from cluster.topology.stopping import describe_shortfall, drives_on, sets_with
+
+_REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
+_CATCH_UP_SECONDS = 4.0  # within one check, for repairs that are about to happen anyway
+_POLL_SECONDS = 0.5
+_SEARCH_SECONDS = 12.0
+_CHECK_MS = 60_000  # no check lasts longer
+
+Outlooks = Mapping[NodeId, rpc.StopOutlook]  # of the nodes that have answered, this one included
+
+
+class Obstacle(msgspec.Struct, frozen=True):
+    """Why nodes cannot stop now."""
+
+    reason: str
+    is_permanent: bool = False  # it would hold also if all other nodes and drives were healthy
+
+
+class StopGate:
+    """Asks the cluster about a stop, and answers such questions of other nodes."""
+
+    def __init__(
+        self,
+        context: StoreContext,
+        peers: Peers,
+        drives: LayoutDrives,
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
+        settings: HealingSettings,
+    ) -> None:
+        self._context, self._peers, self._drives = context, peers, drives
+        self._own, self._settings = own, settings
+
+    async def check(self, nodes: Collection[NodeId], *, spared_ms: int = 0) -> Obstacle | None:
+        """Whether these nodes can stop, as far as writes before this call go. Changes nothing; takes up to 25 s.
+
+        With `spared_ms`, the writes of so many milliseconds before the call do not count either.
+        """
+        outlooks = await self.announce(nodes, StopIntent.ASK)
+        obstacle = self.find_shortfall(nodes, outlooks)
+        return obstacle or await self.find_exposure(nodes, outlooks, spared_ms=spared_ms)
+
+    async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
+        """Tells this node and then all peers that are up, and collects their answers. Takes up to 3 s."""
+        request, me = rpc.AnnounceStop(tuple(nodes), intent), self._context.node_id
+        outlooks = {me: await self.answer(me, request)}
+
+        async def tell(peer: RemoteNode) -> None:
+            with suppress(*CALL_ERRORS), peer.while_up():
+                reply = await peer.ask(request)
+                if isinstance(reply, rpc.StopOutlook):
+                    outlooks[peer.peer] = reply
+
+        with trio.move_on_after(_REPLY_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for peer in self._peers.known():
+                    nursery.start_soon(tell, peer)
+        return outlooks
+
+    async def answer(self, sender: NodeId, request: rpc.AnnounceStop) -> rpc.StopOutlook:
+        """Takes note of an announcement, and says how this node sees the cluster."""
+        notices, now, intent = self._context.stop_notices, trio.current_time(), request.intent
+        nodes = [NodeId(node) for node in request.nodes]
+        is_notice = intent in {StopIntent.PREPARE, StopIntent.MAINTAIN}
+        if is_notice:
+            notices.add(sender, nodes, now, in_maintenance=intent is StopIntent.MAINTAIN)
+        elif intent is StopIntent.WITHDRAW:
+            notices.drop(sender)
+        return rpc.StopOutlook(
+            leaving=tuple(sorted(notices.leaving(now))),
+            down=tuple(sorted(self._drives.find_down())),
+            uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
+            settle_ms=int(1000 * notices.seconds_to_settle(sender if is_notice else None, now)),
+            has_checks=intent is StopIntent.ASK and await self._has_checks(nodes),
+        )
+
+    def find_shortfall(self, nodes: Collection[NodeId], outlooks: Outlooks) -> Obstacle | None:
+        """Whether too few drives would be left, in the view of any node."""
+        layout = self._context.layout()
+        stopping, absences = drives_on(layout, nodes), self._list_absences(nodes, outlooks)
+        whole = describe_shortfall(layout, stopping)
+        refs = layout.all_drives()
+        full = {ref.drive for ref in refs if self._drives.drive(ref).state in FULL}
+        shortfall = describe_shortfall(layout, stopping, absences.keys(), full)
+        if not shortfall:
+            return None
+        if whole and all(p.voting and p.data_complete for s in layout.sets for p in s.positions):
+            return Obstacle(f"{whole}, even with all other drives in service", is_permanent=True)
+        causes = list(dict.fromkeys(absences.values()))[:3]
+        if any(
+            not p.data_complete and p.recovery != "lost" for s in layout.sets for p in s.positions
+        ):
+            causes.append("a new drive is still being filled")
+        return Obstacle(f"{shortfall} ({'; '.join(causes)})" if causes else shortfall)
+
+    async def find_exposure(
+        self, nodes: Collection[NodeId], outlooks: Outlooks, *, spared_ms: int = 0
+    ) -> Obstacle | None:
+        """Whether an object that was written before the `outlooks` came cannot be read without these nodes."""
+        now_ms = self._context.clock.tick().hlc  # the replies have raised it above all these writes
+        ignored = range(now_ms + 1 - spared_ms, now_ms + _CHECK_MS)
+        if not spared_ms:
+            await trio.sleep(max(one.settle_ms for one in outlooks.values()) / 1000)
+        patient_until = trio.current_time() + _CATCH_UP_SECONDS
+        reason = "the repair queues are too long to be checked in time"
+        with trio.move_on_after(_SEARCH_SECONDS):
+            while True:
+                try:
+                    reason = await self._describe_exposure(nodes, outlooks, ignored)
+                except UnavailableError as error:
+                    reason = str(error)
+                if not reason:
+                    return None
+                if trio.current_time() >= patient_until:
+                    break
+                await trio.sleep(_POLL_SECONDS)
+        return Obstacle(f"{reason} (see `storectl heal status`)")
+
+    async def _describe_exposure(
+        self, nodes: Collection[NodeId], outlooks: Outlooks, ignored: range
+    ) -> str:
+        """Follows the way on which a drive learns of a missing shard: hints, reference checks, its repair queue."""
+        context, layout = self._context, self._context.layout()
+        absent = self._list_absences(nodes, outlooks).keys()
+        stopping = drives_on(layout, nodes) - absent
+        gone = stopping | absent
+        copiers = [
+            Copier(context.table, one, self._settings) for one in sets_with(layout, stopping)
+        ]
+        for copier in copiers:
+            lagging = await find_lagging_drive(copier, gone, ignored)
+            if lagging is not None:
+                host = next(ref.node for ref in layout.all_drives() if ref.drive == lagging)
+                return f"node {node_names(layout.nodes)[host]} is still catching up on writes that it missed"
+        # A check that moves from one node to another during the first round is found in the second.
+        for _ in range(2 if copiers and len(layout.sets) > 1 else 0):
+            again = await self.announce(nodes, StopIntent.ASK)
+            if again.keys() != outlooks.keys() or any(one.has_checks for one in again.values()):
+                return "drives are still finding out which shards they have missed"
+        for copier in copiers:
+            drives = context.drives_of(copier.set_id)
+            remaining = [drive for drive in drives if drive.drive_id not in gone]
+            leaving = [drive for drive in drives if drive.drive_id in stopping]
+            k = layout.code_of(copier.set_id).k
+            if await has_exposed_body(copier, remaining, leaving, k, ignored):
+                return f"objects in set {copier.set_id} would be unreadable, because shards on other nodes are not rebuilt yet"
+        return ""
+
+    def _list_absences(self, nodes: Collection[NodeId], outlooks: Outlooks) -> dict[DriveId, str]:
+        """The drives that some node cannot count on, and why. Those of `nodes` are listed only if all nodes agree."""
+        layout = self._context.layout()
+        names = node_names(layout.nodes)
+        leaving = {node for one in outlooks.values() for node in one.leaving}
+        downs = [set(one.down) for one in outlooks.values()]
+        absences = {}
+        for ref in layout.all_drives():
+            is_down = [ref.drive in down for down in downs]
+            if ref.node in nodes:
+                if all(is_down):
+                    absences[ref.drive] = f"drive {ref.drive.hex()[:8]} is out of service"
+            elif ref.node not in outlooks:
+                absences[ref.drive] = f"node {names[ref.node]} does not answer"
+            elif ref.node in leaving:
+                absences[ref.drive] = f"node {names[ref.node]} is in maintenance, or about to stop"
+            elif ref.drive in outlooks[ref.node].down:
+                absences[ref.drive] = f"drive {ref.drive.hex()[:8]} of node {names[ref.node]} is out of service"  # fmt: skip
+            elif any(is_down):
+                absences[ref.drive] = f"not all nodes reach node {names[ref.node]}"
+        return absences
+
+    async def _has_checks(self, nodes: Sequence[NodeId]) -> bool:
+        """Whether a reference check on this node may yet tell a remaining drive that it lacks a shard."""
+        context, layout = self._context, self._context.layout()
+        if len(layout.sets) == 1:
+            return False
+        leaving = {*nodes, *context.stop_notices.leaving(trio.current_time())}
+
+        def tells_of_a_missing_shard(check: ReferenceCheck) -> bool:
+            found = layout.find_set(check.set_id)
+            positions = found.positions if found is not None else ()
+            named = [p for number, p in enumerate(positions) if check.positions >> number & 1]
+            is_removal = check.seen or check.dead or len(named) == len(positions)
+            return not is_removal and any(
+                p.node not in leaving and self._drives.drive(p.ref).state in ANSWERING
+                for p in named
+            )
+
+        for drive in self._own().values():
+            checks = drive.reference_checks
+            if checks is not None and drive.state in ANSWERING:
+                try:
+                    if await checks.has_outgoing(tells_of_a_missing_shard) or (
+                        context.node_id not in leaving and await checks.has_undecided()
+                    ):
+                        return True
+                except DriveError:
+                    return True
+        return False

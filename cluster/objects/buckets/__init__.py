@@ -1,0 +1,1 @@
+"""Buckets: their records, their fences and their deletion."""

@@ -1,0 +1,286 @@
+"""Creates, finds, lists, changes and deletes buckets, each of which is a record in a register of its own."""
+
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
+import attrs
+import msgspec
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
+    BucketDeletedError,
+    ExistsError,
+    NotEmptyError,
+    NotFoundError,
+    OutcomeUnknownError,
+    PreconditionError,
+    StaleBucketError,
+    UnavailableError,
+)
+from cluster.base.ids import BucketId
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import ANSWERING
+from cluster.layout.document import Layout
+from cluster.metadata.table import Reading, Table
+from cluster.objects.buckets.deletion import Deletions
+from cluster.objects.buckets.fence import fence_set
+from cluster.objects.buckets.records import (
+    BucketRecord,
+    read_bucket,
+    read_era,
+    record_ref,
+    recorded_names,
+    write_bucket,
+)
+from cluster.objects.model import Bucket, Quota, Versioning
+from cluster.objects.shared_reads import SharedReads
+from cluster.register.eras import pack_bucket_epoch
+from cluster.register.messages import Fence
+from cluster.register.mutations import Absent, HeadIs
+from cluster.topology.set_usage import UseSets
+
+KNOWN_BUCKETS = 10_000
+MAX_FENCES = 8  # refused deletions, one after the other, that one operation gets past
+_MAX_TRIES = 8
+_T = TypeVar("_T")
+
+
+@attrs.define
+class _KnownBucket:
+    """A bucket as of a ballot, which was its record's newest when `writes` had been counted."""
+
+    stamp: Ballot
+    bucket: Bucket
+    writes: bytes | None
+
+
+class Buckets:
+    """The buckets as this node knows them."""
+
+    def __init__(
+        self,
+        table: Table,
+        runtime: Runtime,
+        layout: Callable[[], Layout],
+        use_sets: UseSets,
+        writes: Callable[[], bytes | None] = lambda: None,
+    ) -> None:
+        """`writes`: see WriteCounts.read_system."""
+        self._table, self._runtime, self._layout = table, runtime, layout
+        self._use_sets, self._writes = use_sets, writes
+        self._deletions = Deletions(table)
+        self._known: dict[str, _KnownBucket] = {}  # by name
+        self._reads: SharedReads[Reading] = SharedReads()
+        self._era = 0  # in force before any record is read from now on
+
+    async def retry_after_fence(
+        self, bucket: Bucket, operation: Callable[[Bucket], Awaitable[_T]]
+    ) -> _T:
+        """Runs an operation on the bucket. After a fence the bucket is looked up again, and the operation repeated.
+
+        A fence outlives a deletion that was refused. An operation that meets one has changed nothing. Raises what
+        `operation` and `renew` raise, but UnavailableError in place of StaleBucketError when the fences do not end.
+        """
+        for _ in range(MAX_FENCES):
+            try:
+                return await operation(bucket)
+            except StaleBucketError:
+                bucket = await self.renew(bucket)
+        raise UnavailableError(f"deletions of bucket {bucket.name} are refused without end")
+
+    async def create(
+        self,
+        name: str,
+        owner: str,
+        attributes: bytes,
+        versioning: Versioning = Versioning.UNVERSIONED,
+        quota: Quota | None = None,
+        creator: str = "",
+    ) -> Bucket:
+        """Creates a bucket, whose keys have their registers on today's sets that have room. Raises ExistsError."""
+        sets = tuple(s.set_id for s in self._layout().sets if s.is_used or self._is_up(s.set_id))
+        with_room = tuple(s for s in sets if self._table.members_of(s).takes_records)
+        if not all(one.is_used for one in self._layout().sets):
+            # Many programs create their bucket at each start: that must not take new sets into use.
+            with contextlib.suppress(NotFoundError):
+                await self._find(name)
+                raise ExistsError(f"bucket {name} exists")
+        generation = await self._use_sets(with_room or sets)
+        if not generation:
+            raise UnavailableError(f"the sets for bucket {name} were removed meanwhile")
+        record = BucketRecord(
+            BucketId(self._runtime.rng.randbytes(16)), 1, False, generation,
+            self._runtime.wall_ms(), owner, attributes, versioning, quota,
+            creator,
+        )  # fmt: skip
+        try:
+            await write_bucket(self._table, name, record, Absent())
+        except PreconditionError:
+            raise ExistsError(f"bucket {name} exists") from None
+        return _bucket(name, record, self._era)
+
+    def _is_up(self, set_id: int) -> bool:
+        """Whether most drives of a set answer. A new set whose nodes were stopped again stays unused, and removable."""
+        drives = self._table.members_of(set_id).drives
+        return 2 * sum(drive.state in ANSWERING for drive in drives) > len(drives)
+
+    async def get(self, name: str) -> Bucket:
+        """Finds a bucket, linearizable.
+
+        Each call asks for the record's ballot, unless no system register was written since the last one, and for its
+        content only after a change.
+
+        Raises NotFoundError("bucket"), BucketDeletedError.
+        """
+        known, writes = self._known.get(name), self._writes()
+        if known is not None:
+            if writes is not None and known.writes == writes:
+                return known.bucket
+            read = partial(self._table.read, record_ref(self._table, name))
+            live = (await self._reads.get(name, read)).state.live
+            if live is not None and live.stamp == known.stamp:
+                known.writes = writes
+                return known.bucket
+        for _ in range(_MAX_TRIES):
+            era, writes = self._era, self._writes()
+            record, stamp = await self._find(name)
+            if not record.deleting:
+                bucket = _bucket(name, record, era)
+                if len(self._known) >= KNOWN_BUCKETS:
+                    self._known.clear()
+                self._known[name] = _KnownBucket(stamp, bucket, writes)
+                return bucket
+            if await self._deletions.finish(name, record, stamp):
+                raise BucketDeletedError(name)
+        raise UnavailableError(f"bucket {name} is being deleted")
+
+    def find_known(self, name: str) -> Bucket | None:
+        """Finds a bucket as it was when it was last looked up here."""
+        known = self._known.get(name)
+        return None if known is None else known.bucket
+
+    async def renew(self, bucket: Bucket) -> Bucket:
+        """Looks up a bucket again whose epoch or era a drive has refused as too old. Raises NotFoundError("bucket")."""
+        self._era = max(self._era, await read_era(self._table))
+        self._known.pop(bucket.name, None)
+        found = await self.get(bucket.name)
+        if found.bucket_id != bucket.bucket_id:
+            raise NotFoundError("bucket", bucket.name)
+        return found
+
+    async def list(self) -> Sequence[Bucket]:
+        """Lists all buckets by name."""
+        buckets: list[Bucket] = []
+        for name, stamp in await recorded_names(self._table):
+            known = self._known.get(name)
+            if known is not None and known.stamp == stamp:
+                buckets.append(known.bucket)
+                continue
+            with contextlib.suppress(NotFoundError):
+                buckets.append(await self.get(name))
+        return buckets
+
+    async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
+        """Changes the versioning mode of a bucket. Raises NotFoundError("bucket"), UnavailableError (repeat it).
+
+        The record is written first, and the fence raised before the answer. So a request that is refused at the old
+        epoch finds the new mode, and a crash between the two steps leaves no fence that requests cannot get past. The
+        fence is raised even where the mode is the wanted one already: an earlier change may have left it out.
+        """
+        assert versioning is not Versioning.UNVERSIONED
+        for _ in range(_MAX_TRIES):
+            await self.renew(bucket)  # finishes a deletion that it meets
+            era = self._era
+            record, stamp = await self._find(bucket.name)
+            if record.bucket_id != bucket.bucket_id or record.deleting:
+                continue
+            if record.versioning is not versioning:
+                record = msgspec.structs.replace(
+                    record, versioning=versioning, epoch=record.epoch + 1
+                )
+                try:
+                    await write_bucket(self._table, bucket.name, record, HeadIs(stamp=stamp))
+                except PreconditionError:
+                    continue  # another request has changed the record
+            fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
+            for set_id in record.generation:
+                await fence_set(self._table.members_of(set_id), fence, self._table.timer)
+            return _bucket(bucket.name, record, era)
+        raise UnavailableError(f"bucket {bucket.name} is being changed")
+
+    async def change_attributes(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
+        """See Objects.change_bucket."""
+        return await self._change_record(
+            bucket,
+            lambda record: msgspec.structs.replace(record, attributes=change(record.attributes)),
+        )
+
+    async def set_quota(self, bucket: Bucket, quota: Quota | None) -> Bucket:
+        """Replaces the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
+        return await self._change_record(
+            bucket, lambda record: msgspec.structs.replace(record, quota=quota)
+        )
+
+    async def _change_record(
+        self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
+    ) -> Bucket:
+        """Changes a record. No fence: requests that look the bucket up from now on find the change."""
+        for _ in range(_MAX_TRIES):
+            await self.renew(bucket)  # finishes a deletion that it meets
+            era = self._era
+            record, stamp = await self._find(bucket.name)
+            if record.bucket_id != bucket.bucket_id or record.deleting:
+                continue
+            changed = change(record)
+            if changed != record:
+                try:
+                    await write_bucket(self._table, bucket.name, changed, HeadIs(stamp=stamp))
+                except PreconditionError:
+                    continue  # another request has changed the record
+            return _bucket(bucket.name, changed, era)
+        raise UnavailableError(f"bucket {bucket.name} is being changed")
+
+    async def delete(self, bucket: Bucket) -> None:
+        """Deletes an empty bucket.
+
+        Raises NotEmptyError, OutcomeUnknownError, NotFoundError("bucket") where another request has deleted it first,
+        BucketDeletedError where another request had begun to.
+        """
+        for _ in range(_MAX_TRIES):
+            record, stamp = await self._find(bucket.name)
+            if record.bucket_id != bucket.bucket_id:
+                raise NotFoundError("bucket", bucket.name)
+            if record.deleting:
+                if await self._deletions.finish(bucket.name, record, stamp):
+                    raise BucketDeletedError(bucket.name)
+                continue  # that deletion was refused
+            record = msgspec.structs.replace(record, deleting=True)
+            try:
+                stamp = await write_bucket(self._table, bucket.name, record, HeadIs(stamp=stamp))
+            except PreconditionError:
+                continue  # another request deletes or changes the bucket
+            is_gone = await self._deletions.finish(bucket.name, record, stamp)
+            if is_gone is None:
+                raise OutcomeUnknownError(f"how the deletion of {bucket.name} ended is not known")
+            if not is_gone:
+                raise NotEmptyError(f"bucket {bucket.name} is not empty")
+            return
+        raise UnavailableError(f"bucket {bucket.name} is being changed")
+
+    async def _find(self, name: str) -> tuple[BucketRecord, Ballot]:
+        try:
+            return await read_bucket(self._table, name)
+        except NotFoundError:
+            self._known.pop(name, None)
+            raise
+
+
+def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
+    """Makes a bucket of its record, which was read or written after `era` had begun."""
+    return Bucket(
+        name=name, bucket_id=record.bucket_id, epoch=pack_bucket_epoch(era, record.epoch), generation=record.generation,
+        created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
+        versioning=record.versioning, quota=record.quota, creator=record.creator,
+    )  # fmt: skip

@@ -1,0 +1,133 @@
+"""Finishes the deletion of a bucket: fences it, so that no write can follow, and removes its record if it is empty.
+
+Every request that meets an unfinished deletion finishes it, because the client that began it may be gone. Several nodes
+may do so at once: they carry out the same operation, which the record's register remembers, so each of them can tell
+how the deletion ended.
+"""
+
+import contextlib
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
+    ClusterError,
+    PreconditionError,
+    QuorumError,
+    StaleBucketError,
+    UnavailableError,
+)
+from cluster.base.ids import OpId, RowKey
+from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.table import Table
+from cluster.objects.buckets.fence import fence_set
+from cluster.objects.buckets.records import BucketRecord, record_ref, write_bucket
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import object_row, successor
+from cluster.register.messages import Fence
+from cluster.register.mutations import DeleteVersion, HeadIs
+from cluster.register.records import decode_outline
+
+
+@attrs.define
+class _Running:
+    """A deletion that a task of this node is finishing."""
+
+    ended: trio.Event = attrs.field(factory=trio.Event)
+    has_result: bool = False  # False after the end: the task was cancelled
+    is_gone: bool | None = None
+    error: ClusterError | None = None
+
+
+class Deletions:
+    """Finishes deletions: one task at a time for each, whose result all waiting requests get."""
+
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self._running: dict[Ballot, _Running] = {}
+
+    async def finish(self, name: str, record: BucketRecord, stamp: Ballot) -> bool | None:
+        """Finishes the deletion whose record was written at `stamp`.
+
+        True: it has removed the bucket; False: that was not empty.
+
+        None: it ended so long ago that the register has forgotten how. Raises ClusterError.
+        """
+        while (running := self._running.get(stamp)) is not None:
+            await running.ended.wait()
+            if running.error is not None:
+                raise UnavailableError(f"bucket {name} is being deleted") from running.error
+            if running.has_result:
+                return running.is_gone
+        running = self._running[stamp] = _Running()
+        try:
+            running.is_gone = await self._remove_if_empty(name, record, stamp)
+            running.has_result = True
+        except ClusterError as error:
+            running.error = error
+            raise
+        finally:
+            del self._running[stamp]
+            running.ended.set()
+        return running.is_gone
+
+    async def _remove_if_empty(self, name: str, record: BucketRecord, stamp: Ballot) -> bool | None:
+        try:
+            if await self._is_empty(record):
+                await self._remove(name, record, stamp)
+                return True
+            again = msgspec.structs.replace(record, deleting=False, epoch=record.epoch + 1)
+            await write_bucket(self._table, name, again, HeadIs(stamp=stamp))
+        except (PreconditionError, StaleBucketError):  # another node has finished it
+            return await self._read_result(name, stamp)
+        return False
+
+    async def _is_empty(self, record: BucketRecord) -> bool:
+        table = self._table
+        fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1)
+        fenced = {
+            set_id: await fence_set(table.members_of(set_id), fence, table.timer)
+            for set_id in record.generation
+        }
+        # Any read quorum of fenced drives meets every accept quorum that a write at the old epoch can have had.
+        return await _is_empty(table.with_members(fenced), record)
+
+    async def _remove(self, name: str, record: BucketRecord, stamp: Ballot) -> None:
+        table, ref = self._table, record_ref(self._table, name)
+        await table.commit(
+            ref, DeleteVersion(), expect=(HeadIs(stamp=stamp),), op_id=_removal_of(stamp)
+        )
+        dead = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1, dead=True)
+        for set_id in record.generation:
+            with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
+                await fence_set(table.members_of(set_id), dead, table.timer)
+
+    async def _read_result(self, name: str, stamp: Ballot) -> bool | None:
+        """Reads from the register's last operations how a deletion ended.
+
+        They go back far enough if its begin is among them.
+        """
+        ring = (await self._table.read(record_ref(self._table, name))).state.ring
+        if any(applied.op_id == _removal_of(stamp) for applied in ring):
+            return True
+        return False if any(applied.ballot == stamp for applied in ring) else None
+
+
+def _removal_of(stamp: Ballot) -> OpId:
+    """Names the operation that removes a record written at this ballot: the same on every node."""
+    return OpId(stamp.pack())
+
+
+async def _is_empty(table: Table, record: BucketRecord) -> bool:
+    low = object_row(record.bucket_id, b"")
+    high = successor(low)
+    assert high is not None
+    cursor: RowKey | None = low
+    while cursor is not None:
+        span = Span(start=cursor, stop=RowKey(high), bucket_epoch=ANY_EPOCH)
+        found, cursor = await Scanner(table).scan(record.generation, span, 100, only_live=False)
+        if any(decode_outline(item.encoded) for item in found):
+            return False
+    return True

@@ -1,0 +1,121 @@
+"""Reads and writes the records of buckets: one register of the system set for each name."""
+
+from contextlib import suppress
+
+import msgspec
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import NotFoundError, PreconditionError
+from cluster.base.ids import BucketId, RowKey
+from cluster.layout.document import SYSTEM
+from cluster.metadata.scan import Scanner, Span
+from cluster.metadata.table import RegisterRef, Table
+from cluster.objects.model import Quota, Versioning
+from cluster.register.keys import successor, system_row
+from cluster.register.mutations import Absent, HeadIs
+
+_PREFIX = b"bucket/"
+_ERA = b"bucket-era"  # a number in digits; see register.eras
+
+
+class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The content of a bucket's register."""
+
+    bucket_id: BucketId
+    epoch: int
+    deleting: bool
+    generation: tuple[int, ...]
+    created_ms: int
+    owner: str
+    attributes: bytes
+    versioning: Versioning = Versioning.UNVERSIONED
+    quota: Quota | None = None
+    creator: str = ""
+
+
+def record_ref(table: Table, name: str) -> RegisterRef:
+    """Names the register of a bucket."""
+    return table.system_ref(_PREFIX + name.encode())
+
+
+_decoder = msgspec.msgpack.Decoder(BucketRecord)
+
+
+def decode_bucket(data: bytes) -> BucketRecord:
+    """Decodes the document in a bucket's register. Raises msgspec.DecodeError."""
+    return _decoder.decode(data)
+
+
+def bucket_name(row: RowKey) -> str:
+    """The name of the bucket whose register this is; empty: it is another register."""
+    prefix = system_row(_PREFIX)
+    return row[len(prefix) :].decode() if row.startswith(prefix) else ""
+
+
+async def read_bucket(table: Table, name: str) -> tuple[BucketRecord, Ballot]:
+    """Reads a bucket's record, and the ballot at which it was written. Raises NotFoundError("bucket")."""
+    found = await table.read_document(_PREFIX + name.encode())
+    if found is None:
+        raise NotFoundError("bucket", name)
+    return decode_bucket(found[0]), found[1].stamp
+
+
+async def write_bucket(
+    table: Table, name: str, record: BucketRecord, expect: Absent | HeadIs
+) -> Ballot:
+    """Writes a bucket's record, and returns the ballot of the write. Raises PreconditionError."""
+    done = await table.write_document(
+        _PREFIX + name.encode(), msgspec.msgpack.encode(record), expect=(expect,)
+    )
+    assert done.stamp is not None
+    return done.stamp
+
+
+async def recorded_buckets(table: Table) -> set[BucketId]:
+    """Lists the ids of all buckets that have a record, also of those under deletion. Raises QuorumError.
+
+    A bucket that was fenced before this call and is not in the answer is gone: a bucket's record is written before its
+    first fence, and its id is never used again.
+    """
+    ids: set[BucketId] = set()
+    for name, _ in await recorded_names(table):
+        found = await table.read_document(_PREFIX + name.encode())
+        if found is not None:
+            ids.add(decode_bucket(found[0]).bucket_id)
+    return ids
+
+
+async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
+    """Lists the names of all records with their stamps; None: the scan did not show the stamp."""
+    low = system_row(_PREFIX)
+    high = successor(low)
+    assert high is not None
+    names: list[tuple[str, Ballot | None]] = []
+    cursor: RowKey | None = low
+    while cursor is not None:
+        span = Span(start=cursor, stop=RowKey(high), bucket_epoch=0)
+        found, cursor = await Scanner(table).scan([SYSTEM], span, 1000)
+        for item in found:
+            state = item.state
+            live = state.live if state is not None else None
+            names.append((item.row[len(low) :].decode(), live.stamp if live is not None else None))
+    return names
+
+
+async def read_era(table: Table) -> int:
+    """Reads the era in force, or a later one."""
+    found = await table.read_document(_ERA)
+    return int(found[0]) if found is not None else 0
+
+
+async def begin_era(table: Table) -> int:
+    """Begins a new era, or finds one that another node has begun meanwhile.
+
+    Requests of this era look their buckets up after this call.
+    """
+    found = await table.read_document(_ERA)
+    era = 1 + (int(found[0]) if found is not None else 0)
+    expect = HeadIs(stamp=found[1].stamp if found is not None else None)
+    with suppress(PreconditionError):
+        await table.write_document(_ERA, b"%d" % era, expect=(expect,))
+    return era

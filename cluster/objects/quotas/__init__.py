@@ -1,0 +1,1 @@
+"""Quotas: counts what buckets, accounts and users store, and enforces their limits."""

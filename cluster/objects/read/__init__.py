@@ -1,0 +1,1 @@
+"""The read path: finds a version, reads its shards, and verifies every byte."""

@@ -1,0 +1,353 @@
+"""Reads one chunk of a body from any k of its n shards, and checks each block's CRC and each stripe's digest.
+
+The nearest drives are read first, slow ones last. A read that is late is joined by a second one if the budget allows
+it; a read that stalls is joined in any case.
+"""
+
+import math
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
+from itertools import combinations, islice
+from operator import itemgetter
+
+import msgspec
+import trio
+import xxhash
+from msgspec.structs import replace
+
+from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.ids import RowKey
+from cluster.drives.drive import DriveError, ShardMissingError
+from cluster.drives.nearness import order_by_distance
+from cluster.erasure.codec import codec_for
+from cluster.erasure.geometry import Geometry
+from cluster.erasure.shard_format import DIGEST_BYTES, ShardHeader, digest_root
+from cluster.objects.context import StoreContext
+from cluster.objects.read.buffer_slices import ShardRooms
+from cluster.objects.settings import SMALL_WORK
+from cluster.register.records import Part
+
+MOST_COMBINATIONS = 500
+Plain = list[list[memoryview]]  # per stripe, its plaintext in pieces
+
+
+class Piece(msgspec.Struct, frozen=True):
+    """At most one chunk of one part, and the bytes of the part that are wanted (low..high-1)."""
+
+    part: Part
+    shape: Geometry
+    run: range  # stripes
+    low: int
+    high: int
+
+    @property
+    def held_bytes(self) -> int:
+        """Bytes of memory that its stripes take. All but small ones count as whole, so that buffers have few sizes."""
+        size = self.stop - self.run.start * self.shape.stripe_bytes
+        return size if size <= SMALL_WORK else len(self.run) * self.shape.stripe_bytes
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the piece is the whole part: then the record has the root over all its digests."""
+        return self.run == range(self.shape.stripes)
+
+    @property
+    def stop(self) -> int:
+        """The byte of the part behind its last stripe."""
+        return self.shape.stripe_range(self.run[-1])[1]
+
+    def split(self, stripes: int) -> "tuple[Piece, Piece | None]":
+        """Splits off the first stripes; None: there are no others."""
+        if len(self.run) <= stripes:
+            return self, None
+        return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
+
+    def last(self, size: int) -> "Piece":
+        """Cuts out the stripes that hold the last `size` wanted bytes."""
+        low = min(self.high, self.stop) - size
+        return replace(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))
+
+    def shard(self, owner: RowKey, position: int) -> ShardHeader:
+        """Names the shard of a position."""
+        part = self.part
+        return ShardHeader(
+            data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
+            block=part.block, codec=part.codec,
+        )  # fmt: skip
+
+    def is_right(self, found: bytes, digests: bytes | None) -> bool:
+        """Decides whether the digests of its stripes are the right ones. `digests`: those of the part, if known."""
+        if digests is None:
+            return digest_root(found) == self.part.digest_root
+        return found == digests[DIGEST_BYTES * self.run.start : DIGEST_BYTES * self.run.stop]
+
+
+class ChunkRead:
+    """Reads k shards, data first; parity joins when a shard is missing, damaged or slow."""
+
+    def __init__(
+        self, context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int] = ()
+    ) -> None:
+        """`lost`: positions that probably have no shard. They are asked last."""
+        part = piece.part
+        self._context, self._piece = context, piece
+        self._drives = context.drives_of(part.set_id)
+        self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
+        self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+        self._got: dict[int, Sequence[memoryview]] = {}
+        self._times, self._rooms = context.read_times, ShardRooms()
+        self._left = self._by_nearness(lost)  # positions whose blocks were not asked for yet
+        self._left_digests = list(self._left)
+        self._open: set[int] = set()  # positions whose blocks are being read
+        self._open_digests: set[int] = set()
+        self._digests: bytes | None = None
+        self._missing: list[int] = []
+        self._failures: dict[int, str] = {}  # why a position could not be read
+        self._changed = trio.Event()
+        self._scopes: list[trio.CancelScope] = []
+
+    def _by_nearness(self, lost: Collection[int]) -> list[int]:
+        staged, drives, times = self._piece.part.staged, self._drives, self._times
+        nearest = order_by_distance(drives, range(len(drives)))
+        if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
+            return list(nearest)
+        now = trio.current_time()
+        ranked = [
+            (p in lost or not staged >> p & 1, times.is_slow(drives[p].drive_id, now), p)
+            for p in nearest
+        ]
+        ranked.sort(key=itemgetter(0, 1))
+        return [p for _, _, p in ranked]
+
+    async def read_in_turn(self) -> None:
+        """Reads the first k shards one after the other, before `run`: that takes longer, and needs no task for each."""
+        with trio.move_on_after(self._context.settings.stall_seconds):
+            for _ in range(self._piece.part.k):
+                self._left.append(self._left.pop(0))  # if it stalls, `run` asks it last
+                await self._read(self._left[-1])
+                self._left.pop()
+
+    async def read_digests(self) -> bytes:
+        """Reads only the digests of all stripes of the part, of which the piece is not all. Raises UnavailableError."""
+        await self._gather(0)
+        assert self._digests is not None
+        return self._digests
+
+    async def run(
+        self, digests: bytes | None, rooms: ShardRooms | None = None
+    ) -> tuple[Plain, bytes]:
+        """Reads and verifies the plaintext; also returns the digests of all stripes of the part.
+
+        `rooms`: memory for k shards, in which the plaintext may lie then. Raises UnavailableError, CorruptError.
+        """
+        self._digests, self._rooms = digests, rooms or self._rooms
+        k = self._piece.part.k
+        await self._gather(k)
+        work = partial(self._assemble, sorted(self._got)[:k])
+        small = sum(self._lengths) * k <= SMALL_WORK
+        plain = work() if small else await self._context.runtime.offload(work)
+        if plain is None:
+            plain = await self._search()
+        for position in self._missing:
+            self._drives[position].report_bad_shard(self._headers[position], "missing")
+        assert self._digests is not None
+        return plain, self._digests
+
+    async def _search(self) -> Plain:
+        """Finds k shards that match the digests, after some shard had wrong bytes with right CRCs."""
+        await self._gather(len(self._headers))
+        for chosen in islice(
+            combinations(sorted(self._got), self._piece.part.k), MOST_COMBINATIONS
+        ):
+            choice = list(chosen)
+            plain = await self._context.runtime.offload(partial(self._assemble, choice))
+            if plain is not None:
+                wrong = await self._context.runtime.offload(partial(self._find_wrong, choice))
+                for position in wrong:
+                    self._drives[position].report_bad_shard(self._headers[position], "wrong bytes")
+                return plain
+        raise CorruptError("the object's shards do not give its bytes")
+
+    async def _gather(self, wanted: int) -> None:
+        """Reads the blocks of `wanted` positions, or of fewer, but at least k; and the digests.
+
+        Raises UnavailableError.
+        """
+        settings, needed = self._context.settings, min(wanted, self._piece.part.k)
+        now = trio.current_time()
+        give_up, hedge_at = now + settings.stage_seconds, now + self._times.delay
+        try:
+            self._start(wanted)
+            while len(self._got) < wanted or self._lacks_digests:
+                if not self._open and not (self._lacks_digests and self._open_digests):
+                    break
+                self._changed = trio.Event()
+                stalled_at = trio.current_time() + settings.stall_seconds
+                with trio.CancelScope(deadline=min(hedge_at, stalled_at)) as late:
+                    await self._changed.wait()
+                if late.cancelled_caught and hedge_at < stalled_at:
+                    hedge_at = math.inf
+                    self._hedge()
+                elif late.cancelled_caught and not self._start_more():
+                    enough = len(self._got) >= needed and not self._lacks_digests
+                    if enough or trio.current_time() > give_up:
+                        break
+                self._start(wanted)
+        finally:
+            for scope in self._scopes:
+                scope.cancel()
+            self._scopes.clear()
+            self._left += sorted(self._open)  # another call may read them after all
+            self._open.clear()
+            self._open_digests.clear()
+        if len(self._got) < needed or self._lacks_digests:
+            raise UnavailableError(self._describe_failure(needed))
+
+    def _describe_failure(self, needed: int) -> str:
+        causes = "; ".join(f"position {p}: {why}" for p, why in sorted(self._failures.items()))
+        what = f"{len(self._got)} of {needed} needed shards"
+        if len(self._got) >= needed:
+            what = "no copy of its checksums"
+        where = f"in set {self._piece.part.set_id} [{causes or 'the drives are too slow'}]"
+        return f"the object is unreadable: {what} can be read {where}"
+
+    @property
+    def _lacks_digests(self) -> bool:
+        return self._digests is None and not self._piece.is_whole
+
+    def _start(self, wanted: int) -> None:
+        while self._left and len(self._got) + len(self._open) < wanted:
+            self._start_blocks()
+        if self._lacks_digests and not self._open_digests and self._left_digests:
+            self._start_digests()
+
+    def _start_more(self) -> bool:
+        """Starts one more read of each kind that has stalled; False: no position is left to read from."""
+        started = False
+        if self._open and self._left:
+            self._start_blocks()
+            started = True
+        if self._lacks_digests and self._left_digests:
+            self._start_digests()
+            started = True
+        return started
+
+    def _hedge(self) -> None:
+        """Joins a late read by a second one, from another node if possible."""
+        if self._open and self._left:
+            if self._times.try_double():
+                self._start_blocks(self._elsewhere(self._left, self._open))
+        elif self._lacks_digests and self._left_digests and self._times.try_double():
+            self._start_digests(self._elsewhere(self._left_digests, self._open_digests))
+
+    def _elsewhere(self, choices: list[int], asked: set[int]) -> int:
+        places = self._context.layout().erasure_set(self._piece.part.set_id).positions
+        nodes = {places[position].node for position in asked}
+        return next((i for i, p in enumerate(choices) if places[p].node not in nodes), 0)
+
+    def _start_blocks(self, choice: int = 0) -> None:
+        position = self._left.pop(choice)
+        self._open.add(position)
+        self._times.note_start()
+        self._spawn(partial(self._read, position))
+
+    def _start_digests(self, choice: int = 0) -> None:
+        position = self._left_digests.pop(choice)
+        self._open_digests.add(position)
+        self._spawn(partial(self._read_digests, position))
+
+    def _spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+        # Runs in the server's nursery: a read that hangs in a worker thread cannot be cancelled, and no request may
+        # wait for it.
+        scope = trio.CancelScope()
+        self._scopes.append(scope)
+
+        async def run() -> None:
+            with scope:
+                await work()
+
+        self._context.nursery.start_soon(run)
+
+    async def _read(self, position: int) -> None:
+        drive, begun = self._drives[position], trio.current_time()
+        try:
+            self._got[position] = await self._rooms.read(
+                drive, self._headers[position], self._piece.run.start, self._lengths
+            )
+            now = trio.current_time()
+            self._times.note(drive.drive_id, now - begun, now)
+        except trio.Cancelled:
+            now = trio.current_time()
+            self._times.note_given_up(drive.drive_id, now - begun, now)
+            raise
+        except ShardMissingError:
+            self._missing.append(position)
+            self._failures[position] = "the shard is missing"
+        except DriveError as error:  # the drive itself has recorded the damage
+            self._failures[position] = str(error)
+        self._open.discard(position)
+        self._changed.set()
+
+    async def _read_digests(self, position: int) -> None:
+        header, part = self._headers[position], self._piece.part
+        try:
+            found = await self._drives[position].read_digests(header, self._piece.shape.stripes)
+        except DriveError as error:
+            found, self._failures[position] = None, str(error)
+        if found is not None and digest_root(found) == part.digest_root:
+            self._digests = found
+        elif found is not None:
+            self._drives[position].report_bad_shard(header, "digests differ")
+        self._open_digests.discard(position)
+        self._changed.set()
+
+    def _assemble(self, chosen: list[int]) -> Plain | None:
+        stripes, digests = assemble(self._piece, {p: self._got[p] for p in chosen})
+        if not self._piece.is_right(digests, self._digests):
+            return None
+        if self._piece.is_whole:
+            self._digests = digests
+        return stripes
+
+    def _find_wrong(self, chosen: list[int]) -> list[int]:
+        part = self._piece.part
+        codec = codec_for(part.k, part.m, part.codec)
+        others = [position for position in self._got if position not in chosen]
+        wrong: set[int] = set()
+        for index, length in enumerate(self._lengths):
+            blocks = {p: self._got[p][index] for p in chosen}
+            rebuilt = codec.rebuild(blocks, length, others)
+            wrong |= {
+                p for p, data in zip(others, rebuilt, strict=True) if data != self._got[p][index]
+            }
+        return sorted(wrong)
+
+
+def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[Plain, bytes]:
+    """Makes the plaintext from the blocks of k positions, and its digests, which the caller has to check."""
+    part = piece.part
+    codec = codec_for(part.k, part.m, part.codec)
+    stripes: Plain = []
+    found: list[bytes] = []
+    for stripe, blocks in zip(piece.run, zip(*shards.values(), strict=True), strict=True):
+        start, stop = piece.shape.stripe_range(stripe)
+        data = codec.decode(dict(zip(shards, blocks, strict=True)), len(blocks[0]))
+        stripes.append(_cut(data, stop - start))
+        found.append(_digest(stripes[-1]))
+    return stripes, b"".join(found)
+
+
+def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:
+    """The first `size` bytes: the last stripe's blocks are padded to equal length."""
+    pieces: list[memoryview] = []
+    for block in blocks:
+        pieces.append(block[:size])
+        size -= len(pieces[-1])
+    return pieces
+
+
+def _digest(pieces: Sequence[memoryview]) -> bytes:
+    digest = xxhash.xxh3_128()
+    for piece in pieces:
+        digest.update(piece)
+    return digest.digest()

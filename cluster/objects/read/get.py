@@ -1,0 +1,399 @@
+"""Finds a version and reads it: every block's CRC and every stripe's digest is checked before a byte is handed out."""
+
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import (
+    ClusterError,
+    DeleteMarkerError,
+    NotFoundError,
+    StaleBucketError,
+    SupersededError,
+    UnavailableError,
+)
+from cluster.erasure.geometry import Geometry
+from cluster.metadata.table import RegisterRef
+from cluster.objects.buffers import BufferPool, ClientPace
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Reader
+from cluster.objects.read.buffer_slices import ShardRooms
+from cluster.objects.read.cached_chunk import read_cached_chunk
+from cluster.objects.read.chunk_read import ChunkRead, Piece
+from cluster.objects.settings import SMALL_WORK
+from cluster.objects.spilled import find_register, locate_version
+from cluster.register.keys import owner_row
+from cluster.register.mutations import find_version
+from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
+
+_MAX_READS = 4
+_Content = tuple[int, bytes, int, int, int]
+
+
+async def find_object(
+    context: StoreContext, bucket: Bucket, key: bytes, version_id: bytes | None
+) -> "StoredObject":
+    """Finds a version of a key. Raises as Objects.get."""
+    ref = context.key_ref(bucket, key)
+    for _ in range(_MAX_READS):
+        reading = await context.read_key(ref)
+        place, state = await find_register(context.table, ref, reading.state, version_id)
+        found = StoredObject(context, place, choose_version(state, version_id), reading.bodies)
+        try:
+            await found.fetch_inline()
+        except SupersededError:
+            continue
+        return found
+    raise UnavailableError("the object changes faster than it can be read")
+
+
+def choose_version(state: KeyState, version_id: bytes | None) -> Version:
+    """Chooses the current version (None), or the one of that id.
+
+    Raises NotFoundError("key"), NotFoundError("version"), DeleteMarkerError.
+    """
+    found = state.head if version_id is None else find_version(state, version_id or None)
+    if found is None:
+        raise NotFoundError("key" if version_id is None else "version")
+    if found.delete_marker:
+        asked = version_id is not None
+        raise DeleteMarkerError(found.version_id, found.mtime_ms, asked=asked)
+    return found
+
+
+class StoredObject:
+    """One version of a key. Implements model.Object."""
+
+    def __init__(
+        self,
+        context: StoreContext,
+        ref: RegisterRef,
+        version: Version,
+        bodies: Mapping[BodyId, bytes],
+    ) -> None:
+        """`ref`: the register that has the version. `bodies`: body rows that were read with it."""
+        self._context, self._ref, self.version = context, ref, version
+        self._bodies = bodies
+        self._parts = version.parts if version.body is None else None
+
+    async def fetch_inline(self) -> None:
+        """Fetches the bytes of an inline object now, because a later write removes them at once.
+
+        Raises SupersededError.
+        """
+        body = self.version.body
+        if body is not None and not body.count and body.id not in self._bodies:
+            self._bodies = {body.id: await self._body()}
+
+    async def parts(self) -> tuple[Part, ...]:
+        """See Object."""
+        if self._parts is None:
+            body = self.version.body
+            assert body is not None
+            self._parts = decode_parts(await self._body()) if body.count else ()
+        return self._parts
+
+    async def open(self, start: int, stop: int) -> Reader:
+        """See Object."""
+        version = self.version
+        assert 0 <= start <= stop <= version.size
+        if start == stop:
+            return ReadyBytes(b"")
+        if version.body is not None and not version.body.count:
+            return ReadyBytes(memoryview(await self._body())[start:stop])
+        pieces: list[Piece] = []
+        offset = 0
+        for part in await self.parts():
+            low, high = max(start - offset, 0), min(stop - offset, part.size)
+            if low < high:
+                shape = Geometry(
+                    size=part.size, k=part.k, block=part.block, chunk=self._context.layout().chunk
+                )
+                pieces += [
+                    Piece(part, shape, run, low, high) for run in shape.chunks_for(low, high)
+                ]
+            offset += part.size
+        reader = PartsReader(self._context, self._ref, version.version_id, pieces)
+        try:
+            await reader.load_first()
+        except UnavailableError:
+            await self._require_current()
+            raise
+        return reader
+
+    async def _require_current(self) -> Version:
+        """Finds the version again. Raises SupersededError if it is gone, which explains why a read has failed."""
+        try:
+            table, version_id = self._context.table, self.version.version_id
+            self._ref, state = await locate_version(table, self._ref, version_id)
+        except StaleBucketError:
+            # The bucket may still exist: another get of the version finds that out.
+            raise SupersededError("the bucket was fenced while the version was read") from None
+        for version in state.versions:
+            if version.stamp == self.version.stamp:
+                return version
+        raise SupersededError("the version was replaced or deleted while it was read")
+
+    async def _body(self) -> bytes:
+        body, tried = self.version.body, None
+        while body is not None and (self._ref, body) != tried:
+            data = self._bodies.get(body.id)
+            if data is None:
+                data = await self._context.table.read_body(self._ref, body)
+            if data is not None:
+                return data
+            # A version may move to another register, and gets another part list when its parts move.
+            tried, body = (self._ref, body), (await self._require_current()).body
+        raise UnavailableError("no drive that answers has the record's body")
+
+
+class ReadyBytes:
+    """Implements model.Reader for a small object, whose bytes came with its record."""
+
+    def __init__(self, data: bytes | memoryview) -> None:
+        self._left = [memoryview(data)] if data else []
+
+    async def next(self) -> Sequence[memoryview] | None:
+        """See Reader."""
+        given, self._left = self._left, []
+        return given or None
+
+    def give_back(self, unsent: list[memoryview]) -> None:
+        """See Reader."""
+        self._left = unsent
+
+    async def aclose(self) -> None:
+        """See Reader."""
+        self._left = []
+
+
+class PartsReader:
+    """Reads the pieces of a version in order. While one run is sent the next is read, if the budget has room for both.
+
+    Bytes that a client cannot take at once are kept until another request needs the memory, and then read again. A slow
+    client gets one stripe at a time.
+    """
+
+    def __init__(
+        self, context: StoreContext, ref: RegisterRef, version_id: bytes | None, pieces: list[Piece]
+    ) -> None:
+        self._version_id = version_id
+        self._context, self._ref, self._owner = context, ref, owner_row(ref.row)
+        self._copies: dict[_Content, Part] = {}  # of parts that have moved to another set
+        self._pieces = pieces[::-1]
+        self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
+        self._next: _Run | None = None  # being read
+        self._given: list[memoryview] = []  # the buffers that the caller has
+        self._unsent: list[memoryview] = []
+        self._pace = ClientPace(pieces[0].shape.stripes_per_chunk, context.settings.client_seconds)
+        self._offered_from = 0.0  # time from which other requests may take the memory
+        self._waits_since = math.inf
+        self._waited = 0.0  # seconds for the client, since it got the run
+        self._digests: tuple[bytes, bytes | None] = (
+            b"",
+            None,
+        )  # a part's data id, and its stripe digests
+
+    async def load_first(self) -> None:
+        """Reads and verifies the first chunk, or only the first stripe while other requests wait for memory."""
+        if self._context.buffers.is_short:
+            self._pace.start_small()
+        try:
+            self._next = await self._begin()
+            await self._next.load()
+            await self._finish(self._next)
+            self._offer()
+        except BaseException:
+            await self.aclose()
+            raise
+
+    async def next(self) -> Sequence[memoryview] | None:
+        """See Reader. If it is cancelled, the next call goes on where it stood."""
+        self._context.buffers.withdraw(self)
+        self._waited += max(0.0, trio.current_time() - self._waits_since)
+        self._waits_since = math.inf
+        if not self._unsent:
+            self._release()
+            self._update_pace()
+            if self._next is None:
+                if not self._pieces:
+                    return None
+                self._next = await self._begin()
+                self._context.nursery.start_soon(self._next.load)
+            await self._finish(self._next)
+        self._given, self._unsent = self._unsent, []
+        self._read_ahead()
+        return self._given
+
+    def give_back(self, unsent: list[memoryview]) -> None:
+        """See Reader."""
+        self._unsent = unsent
+        self._waits_since = trio.current_time()
+        if not unsent:
+            self._release()
+        if self._held is not None or self._next is not None:
+            self._offer()
+
+    async def aclose(self) -> None:
+        """See Reader."""
+        self._context.buffers.withdraw(self)
+        self._unsent = []
+        self._release()
+        self._drop_next()
+        self._pieces = []
+
+    def _release(self) -> None:
+        self._given.clear()  # the caller must not hold these buffers while it waits for the next ones
+        held, self._held = self._held, None
+        if held is not None:
+            held.free(self._context.buffers)
+
+    def _offer(self) -> None:
+        self._context.buffers.offer(self, self._free_memory, since=self._offered_from)
+
+    def _free_memory(self) -> None:
+        """Frees the memory for another request. Its bytes are read again when the client is ready."""
+        self._drop_next()
+        left = sum(map(len, self._unsent))
+        if left:
+            assert self._held is not None
+            self._pieces.append(self._held.piece.last(left))
+            self._unsent = []
+            self._release()
+
+    def _drop_next(self) -> None:
+        run, self._next = self._next, None
+        if run is not None:
+            run.scope.cancel()
+            self._pieces.append(run.piece)
+            run.free(self._context.buffers)
+
+    def _update_pace(self) -> None:
+        if self._waited:
+            self._pace.update(self._pace.stripes, self._waited)
+            self._waited = 0.0
+
+    async def _begin(self) -> "_Run":
+        """Reserves memory for the next run, which is as long as the client's pace allows."""
+        piece, rest = self._pieces[-1].split(self._pace.stripes)
+        await self._context.buffers.reserve(piece.held_bytes)
+        self._pieces.pop()
+        if rest is not None:
+            self._pieces.append(rest)
+        return _Run(piece, self._load)
+
+    async def _finish(self, run: "_Run") -> None:
+        self._unsent = await run.result()
+        self._held, self._next = run, None
+        # One stripe is soon read again. More are read only for clients that have taken them in time: they get that time
+        # again.
+        self._offered_from = trio.current_time() + self._pace.seconds * (len(run.piece.run) > 1)
+
+    def _read_ahead(self) -> None:
+        if self._next is None and self._pieces and self._pace.is_full:
+            piece = self._pieces[-1]
+            if self._context.buffers.try_reserve(piece.held_bytes):
+                self._pieces.pop()
+                self._next = _Run(piece, self._load)
+                self._context.nursery.start_soon(self._next.load)
+        if self._next is not None:
+            self._offer()
+
+    async def _load(self, piece: Piece) -> "_Loaded":
+        content = _content_of(piece.part)
+        part = self._copies.get(content, piece.part)
+        try:
+            return await self._read(replace(piece, part=part))
+        except UnavailableError:
+            if not await self._find_copies(part):
+                raise
+            return await self._read(replace(piece, part=self._copies[content]))
+
+    async def _find_copies(self, part: Part) -> bool:
+        """Finds the same bytes under another data id: parts may have moved to another set during a long download."""
+        ref, state = await locate_version(self._context.table, self._ref, self._version_id)
+        for version in state.versions:
+            with suppress(ClusterError):  # another version may have the copy
+                parts = await StoredObject(self._context, ref, version, {}).parts()
+                copies = {_content_of(found): found for found in parts}
+                if copies.get(_content_of(part), part).data_id != part.data_id:
+                    self._copies = copies
+                    return True
+        return False
+
+    async def _read(self, piece: Piece) -> "_Loaded":
+        data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
+        known = self._digests[1] if self._digests[0] == data_id else None
+        cached = await read_cached_chunk(self._context, self._owner, piece, known)
+        if cached is not None:
+            self._digests = (data_id, cached.digests)
+            stop = min(piece.high, piece.stop) - base
+            return _Loaded([cached.buffer[max(piece.low - base, 0) : stop]], cached.buffer)
+        rooms = ShardRooms()
+        if piece.held_bytes > SMALL_WORK:
+            rooms = ShardRooms(self._context.buffers.take_buffer(piece.held_bytes), piece.part.k)
+        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, rooms)
+        self._digests = (data_id, digests)
+        buffers: list[memoryview] = []
+        at = base
+        for blocks in stripes:
+            for block in blocks:
+                low, high = max(piece.low - at, 0), min(piece.high - at, len(block))
+                if low < high:
+                    buffers.append(block[low:high])
+                at += len(block)
+        return _Loaded(buffers, rooms.reusable)
+
+
+class _Loaded(msgspec.Struct, frozen=True):
+    """The wanted bytes of a piece, and the pool's buffer in which they lie, if they lie in one."""
+
+    buffers: list[memoryview]
+    pooled: memoryview | None = None
+
+
+class _Run:
+    """Some stripes that are being read, or were, into memory that was reserved before."""
+
+    def __init__(self, piece: Piece, load: Callable[[Piece], Awaitable[_Loaded]]) -> None:
+        self.piece = piece
+        self.scope = trio.CancelScope()
+        self._load = load
+        self._done = trio.Event()
+        self._loaded = _Loaded([])
+        self._error: Exception | None = None
+
+    async def load(self) -> None:
+        """Reads the stripes. Errors go to the caller of `result`, because this may run in the server's nursery."""
+        with self.scope:
+            try:
+                self._loaded = await self._load(self.piece)
+            except Exception as error:  # noqa: BLE001 - the caller of `result` must get every error
+                self._error = error
+            self._done.set()
+
+    async def result(self) -> list[memoryview]:
+        """Waits for the buffers, which the caller may read until `free`. Raises what `load` met."""
+        if not self._done.is_set():
+            await self._done.wait()
+        if self._error is not None:
+            raise self._error
+        loaded = self._loaded
+        self._loaded = _Loaded([], loaded.pooled)  # other buffers go with their last reader
+        return loaded.buffers
+
+    def free(self, pool: BufferPool) -> None:
+        """Gives the memory back to the pool. Nobody reads the buffers any more."""
+        pooled, self._loaded = self._loaded.pooled, _Loaded([])
+        pool.unreserve(self.piece.held_bytes)
+        if pooled is not None:
+            pool.recycle(pooled)
+
+
+def _content_of(part: Part) -> _Content:
+    """What a copy has in common with its original."""
+    return part.number, part.digest_root, part.size, part.k, part.block

@@ -1,0 +1,1 @@
+"""The write path: receives object data, erasure-codes it, and stores its shards."""

@@ -1,0 +1,283 @@
+"""Stores a body as shards: one chunk is received while the chunk before it is hashed, coded and written.
+
+A drive that proves broken or full at the first stripe does not fail the PUT: the stripe is still in memory, so it goes
+to another set, or is coded anew for fewer drives. Drives that fail later cost redundancy until they are repaired;
+with fewer than D shards left the PUT fails. So does a PUT that meets a full drive later: no repair would follow.
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+
+import trio
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import QuorumError, StorageFullError
+from cluster.base.supervision import run_together
+from cluster.drives.drive import Blob
+from cluster.erasure.codec import codec_for
+from cluster.erasure.geometry import block_bytes
+from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
+from cluster.layout.document import Layout
+from cluster.metadata.table import RegisterRef
+from cluster.objects.buffers import ClientPace, Lease
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Digest, PutRequest, Seal
+from cluster.objects.settings import SMALL_WORK
+from cluster.objects.write.intake import Intake, Received
+from cluster.objects.write.set_choice import SetChoice, Target
+from cluster.objects.write.staging import Staging
+from cluster.register.keys import owner_row
+from cluster.register.records import Part
+
+_SPLIT_WORK = 1024 * 1024  # above, two threads share the work on a chunk
+
+
+async def store_shards(
+    context: StoreContext,
+    ref: RegisterRef,
+    request: PutRequest,
+    head: bytearray,
+    number: int,
+    *,
+    homes: Collection[int] = (),
+    on_closing: Callable[[], None],
+) -> tuple[Part, Seal]:
+    """Makes the shards of a body durable; `head` was read from the source already. Raises as Objects.put.
+
+    `homes`: see SetChoice; without them the body stays in its home set if it can.
+    `on_closing` is called when all bytes are written and have yet to become durable.
+    """
+    ticket, lacks_shards = context.stop_notices.begin_upload(), False
+    try:
+        part, seal = await _store(context, ref, request, head, number, homes, on_closing)
+        lacks_shards = part.staged.bit_count() < part.k + part.m
+        return part, seal
+    finally:
+        context.stop_notices.end_upload(ticket, trio.current_time(), lacks_shards=lacks_shards)
+
+
+async def _store(
+    context: StoreContext,
+    ref: RegisterRef,
+    request: PutRequest,
+    head: bytearray,
+    number: int,
+    homes: Collection[int],
+    on_closing: Callable[[], None],
+) -> tuple[Part, Seal]:
+    layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
+    hasher = _BodyHasher(request.digests)
+    target = sets.first()
+    moment = context.settings.client_seconds
+    intake = Intake(context.buffers, context.slow_uploads, request.source, head)
+    stripe = target.k * layout.block
+    pace = ClientPace(_first_stripes(request, stripe, layout), moment)
+    first = await intake.receive(stripe, target.code.m * layout.block, pace)
+    lease, filled = first.lease, first.filled
+    try:
+        while True:
+            target = await sets.claim(target)
+            body = _Body(context, ref, target, request, hasher, on_closing)
+            try:
+                if first.is_last:
+                    return await body.store_whole(lease, filled, number)
+                intake.put_back(await body.store_first(lease, filled))
+                break
+            except (QuorumError, StorageFullError) as error:
+                target = sets.after_failure(body.failed, error)
+    finally:
+        lease.release()
+    return await body.store_rest(intake, number)
+
+
+def _first_stripes(request: PutRequest, stripe: int, layout: Layout) -> int:
+    """How many stripes are received before drives are tried: a body that fits a chunk is received as a whole."""
+    size = request.source.size_hint or 0
+    return max(1, -(-size // stripe)) if size <= layout.chunk else 1
+
+
+class _BodyHasher:
+    """Computes all digests of one body. Its bytes come in order, and some of them again in another attempt."""
+
+    def __init__(self, digests: Sequence[Digest]) -> None:
+        self.slowest, self.others = digests[:1], digests[1:]
+        self._size = 0  # bytes that were hashed
+
+    def take_new(self, data: memoryview, at: int) -> memoryview:
+        """Cuts off what was hashed before; `at` is where in the body the data begins. The caller hashes the rest."""
+        new = data[self._size - at :]
+        self._size += len(new)
+        return new
+
+
+def _update(digests: Sequence[Digest], data: memoryview) -> None:
+    for digest in digests:
+        digest.update(data)
+
+
+class _Body:
+    """Stores the body on one set with one code: one attempt."""
+
+    def __init__(
+        self,
+        context: StoreContext,
+        ref: RegisterRef,
+        target: Target,
+        request: PutRequest,
+        hasher: _BodyHasher,
+        on_closing: Callable[[], None],
+    ) -> None:
+        layout, k, n = context.layout(), target.k, target.code.n
+        self._hasher, self._on_closing = hasher, on_closing
+        self._context, self._request, self._set_id = context, request, target.set_id
+        self._header = ShardHeader(
+            data_id=context.draw_data_id(), owner=owner_row(ref.row), position=0, k=k,
+            m=n - k, block=layout.block, codec=layout.codec,
+            home=None if target.set_id == ref.set_id else ref.set_id,
+        )  # fmt: skip
+        self._codec = codec_for(k, n - k, layout.codec)
+        self._stripe = k * layout.block
+        self._stripes_per_chunk = max(1, layout.chunk // self._stripe)
+        self._digests: list[bytes] = []
+        self._size = 0
+        self._staging = Staging(context, layout, target, self._header)
+
+    @property
+    def failed(self) -> Target:
+        """See Staging.failed."""
+        return self._staging.failed
+
+    async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, Seal]:
+        """Stores a body that is complete in one buffer."""
+        try:
+            self._staging.open(filled // self._header.k + 1)
+            await self._add(lease, filled)
+            return await self._finish(number, patient=False)
+        except BaseException:
+            self._staging.abort()
+            raise
+
+    async def store_first(self, lease: Lease, filled: int) -> bytes:
+        """Stores the first stripes, until enough drives have written them.
+
+        Returns the bytes that do not fill a stripe.
+        """
+        hint = self._request.source.size_hint or 0
+        whole = filled // self._stripe * self._stripe
+        try:
+            self._staging.open(hint // self._header.k + 1)
+            await self._add(lease, whole)
+            await self._staging.wait_written()
+        except BaseException:
+            self._staging.abort()
+            raise
+        return bytes(lease.buffer[whole:filled])
+
+    async def store_rest(self, intake: Intake, number: int) -> tuple[Part, Seal]:
+        """Stores everything after the first stripes."""
+        try:
+            send, receive = trio.open_memory_channel[Received](0)
+            await run_together(
+                partial(self._receive, send, intake), partial(self._add_all, receive)
+            )
+            return await self._finish(number, patient=True)
+        except BaseException:
+            self._staging.abort()
+            raise
+
+    async def _finish(self, number: int, *, patient: bool) -> tuple[Part, Seal]:
+        settings, header = self._context.settings, self._header
+        seal = self._request.seal(self._size)
+        digests = b"".join(self._digests)
+        patience = settings.stage_seconds if patient else settings.retry_seconds
+        self._on_closing()
+        staged = await self._staging.close(digests, patience)
+        part = Part(
+            number=number, size=self._size, validator=seal.validator,
+            attributes=seal.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
+            codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
+            block=header.block, staged=staged, digest_root=digest_root(digests),
+        )  # fmt: skip
+        return part, seal
+
+    async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
+        """Receives each chunk while the chunk before it is stored."""
+        parity = self._header.m * self._header.block
+        pace = ClientPace(self._stripes_per_chunk, self._context.settings.client_seconds)
+        if self._context.buffers.is_short:
+            pace.start_small()
+        async with send:
+            is_last = False
+            while not is_last:
+                chunk = await intake.receive(self._stripe, parity, pace)
+                is_last = chunk.is_last
+                if not chunk.filled:
+                    chunk.lease.release()
+                    continue
+                try:
+                    await send.send(chunk)
+                except trio.BrokenResourceError:
+                    chunk.lease.release()
+                    return  # _add_all has failed, and raises why
+                except BaseException:
+                    chunk.lease.release()
+                    raise
+
+    async def _add_all(self, receive: "trio.MemoryReceiveChannel[Received]") -> None:
+        async with receive:
+            async for chunk in receive:
+                try:
+                    await self._add(chunk.lease, chunk.filled)
+                finally:
+                    chunk.lease.release()
+
+    async def _add(self, lease: Lease, filled: int) -> None:
+        """Hashes and codes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
+        hasher, data = self._hasher, lease.buffer[:filled]
+        new = hasher.take_new(data, self._size)
+        self._size += filled
+        if filled > _SPLIT_WORK:
+            slowest = partial(self._offload_hashing, hasher.slowest, new)
+            await run_together(slowest, partial(self._store, lease, data, hasher.others, new))
+        else:
+            await self._store(lease, data, [*hasher.slowest, *hasher.others], new)
+
+    async def _offload_hashing(self, digests: Sequence[Digest], new: memoryview) -> None:
+        await self._context.runtime.offload(partial(_update, digests, new))
+
+    async def _store(
+        self, lease: Lease, data: memoryview, digests: Sequence[Digest], new: memoryview
+    ) -> None:
+        """Codes stripes and queues their blocks. The same thread hashes their new bytes."""
+
+        def work() -> list[list[Blob]]:
+            _update(digests, new)
+            return self._encode(data, lease.beside)
+
+        is_small = len(data) <= SMALL_WORK
+        blocks = work() if is_small else await self._context.runtime.offload(work)
+        await self._staging.write(blocks, lease)
+
+    def _encode(self, data: memoryview, room: memoryview) -> list[list[Blob]]:
+        """Makes the blocks of each position. Data blocks are views of the buffer, except for those of a short stripe.
+
+        Parity is moved to `room`, or many small pieces of the heap would live as long as the slowest drive writes.
+        """
+        k = self._header.k
+        blocks: list[list[Blob]] = [[] for _ in range(self._codec.n)]
+        for start in range(0, len(data), self._stripe):
+            stripe = data[start : start + self._stripe]
+            self._digests.append(stripe_digest(stripe))
+            length = block_bytes(len(stripe), k)
+            plain = bytes(stripe).ljust(length * k, b"\0")
+            view = stripe if len(stripe) == len(plain) else memoryview(plain)
+            for position in range(k):
+                blocks[position].append(view[position * length : (position + 1) * length])
+            for offset, parity in enumerate(self._codec.parity(plain)):
+                if len(room) < length:  # a code for fewer drives has more parity
+                    blocks[k + offset].append(parity)
+                    continue
+                room[:length] = parity
+                blocks[k + offset].append(room[:length])
+                room = room[length:]
+        return blocks

@@ -1,0 +1,319 @@
+"""Writes the shards of one body to n drives.
+
+Drives that fall behind are left out; with fewer than D durable shards it fails. It also fails when more drives turn out
+to be full than the body's code allows for (see `data_shards`).
+"""
+
+from collections import deque
+from collections.abc import Sequence
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import QuorumError, StorageFullError
+from cluster.drives.drive import ANSWERING, Blob, DriveError, DriveFullError, Stage
+from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.document import Layout
+from cluster.layout.quorum import needed_shards
+from cluster.objects.buffers import Lease
+from cluster.objects.context import StoreContext
+from cluster.objects.write.set_choice import Target
+
+
+class _Shard:
+    """The blocks for one drive: a bounded queue, emptied by a task of its own."""
+
+    def __init__(self, position: int, stage: Stage, capacity: int) -> None:
+        self.position = position
+        self.stage = stage
+        self.queue: deque[tuple[Sequence[Blob], Lease]] = deque()
+        self.scope = trio.CancelScope()
+        self.is_left_out = False
+        self.is_complete = False  # all blocks are in the queue
+        self._has_written = False
+        self._capacity = capacity
+        self._writing = False
+        self._wake = trio.Event()
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another chunk can be queued."""
+        return len(self.queue) < self._capacity
+
+    def put(self, blocks: Sequence[Blob], lease: Lease) -> None:
+        """Queues blocks, which lie in the leased buffer or in the memory reserved beside it."""
+        lease.hold()
+        self.queue.append((blocks, lease))
+        self._wake.set()
+
+    def complete(self) -> None:
+        """Ends the queue: no blocks will follow."""
+        self.is_complete = True
+        self._wake.set()
+
+    async def wait_for_blocks(self) -> bool:
+        """Waits for blocks; False: none will follow."""
+        while not self.queue and not self.is_complete:
+            self._wake = trio.Event()
+            await self._wake.wait()
+        return bool(self.queue)
+
+    async def write_first(self) -> None:
+        """Writes the first blocks of the queue, and removes them from it."""
+        self._writing = self._has_written = True
+        await self.stage.write(self.queue[0][0])
+        self._remove_first()
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether the queue holds the whole shard, as one run of blocks: then `close` writes it."""
+        return self.is_complete and len(self.queue) == 1 and not self._has_written
+
+    async def close(self, digests: bytes) -> None:
+        """Makes the shard durable, with what the queue holds."""
+        self._writing = bool(self.queue)
+        await self.stage.close(digests, self.queue[0][0] if self.queue else ())
+        self._remove_first()
+
+    def _remove_first(self) -> None:
+        self._writing = False
+        if self.queue:  # the drive was not left out meanwhile
+            self.queue.popleft()[1].release()
+
+    def free_memory(self) -> None:
+        """Leaves the drive out if its queue still holds memory."""
+        if self.queue:
+            self.leave_out()
+
+    def leave_out(self) -> None:
+        """Leaves the drive out of this PUT."""
+        self.is_left_out = True
+        if self.queue and self._writing:
+            self.queue.popleft()[1].abandon()
+        while self.queue:
+            self.queue.popleft()[1].release()
+        self.scope.cancel()
+        self.stage.abort()
+
+
+@attrs.define(eq=False)
+class Staging:
+    """The shards of one body. Call `abort` after every error."""
+
+    _context: StoreContext
+    _layout: Layout
+    _target: Target
+    _header: ShardHeader
+    _size_hint: int = attrs.field(default=0, init=False)  # of a shard
+    _shards: list[_Shard] = attrs.field(factory=list, init=False)
+    _digests: bytes = attrs.field(default=b"", init=False)
+    _written: int = attrs.field(default=0, init=False)  # bitmaps of positions
+    _durable: int = attrs.field(default=0, init=False)
+    _usable: int = attrs.field(default=0, init=False)  # positions that another attempt may use
+    _full: int = attrs.field(default=0, init=False)  # positions that are out of space
+    _first_at: float = attrs.field(default=0.0, init=False)  # when the first shard was durable
+    _changed: trio.Event = attrs.field(factory=trio.Event, init=False)
+
+    def open(self, size_hint: int) -> None:
+        """Opens a shard on every drive that takes shards. Raises StorageFullError, QuorumError."""
+        header, self._size_hint, self._full = self._header, size_hint, self._target.full
+        for position, drive in enumerate(self._target.drives):
+            if drive.state not in ANSWERING or self._target.avoid >> position & 1:
+                continue
+            own = ShardHeader(
+                data_id=header.data_id, owner=header.owner, position=position, k=header.k,
+                m=header.m, block=header.block, codec=header.codec, home=header.home,
+            )  # fmt: skip
+            try:
+                stage = drive.open_stage(own, size_hint)
+            except DriveFullError:
+                self._note_full(position)
+            except DriveError:
+                pass
+            else:
+                self._shards.append(_Shard(position, stage, self._context.settings.queue_chunks))
+        self._usable = sum(1 << shard.position for shard in self._shards)
+        self._require(self._usable)
+        for shard in self._shards:
+            self._context.nursery.start_soon(self._write_shard, shard)
+
+    @property
+    def failed(self) -> Target:
+        """The target, with the positions that another attempt has to leave out."""
+        lost = ~self._usable & (1 << self._target.code.n) - 1
+        return replace(self._target, avoid=lost | self._full, full=self._full)
+
+    @property
+    def _needed(self) -> int:
+        target = self._target
+        return needed_shards(self._header.k, target.code.k, target.code.n, target.lost)
+
+    @property
+    def _can_succeed(self) -> bool:
+        return self._needed <= len(self._active) and not self._is_too_full
+
+    @property
+    def _is_too_full(self) -> bool:
+        """Whether the drives that have space cannot hold as many parity shards as the set's code has."""
+        return self._header.k + self._full.bit_count() > self._target.code.k
+
+    def _note_full(self, position: int) -> None:
+        self._full |= 1 << position
+        self._context.free_space.note_refusal(self._target.drives[position], self._size_hint)
+
+    @property
+    def _is_spread(self) -> bool:
+        if self._context.settings.ack == "shards":
+            return True
+        of_node = self._layout.machines
+        positions = self._layout.erasure_set(self._target.set_id).positions
+        machines = [of_node[position.node] for position in positions]
+        return is_spread(self._durable, self._active_positions(), machines, self._header.k)
+
+    async def write(self, blocks: Sequence[Sequence[Blob]], lease: Lease) -> None:
+        """Queues the next blocks of every position. Raises when fewer than D drives are left."""
+        settings = self._context.settings
+        if not all(shard.has_room for shard in self._active):
+            with trio.move_on_after(settings.overflow_seconds):
+                while not all(shard.has_room for shard in self._active):
+                    await self._changed.wait()
+            with trio.move_on_after(settings.stage_seconds):
+                while self._count_with_room() < self._needed <= len(self._active):
+                    await self._changed.wait()
+        for shard in self._active:
+            if shard.has_room:
+                shard.put(blocks[shard.position], lease)
+            else:
+                shard.leave_out()
+        self._usable = self._active_positions()
+        self._require(self._usable)
+
+    def _count_with_room(self) -> int:
+        return sum(shard.has_room for shard in self._active)
+
+    async def wait_written(self) -> None:
+        """Waits until D drives have written their first blocks, as long as another attempt is possible.
+
+        The others get a moment more: if one of them is full, the body can still be coded for the rest.
+        """
+        settings = self._context.settings
+        with trio.move_on_after(settings.retry_seconds):
+            while self._written.bit_count() < self._needed and self._can_succeed:
+                await self._changed.wait()
+        with trio.move_on_after(settings.admission_seconds):
+            while self._active_positions() & ~self._written and self._can_succeed:
+                await self._changed.wait()
+        self._require_done(self._written & self._active_positions())
+
+    async def close(self, digests: bytes, patience: float) -> int:
+        """Makes the shards durable, and returns the bitmap of their positions.
+
+        Late shards are written for a while longer.
+        """
+        settings = self._context.settings
+        self._digests = digests
+        for shard in self._active:
+            shard.complete()
+        with trio.move_on_after(patience):
+            while self._durable.bit_count() < self._needed and self._can_succeed:
+                await self._changed.wait()
+        self._require_done(self._durable)
+        if self._durable.bit_count() < len(self._active):
+            spent = trio.current_time() - self._first_at
+            grace = max(2 * spent, settings.straggler_min_seconds)
+            patient_until = trio.current_time() + settings.straggler_max_seconds
+            with trio.move_on_after(min(grace, settings.straggler_max_seconds)):
+                while self._durable.bit_count() < len(self._active):
+                    await self._changed.wait()
+            with trio.move_on_at(patient_until):
+                while not self._is_spread:
+                    await self._changed.wait()
+        self._require_done(self._durable)  # a late drive may have proved to be full
+        now = trio.current_time()
+        for shard in self._active:
+            shard.scope.deadline = now + settings.straggler_feed_seconds
+            if shard.queue:
+                # Its memory goes to other requests that wait for some: healing will then write the shard. One that is
+                # being synced gets some more time, because it is nearly durable.
+                since = now + settings.straggler_max_seconds if shard.is_whole else now
+                self._context.buffers.offer(shard, shard.free_memory, since=since, is_costly=True)
+        return self._durable
+
+    def abort(self) -> None:
+        """Drops all shards."""
+        for shard in self._shards:
+            shard.leave_out()
+
+    @property
+    def _active(self) -> list[_Shard]:
+        return [shard for shard in self._shards if not shard.is_left_out]
+
+    def _active_positions(self) -> int:
+        return sum(1 << shard.position for shard in self._active)
+
+    def _require_done(self, done: int) -> None:
+        """Raises when fewer than D positions are done. Another attempt may use those that have not failed.
+
+        Where these would be enough, they were only too slow: then it may use those that are done.
+        """
+        active = self._active_positions()
+        self._usable = done if self._can_succeed else active
+        self._require(done)
+
+    def _require(self, positions: int) -> None:
+        have = positions.bit_count()
+        if self._is_too_full:
+            count, n = self._full.bit_count(), self._target.code.n
+            raise StorageFullError(f"{count} of {n} drives are out of space for this object")
+        if have < self._needed:
+            if self._full:
+                raise StorageFullError(f"{have} of {self._needed} needed drives have room")
+            raise QuorumError(self._needed, have, "can take shards")
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
+
+    async def _write_shard(self, shard: _Shard) -> None:
+        bit, is_done = 1 << shard.position, False
+        try:
+            with shard.scope:
+                while await shard.wait_for_blocks() and not shard.is_whole:
+                    await shard.write_first()
+                    self._written |= bit
+                    self._wake()
+                await shard.close(self._digests)
+                if not self._durable:
+                    self._first_at = trio.current_time()
+                self._durable |= bit
+                is_done = True
+        except DriveError as error:
+            if isinstance(error, DriveFullError):
+                self._note_full(shard.position)
+        finally:
+            if not is_done:
+                shard.leave_out()
+            self._context.buffers.withdraw(shard)
+            self._wake()
+
+
+def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> bool:
+    """Decides whether the shards of a PUT survive the loss of any one machine; machines[p] holds position p.
+
+    The answer is also yes when they would not with the `expected` shards (a bitmap, as `durable`): then waiting gains
+    nothing.
+    """
+    return survives_a_machine(durable, machines, k) or not survives_a_machine(
+        durable | expected, machines, k
+    )
+
+
+def survives_a_machine(positions: int, machines: Sequence[str], k: int) -> bool:
+    """Decides whether k of these shards (a bitmap) are left after the loss of any one machine.
+
+    Tahoe-LAFS's servers of happiness, simplified: here a drive holds one shard of a body.
+    """
+    held = [machine for position, machine in enumerate(machines) if positions >> position & 1]
+    most = max((held.count(machine) for machine in held), default=0)
+    return len(held) - most >= k

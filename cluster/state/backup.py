@@ -1,0 +1,158 @@
+"""The backup of a cluster: the secrets of its state directories, encrypted with a passphrase.
+
+Everything else (the layout, node ids, users, access keys, encryption keys) is stored on the drives. So a backup is the
+same for all nodes, and stays valid while the cluster changes. The format is in docs/formats/state-folder.md. All
+functions block.
+"""
+
+import json
+import os
+from pathlib import Path
+from random import SystemRandom
+
+import attrs
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+from cluster.base.errors import ConfigError
+from cluster.base.ids import ClusterId
+from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, StateFolder
+from cluster.state.secrets import write_private
+from cluster.transport.identity import Authority, make_authority
+
+MIN_PASSPHRASE = 12  # characters
+_KIND = "storectl cluster backup, version 1"
+
+
+@attrs.frozen(kw_only=True)
+class Backup:
+    """The secrets that all nodes of a cluster share."""
+
+    cluster: ClusterId
+    master_key: bytes = attrs.field(repr=False)
+    authority: Authority
+
+
+def collect_backup(state: StateFolder, now_ms: int) -> Backup:
+    """Reads the secrets from a state directory. The node may be running.
+
+    A node that has never had peers has no certificate authority. It gets one here, and uses that one when the cluster
+    grows: otherwise the backup would become stale when the second node joins.
+
+    Raises ConfigError if the directory belongs to no cluster, SealedError if it lacks the master key, and OSError.
+    """
+    record = state.read_record()
+    if record is None:
+        raise ConfigError(
+            f"no node has finished a start with the state directory {state.path}: name another one by --state, or "
+            "wait until the node is ready"
+        )
+    master_key, stored = state.read_key(), state.read_authority()
+    if stored is not None:
+        authority = Authority(*stored)
+    else:
+        authority = make_authority(record.cluster, now_ms)
+        _write_authority(state, authority)
+    return Backup(cluster=record.cluster, master_key=master_key, authority=authority)
+
+
+def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
+    """Writes the secrets that a state directory lacks, and returns the files written. The node may be running.
+
+    The directory is created if it is missing. No file is ever replaced.
+
+    Raises ConfigError if the directory holds another cluster or another master key, SealedError if its master key
+    cannot be read, and OSError.
+    """
+    record = state.read_record()
+    if record is not None and record.cluster != backup.cluster:
+        raise ConfigError(
+            f"the backup is of cluster {backup.cluster.hex()[:8]}, and {state.path} belongs to cluster "
+            f"{record.cluster.hex()[:8]}: name a new state directory by --state"
+        )
+    if state.has_key and state.read_key() != backup.master_key:
+        raise ConfigError(
+            f"{state.key_path} holds another master key than the backup. If it is the wrong one, move it away, and run "
+            "this command again"
+        )
+    state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    written = []
+    if state.read_authority() is None:
+        _write_authority(state, backup.authority)
+        written.append(state.path / AUTHORITY_FILE)
+    if not state.has_key:
+        state.write_key(backup.master_key)
+        _hand_to_owner(state.key_path)
+        written.append(state.key_path)
+    return written
+
+
+def create_authority(state: StateFolder, cluster: ClusterId, now_ms: int) -> Path:
+    """Gives a cluster that has lost its certificate authority a new one, and returns the file written.
+
+    Raises ConfigError if the state directory has an authority, or belongs to another cluster, and OSError.
+    """
+    record, path = state.read_record(), state.path / AUTHORITY_FILE
+    if record is not None and record.cluster != cluster:
+        raise ConfigError(
+            f"the drive belongs to cluster {cluster.hex()[:8]}, and {state.path} to cluster "
+            f"{record.cluster.hex()[:8]}: name a new state directory by --state"
+        )
+    if path.exists():
+        raise ConfigError(f"{path} exists, and is not replaced: copy it to the nodes that lack it")
+    state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    _write_authority(state, make_authority(cluster, now_ms))
+    return path
+
+
+def _write_authority(state: StateFolder, authority: Authority) -> None:
+    path = state.path / AUTHORITY_FILE
+    write_private(path, authority.certificate + authority.key)
+    _hand_to_owner(path)
+
+
+def _hand_to_owner(path: Path) -> None:
+    """Gives a file that root has written to the owner of its directory, who runs the node."""
+    if os.geteuid() == 0:
+        directory = path.parent.stat()
+        os.chown(path, directory.st_uid, directory.st_gid, follow_symlinks=False)
+
+
+def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
+    """Makes the content of a backup file. Takes half a second on purpose. Raises ConfigError for a short passphrase."""
+    if len(passphrase) < MIN_PASSPHRASE:
+        raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
+    salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
+    plaintext = backup.master_key + backup.authority.certificate + b"\0" + backup.authority.key
+    sealed = _cipher(passphrase, salt).encrypt(nonce, plaintext, _KIND.encode() + backup.cluster)
+    fields = {"cluster": backup.cluster, "salt": salt, "nonce": nonce, "sealed": sealed}
+    shown = {name: value.hex() for name, value in fields.items()}
+    return json.dumps({"what": _KIND, **shown}, indent=2).encode() + b"\n"
+
+
+def decrypt_backup(data: bytes, passphrase: str) -> Backup:
+    """Inverse of `encrypt_backup`. Raises ConfigError for a wrong passphrase, and for a damaged or unknown file."""
+    try:
+        fields = json.loads(data)
+        if fields["what"] != _KIND:
+            raise ConfigError(f"this program does not know backups of the kind {fields['what']!r}")
+        cluster, salt, nonce, sealed = (
+            bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
+        )
+        plaintext = _cipher(passphrase, salt).decrypt(nonce, sealed, _KIND.encode() + cluster)
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise ConfigError(f"the file is not a backup of a cluster: {error}") from error
+    except InvalidTag:
+        raise ConfigError("the passphrase is wrong, or the backup is damaged") from None
+    certificate, _, key = plaintext[KEY_BYTES:].partition(b"\0")
+    return Backup(
+        cluster=ClusterId(cluster),
+        master_key=plaintext[:KEY_BYTES],
+        authority=Authority(certificate, key),
+    )
+
+
+def _cipher(passphrase: str, salt: bytes) -> AESGCM:
+    # OWASP, "Password Storage Cheat Sheet": N = 2^17, r = 8, p = 1, which takes 128 MiB.
+    return AESGCM(Scrypt(salt=salt, length=32, n=1 << 17, r=8, p=1).derive(passphrase.encode()))

@@ -1,0 +1,347 @@
+"""Defines the settings of a node, and reads them from a TOML file, the environment and flags. The later source wins.
+
+`node.listen` in the file is `STORECTL_NODE_LISTEN` in the environment. An unknown or badly typed setting is an error.
+"""
+
+import os
+import re
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, get_args, get_origin
+
+import attrs
+
+from cluster.base.errors import ConfigError
+
+ENVIRONMENT_PREFIX = "STORECTL_"
+# Of the subfolders in drives and in the state folder that belong to a node's further worker processes.
+WORKER_PREFIX = "worker"
+BUFFERS_MIB = 64  # of a worker, unless the operator sets a budget for the node
+MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
+# The beginnings of the names of the settings that a running node takes over at SIGHUP.
+_RELOADABLE = (
+    "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
+    "s3.signature_v2", "s3.stop_seconds", "s3.tls_",
+)  # fmt: skip
+
+
+def _setting(name: str, default: Any, text: str, *, least: float = 0, most: float = 1e9) -> Any:
+    """A field of Config. `least` and `most` bound a number."""
+    reloads = name.startswith(_RELOADABLE)
+    metadata = {"name": name, "text": text, "least": least, "most": most, "reloads": reloads}
+    return attrs.field(default=default, metadata=metadata)
+
+
+@attrs.frozen(kw_only=True)
+class Config:
+    """The settings. The `metadata` of each field has its name in the file and its description."""
+
+    drives: tuple[str, ...] = _setting(
+        "node.drives", (), "folders that are drives; {1...6} expands"
+    )
+    name: str = _setting(
+        "node.name",
+        "",
+        "what the status, the log and commands call this node; empty: the host name",
+    )
+    listen: str = _setting(
+        "node.listen",
+        "127.0.0.1:9000",
+        "address of the S3 listener; :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one",
+    )
+    peer_listen: str = _setting(
+        "node.peer_listen",
+        "",
+        "address for the other nodes, UDP and TCP; empty: no other node can join",
+    )
+    peer_address: str = _setting(
+        "node.peer_address", "", "where the other nodes reach this one; empty: at node.peer_listen"
+    )
+    machine: str = _setting(
+        "node.machine",
+        "",
+        "nodes that name one machine are lost together; empty: a machine for itself",
+    )
+    workers: int = _setting(
+        "node.workers",
+        0,
+        "processes of this node; 0: as many as its store has; a new one without peers gets one for each core",
+        most=1024,
+    )
+    transport: str = _setting(
+        "node.transport",
+        "auto",
+        "between nodes: auto (QUIC for calls, TCP for shards), quic or tcp",
+    )
+    peer_sockets: str = _setting(
+        "node.peer_sockets",
+        "",
+        "a folder that all nodes of this machine name: they talk over unix sockets in it; empty: over the network",
+    )
+    state: str = _setting(
+        "node.state", "", "state folder; empty: storectl-state beside the first drive"
+    )
+    allow_root: bool = _setting(
+        "node.allow_root", False, "whether root may start a store that another user has written"
+    )
+    erasure: str = _setting(
+        "node.erasure", "", "data+parity, for example 4+2; empty: from the number of drives"
+    )
+    region: str = _setting("s3.region", "", "region that requests must be signed for; empty: any")
+    signature_v2: bool = _setting(
+        "s3.signature_v2", True, "whether Signature Version 2 is accepted, too"
+    )
+    domains: tuple[str, ...] = _setting(
+        "s3.domains", (), "domains below which the host name is the bucket"
+    )
+    tls_certificate: str = _setting(
+        "s3.tls_certificate",
+        "",
+        "PEM file with the certificate and its chain: the S3 listener speaks HTTPS; read again when it changes",
+    )
+    tls_key: str = _setting("s3.tls_key", "", "PEM file with the key of s3.tls_certificate")
+    lifecycle_day_seconds: float = _setting(
+        "s3.lifecycle_day_seconds",
+        86400.0,
+        "a day of lifecycle rules; shorter to try them",
+        least=1,
+    )
+    upload_days: int = _setting(
+        "s3.upload_days", 7, "multipart uploads are given up after that; 0: never"
+    )
+    requests_per_address: float = _setting(
+        "s3.requests_per_address",
+        0.0,
+        "a second, at each node; more get 503 SlowDown; 0: any number",
+    )
+    requests_per_key: float = _setting("s3.requests_per_key", 0.0, "the same for each access key")
+    requests_per_bucket: float = _setting("s3.requests_per_bucket", 0.0, "the same for each bucket")
+    max_connections: int = _setting(
+        "s3.max_connections", 4096, "open connections of a worker", least=1
+    )
+    max_connections_per_address: int = _setting(
+        "s3.max_connections_per_address", 2048, "the same, of one address", least=1
+    )
+    head_seconds: float = _setting(
+        "s3.head_seconds", 10.0, "from the first to the last byte of a request head", least=1
+    )
+    idle_seconds: float = _setting(
+        "s3.idle_seconds", 60.0, "an idle connection is closed after that", least=1
+    )
+    stop_seconds: float = _setting(
+        "s3.stop_seconds", 20.0, "requests in flight get that long when the node stops"
+    )
+    ack: str = _setting(
+        "write.ack",
+        "shards",
+        "when a PUT is acknowledged: shards (k+1 are durable), or node, which waits up to a second more until "
+        "the loss of any one machine leaves k",
+    )
+    outage_seconds: float = _setting(
+        "access.outage_seconds",
+        60.0,
+        "known access keys of users are let in that long while too few drives answer to check them",
+    )
+    buffer_mib: int = _setting(
+        "memory.buffer_mib",
+        0,
+        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} per worker",
+    )
+    row_cache_mib: int = _setting(
+        "memory.row_cache_mib", 8, "cached records of each drive; 0: none"
+    )
+    read_grace_seconds: float = _setting(
+        "drive.read_grace_seconds",
+        900.0,
+        "superseded data stays that long, for reads in flight; on a drive that is nearly full at most a minute",
+    )
+    min_free_mib: int = _setting(
+        "drive.min_free_mib", 1024, "a drive with less than this free takes no shards"
+    )
+    min_free_ratio: float = _setting(
+        "drive.min_free_ratio",
+        0.02,
+        "nor one with less than this part of it free; of the two, what is more, up to a tenth",
+        most=1,
+    )
+    drive_timeout_seconds: float = _setting(
+        "drive.timeout_seconds",
+        30.0,
+        "a drive is out of service while one of its calls has taken longer than that",
+        least=0.5,
+    )
+    auto_replace: bool = _setting(
+        "healing.auto_replace",
+        False,
+        "free drives take the places of drives that have been faulty for a minute, or away for an hour",
+    )
+    scrub_days: float = _setting(
+        "healing.scrub_days",
+        7.0,
+        "all stored data is read and checked within that time",
+        least=0.01,
+        most=365,
+    )
+    log_format: str = _setting("log.format", "human", "human or json")
+    log_requests: str = _setting(
+        "log.requests", "errors", "which requests are logged: none, errors or all"
+    )
+
+    def __attrs_post_init__(self) -> None:
+        _one_of("write.ack", self.ack, "shards", "node")
+        _one_of("node.transport", self.transport, "auto", "quic", "tcp")
+        _one_of("log.format", self.log_format, "human", "json")
+        _one_of("log.requests", self.log_requests, "none", "errors", "all")
+        if 0 < self.buffer_mib < MIN_BUFFERS_MIB:
+            raise ConfigError(
+                f"memory.buffer_mib must be at least {MIN_BUFFERS_MIB}, not {self.buffer_mib}"
+            )
+        if bool(self.tls_certificate) != bool(self.tls_key):
+            raise ConfigError("s3.tls_certificate and s3.tls_key belong together: set both or none")
+        for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):
+            if address:
+                _split_address(f"node.peer_{name}", address)
+        if not re.fullmatch(r"(\w[\w.-]{0,62})?", self.name, re.ASCII):
+            raise ConfigError(
+                f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
+            )
+        for domain in self.domains:
+            if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
+                raise ConfigError(f"s3.domains: {domain!r} is no domain name in small letters")
+        for field in attrs.fields(Config):
+            value, name = getattr(self, field.name), field.metadata["name"]
+            if isinstance(value, int | float):
+                least, most = field.metadata["least"], field.metadata["most"]
+                if not value >= least:  # also true for "not a number"
+                    raise ConfigError(f"{name} must be at least {least:g}, not {value}")
+                if value > most:
+                    raise ConfigError(f"{name} must be at most {most:g}, not {value}")
+
+    @property
+    def node_name(self) -> str:
+        """`name`, or else the host name without its domain."""
+        return self.name or os.uname().nodename.partition(".")[0]
+
+    @property
+    def address(self) -> tuple[str, int]:
+        """Host and port of `listen`; an empty host stands for all addresses. Raises ConfigError."""
+        return _split_address("node.listen", self.listen)
+
+
+def _split_address(name: str, text: str) -> tuple[str, int]:
+    host, colon, port = text.rpartition(":")
+    if not colon or not port.isdecimal() or int(port) > 65535:
+        raise ConfigError(f"{name}: {text!r} is not HOST:PORT")
+    return host.strip("[]"), int(port)
+
+
+def _one_of(name: str, value: str, *choices: str) -> None:
+    if value not in choices:
+        raise ConfigError(f"{name} must be {' or '.join(choices)}, not {value!r}")
+
+
+def load_config(
+    path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
+) -> Config:
+    """Read the settings. Flags that are None count as not given. Raises ConfigError that names the setting."""
+    fields = {field.metadata["name"]: field for field in attrs.fields(Config)}
+    values: dict[str, Any] = {}
+    if path is not None:
+        for name, value in _flatten(_read(path)).items():
+            if name not in fields:
+                raise ConfigError(f"{path}: unknown setting {name}")
+            values[fields[name].name] = _typed(name, fields[name].type, value)
+    for name, field in fields.items():
+        text = environment.get(ENVIRONMENT_PREFIX + name.upper().replace(".", "_"))
+        if text is not None:
+            values[field.name] = _from_text(name, field.type, text)
+    values.update({name: value for name, value in flags.items() if value is not None})
+    return Config(**values)
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        return tomllib.loads(path.read_text())
+    except OSError as error:
+        raise ConfigError(f"{path}: {error.strerror}") from error
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise ConfigError(f"{path}: {error}") from error
+
+
+def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:
+    flat = {}
+    for section, content in tables.items():
+        if isinstance(content, dict):
+            flat.update({f"{section}.{key}": value for key, value in content.items()})
+        else:
+            flat[section] = content
+    return flat
+
+
+def _typed(name: str, kind: Any, value: Any) -> Any:
+    if get_origin(kind) is tuple:
+        if isinstance(value, list) and all(isinstance(item, get_args(kind)[0]) for item in value):
+            return tuple(value)
+        raise ConfigError(f"{name} must be a list of strings")
+    if kind is float and type(value) is int:
+        return float(value)
+    if type(value) is not kind:  # True is no number here
+        raise ConfigError(f"{name} must be of type {kind.__name__}, not {value!r}")
+    return value
+
+
+def _from_text(name: str, kind: Any, text: str) -> Any:
+    if get_origin(kind) is tuple:
+        return tuple(item for item in text.split(",") if item)
+    try:
+        return {"true": True, "false": False}[text.lower()] if kind is bool else kind(text)
+    except (ValueError, KeyError):
+        raise ConfigError(f"{name} must be of type {kind.__name__}, not {text!r}") from None
+
+
+def describe_settings() -> list[tuple[str, str, str]]:
+    """(name, default, description) of every setting."""
+    return [
+        (
+            field.metadata["name"],
+            str(field.default),
+            field.metadata["text"] + (" (reloadable)" if field.metadata["reloads"] else ""),
+        )
+        for field in attrs.fields(Config)
+    ]
+
+
+def expand_drives(patterns: tuple[str, ...]) -> list[Path]:
+    """Expand patterns to folders: DIR{1...6} stands for DIR1 to DIR6. Raises ConfigError."""
+    paths: list[Path] = []
+    for pattern in patterns:
+        paths += [Path(text).absolute() for text in _expand(pattern)]
+    if not paths:
+        raise ConfigError("name the drives: --drives 'DIR{1...6}'")
+    doubles = sorted({str(path) for path in paths if paths.count(path) > 1})
+    if doubles:
+        raise ConfigError(f"named twice: {', '.join(doubles)}")
+    return paths
+
+
+def _expand(pattern: str) -> list[str]:
+    before, brace, rest = pattern.partition("{")
+    if not brace:
+        return [pattern]
+    inner, closing, after = rest.partition("}")
+    first, dots, last = inner.partition("...")
+    if not (
+        closing
+        and dots
+        and first.isdecimal()
+        and last.isdecimal()
+        and int(first) <= int(last) < int(first) + 1000
+    ):
+        raise ConfigError(f"{pattern!r}: braces take a range of numbers, for example {{1...6}}")
+    width = len(first) if first.startswith("0") else 0
+    return [
+        f"{before}{number:0{width}d}{tail}"
+        for number in range(int(first), int(last) + 1)
+        for tail in _expand(after)
+    ]

@@ -1,0 +1,185 @@
+"""Reads and writes the state folder of a node: its cluster, the sealing key and the root key pair.
+
+Everything here blocks.
+
+Each drive stores its own identity. But when all drives are missing, only the state folder shows that there was a store.
+"""
+
+import fcntl
+import hmac
+import json
+import os
+import time
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from cluster.base.errors import ConfigError, SealedError
+from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.state.config import WORKER_PREFIX
+from cluster.state.secrets import KeyPair, read_private, write_private
+
+NODE_FILE = "node.json"
+KEY_FILE = "cluster.key"
+CREDENTIALS_FILE = "root-credentials.json"
+KEY_BYTES = 32
+CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
+SOCKET = "admin.sock"
+SOCKETS = "sockets"  # the folder of the workers' unix sockets
+ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
+# Of a node with peers; see cluster.node.join.
+AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
+CERTIFICATE_FILE = "node.pem"
+CERTIFICATE_KEY_FILE = "node-key.pem"
+ADMISSION_FILE = "admission"
+LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
+FORMING_FILE = "forming"  # the first start of workers without peers is not finished
+SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
+_LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
+_CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
+_FILES_OF_A_STORE = (
+    NODE_FILE, KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_FILE, CERTIFICATE_KEY_FILE, ADMISSION_FILE,
+)  # fmt: skip
+
+
+class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """The node and the cluster that a state folder belongs to."""
+
+    cluster: ClusterId
+    node: NodeId
+    drives: Mapping[DriveId, Path]  # where each was at the last start
+    bootstrapped: bool  # --bootstrap has formed the cluster
+    added: tuple[Path, ...] = ()  # folders that commands have added to those of --drives
+
+
+class StateFolder(msgspec.Struct, frozen=True):
+    """The files of a state folder. Each is written atomically."""
+
+    path: Path
+
+    def lock(self) -> None:
+        """Keep other nodes out until this process and those that it forks have ended. Raises ConfigError.
+
+        It waits a moment for the lock: the workers of a node that was killed end a little later than the node.
+        """
+        fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+        for _ in range(_LOCK_TRIES):
+            try:
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                return
+            except BlockingIOError:
+                time.sleep(_LOCK_PAUSE_SECONDS)  # noqa: TID251 - no event loop runs yet
+        os.close(fd)
+        raise ConfigError(f"{self.path} is in use by another storectl process: stop that one first")
+
+    def read_record(self) -> NodeRecord | None:
+        """Read the node's record; None: no node has finished a start with this folder.
+
+        Raises ConfigError if unreadable.
+        """
+        path = self.path / NODE_FILE
+        try:
+            fields = json.loads(path.read_text())
+            return NodeRecord(
+                cluster=ClusterId(bytes.fromhex(fields["cluster"])),
+                node=NodeId(fields["node"]),
+                drives={DriveId(bytes.fromhex(d)): Path(p) for d, p in fields["drives"].items()},
+                bootstrapped=fields["bootstrapped"],
+                added=tuple(Path(path) for path in fields["added"]),
+            )
+        except FileNotFoundError:
+            return None
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            raise ConfigError(
+                f"{path} cannot be read ({error}): remove it; the next start with the drives writes it anew"
+            ) from error
+
+    def write_record(self, record: NodeRecord) -> None:
+        """Write the node's record durably."""
+        fields = {
+            "cluster": record.cluster.hex(),
+            "node": record.node,
+            "drives": {drive.hex(): str(path) for drive, path in record.drives.items()},
+            "bootstrapped": record.bootstrapped,
+            "added": [str(path) for path in record.added],
+        }
+        write_private(self.path / NODE_FILE, json.dumps(fields, indent=2).encode() + b"\n")
+
+    @property
+    def key_path(self) -> Path:
+        """The path of the sealing key."""
+        return self.path / KEY_FILE
+
+    @property
+    def has_key(self) -> bool:
+        """Whether the file of the sealing key exists, valid or not."""
+        return self.key_path.exists()
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether the node has begun to join a cluster, and has not finished a start in it yet."""
+        return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
+
+    def read_key(self) -> bytes:
+        """Read the sealing key. Raises SealedError if it is missing, unreadable or malformed."""
+        path = self.key_path
+        try:
+            key = bytes.fromhex(path.read_text().strip())
+        except FileNotFoundError:
+            raise SealedError(f"{path} is missing") from None
+        except (OSError, ValueError) as error:
+            raise SealedError(f"{path} cannot be read: {error}") from error
+        if len(key) != KEY_BYTES:
+            raise SealedError(f"{path} holds no sealing key")
+        return key
+
+    def write_key(self, key: bytes) -> None:
+        """Write the sealing key. An existing one is renamed, not replaced: other data may need it."""
+        path = self.key_path
+        if path.exists():
+            path.rename(_unused(path.with_name(f"{KEY_FILE}.old")))
+        write_private(path, key.hex().encode() + b"\n")
+
+    def write_credentials(self, pair: KeyPair) -> None:
+        """Write the root key pair into a file for the operator."""
+        fields = {"access_key": pair.access_key, "secret_key": pair.secret_key}
+        data = json.dumps(fields, indent=2).encode() + b"\n"
+        write_private(self.path / CREDENTIALS_FILE, data)
+
+    def read_authority(self) -> tuple[bytes, bytes] | None:
+        """Read the certificate and the key of the cluster's authority; None: there is no file. Raises ConfigError."""
+        if not (self.path / AUTHORITY_FILE).exists():
+            return None
+        certificate, _, key = read_private(self.path / AUTHORITY_FILE).partition(_CERTIFICATE_END)
+        return certificate + _CERTIFICATE_END, key
+
+    def members_secret(self) -> bytes | None:
+        """Derive a key that all members of the cluster have, and nobody else; None: this node has no peers."""
+        authority = self.read_authority()
+        return None if authority is None else derive_members_secret(authority[1])
+
+    def archive_former_store(self, subfolder: str = "former") -> None:
+        """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""
+        files = [self.path / name for name in _FILES_OF_A_STORE]
+        present = [path for path in files if path.exists()]
+        present += self.path.glob(f"{WORKER_PREFIX}[0-9]*")
+        if present:
+            aside = _unused(self.path / subfolder)
+            aside.mkdir(mode=0o700)
+            for path in present:
+                path.rename(aside / path.name)
+
+
+def derive_members_secret(authority_key: bytes) -> bytes:
+    """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
+    return hmac.digest(authority_key, b"sealing key", "sha256")
+
+
+def _unused(path: Path) -> Path:
+    """The path; with a number, if it exists already."""
+    number, free = 1, path
+    while free.exists():
+        number += 1
+        free = path.with_name(f"{path.name}-{number}")
+    return free

@@ -1,0 +1,175 @@
+"""Makes and reads secret keys, and encrypts ("seals") them with the cluster's sealing key before they are stored."""
+
+import base64
+import json
+import os
+import re
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+from random import Random
+
+import attrs
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from cluster.base.errors import ConfigError, SealedError
+
+_ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+_WELL_KNOWN = frozenset({"minioadmin", "admin", "password", "secret", "changeme", "storectl"})
+
+
+@attrs.frozen(kw_only=True)
+class KeyPair:
+    """An access key and its secret key. `repr` does not show the secret."""
+
+    access_key: str
+    secret_key: str = attrs.field(repr=False)
+
+
+def draw_key_pair(rng: Random) -> KeyPair:
+    """Draw a new pair of 20 and 40 characters, as long as AWS's. The secret has 240 random bits."""
+    access = "".join(rng.choice(_ALPHABET) for _ in range(18))
+    secret = base64.urlsafe_b64encode(rng.randbytes(30)).decode()
+    return KeyPair(access_key=f"SK{access}", secret_key=secret)
+
+
+def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
+    """The root key pair that the operator gives by environment or file; None: not given. Raises ConfigError."""
+    access = _given(environment, "STORECTL_ROOT_ACCESS_KEY")
+    secret = _given(environment, "STORECTL_ROOT_SECRET_KEY")
+    if access is None and secret is None:
+        return None
+    if access is None or secret is None:
+        raise ConfigError(
+            "give both STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY, or neither"
+        )
+    if not re.fullmatch(r"[A-Za-z0-9._+=@-]{3,128}", access):
+        raise ConfigError("STORECTL_ROOT_ACCESS_KEY: 3 to 128 letters, digits and ._+=@-")
+    if len(secret) < 8 or secret.lower() in _WELL_KNOWN:
+        raise ConfigError(
+            "STORECTL_ROOT_SECRET_KEY: at least 8 characters, and not a well-known default"
+        )
+    return KeyPair(access_key=access, secret_key=secret)
+
+
+def root_key_files(environment: Mapping[str, str]) -> list[Path]:
+    """The file from which `read_root_key_pair` takes the secret key, if the environment names one."""
+    path = environment.get("STORECTL_ROOT_SECRET_KEY_FILE")
+    return [] if path is None else [Path(path)]
+
+
+def _given(environment: Mapping[str, str], name: str) -> str | None:
+    path = environment.get(f"{name}_FILE")
+    if path is None:
+        return environment.get(name)
+    if name in environment:
+        raise ConfigError(f"give {name} or {name}_FILE, not both")
+    try:
+        return Path(path).read_text().strip()
+    except OSError as error:
+        raise ConfigError(f"{name}_FILE: {path}: {error.strerror}") from error
+
+
+def describe_exposure(path: Path) -> str:
+    """Returns a warning if other users can read a secret file, and "" if they cannot or the file does not exist.
+
+    Access for a group of this process is no exposure: that is how Kubernetes (`fsGroup`) and Debian (`ssl-cert`) hand
+    secrets to a service.
+    """
+    try:
+        found = path.stat()
+    except OSError:
+        return ""
+    is_own_group = found.st_gid in {os.getegid(), *os.getgroups()}
+    if not found.st_mode & (stat.S_IROTH if is_own_group else stat.S_IROTH | stat.S_IRGRP):
+        return ""
+    return (
+        f"other users can read the secret in {path} (mode {stat.S_IMODE(found.st_mode):04o}). "
+        "Change its mode to 0600, or to 0440 with a group of this process if it is a mounted secret"
+    )
+
+
+def read_private(path: Path) -> bytes:
+    """Read a file that holds a secret. Raises ConfigError."""
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
+
+
+def write_private(path: Path, data: bytes) -> None:
+    """Write a file of mode 0600, durably and atomically."""
+    scratch = path.with_name(path.name + ".new")
+    scratch.unlink(missing_ok=True)
+    fd = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    with os.fdopen(fd, "wb") as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+    scratch.replace(path)
+    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(folder)
+    finally:
+        os.close(folder)
+
+
+def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:
+    """Encrypt the secret key of a pair. Returns the document to store in a register."""
+    nonce = rng.randbytes(12)
+    sealed = AESGCM(key).encrypt(nonce, pair.secret_key.encode(), pair.access_key.encode())
+    return json.dumps(
+        {"access_key": pair.access_key, "nonce": nonce.hex(), "sealed": sealed.hex()}
+    ).encode()
+
+
+def unseal(document: bytes, key: bytes) -> KeyPair:
+    """Decrypt a document that `seal` made. Raises SealedError for another sealing key or a malformed document."""
+    try:
+        fields = json.loads(document)
+        access = fields["access_key"]
+        secret = AESGCM(key).decrypt(
+            bytes.fromhex(fields["nonce"]), bytes.fromhex(fields["sealed"]), access.encode()
+        )
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise SealedError(f"the register holds no sealed secret: {error}") from error
+    except InvalidTag:
+        raise SealedError(
+            "the sealing key is not the one that this secret was sealed with"
+        ) from None
+    return KeyPair(access_key=access, secret_key=secret.decode())
+
+
+class Vault:
+    """Holds the node's sealing key. Before `open` it raises SealedError for every secret."""
+
+    def __init__(self) -> None:
+        self._key: bytes | None = None
+
+    def open(self, key: bytes) -> None:
+        """Set the sealing key."""
+        self._key = key
+
+    def seal(self, pair: KeyPair, rng: Random) -> bytes:
+        """See seal."""
+        return seal(pair, self.key, rng)
+
+    def unseal(self, document: bytes) -> KeyPair:
+        """See unseal."""
+        return unseal(document, self.key)
+
+    def can_open(self, document: bytes) -> bool:
+        """Whether `unseal` would succeed."""
+        try:
+            self.unseal(document)
+        except SealedError:
+            return False
+        return True
+
+    @property
+    def key(self) -> bytes:
+        """The sealing key."""
+        if self._key is None:
+            raise SealedError("the node waits for drives or for its sealing key")
+        return self._key
