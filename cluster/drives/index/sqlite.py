@@ -43,6 +43,7 @@ _MOST_KEYS = 64  # in one statement
 _CHECKPOINT_PASSES = 8  # each moves fewer pages than the one before
 _LAST_PAGES = 256  # that are moved while the writer waits
 _RESTART_MS = 200  # that the writer waits for readers at most
+_MAX_INT = 2**31 - 1  # of a pragma
 _RESERVED_BYTES = 8  # at the end of every page, for its checksum
 _SCHEMA = """
 CREATE TABLE head(row BLOB PRIMARY KEY, ballot BLOB NOT NULL, flags INTEGER NOT NULL, state BLOB NOT NULL,
@@ -118,6 +119,16 @@ class Index:
         """Leave the log's file in place at close: overwriting it costs half as much as growing it (measured)."""
         keep = ctypes.c_int(1)
         self._db.file_control("main", apsw.SQLITE_FCNTL_PERSIST_WAL, ctypes.addressof(keep))
+
+    def limit_log(self, size: int) -> None:
+        """Makes each commit that leaves more than `size` bytes in the log run a checkpoint. 0 means no limit.
+
+        This is a backstop for small file systems, which the log could fill between two calls of `checkpoint`. SQLite
+        ignores an error of such a checkpoint. The pages then stay in the log, and the next checkpoint writes them again.
+        """
+        self._db.execute(
+            f"PRAGMA wal_autocheckpoint={min(size // PAGE_BYTES, _MAX_INT)}", can_cache=False
+        )
 
     @property
     def log_bytes(self) -> int:

@@ -35,21 +35,25 @@ class Ballast:
     def __init__(self, root: Path, files: FileOps, wanted_bytes: int) -> None:
         self._path, self._root, self._files = root / _NAME, root, files
         self._wanted = wanted_bytes
+        self.is_released = False  # or there was not enough space to create it
 
     def restore(self) -> None:
         """Create the file again if ten times its size is free. A file system without fallocate gets no ballast."""
         total, free = self._files.free_bytes(self._root)
         size = min(self._wanted, total // 100)
-        if self._path.exists() or free < 10 * size or size < 4096:
+        is_wanted = size >= 4096 and not self._path.exists()
+        self.is_released = is_wanted and free < 10 * size
+        if not is_wanted or self.is_released:
             return
         fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.posix_fallocate(fd, 0, size)
         except OSError:
-            self.release()
+            self._files.unlink(self._path)
         finally:
             os.close(fd)
 
     def release(self) -> None:
         """Remove the file."""
+        self.is_released = True
         self._files.unlink(self._path)

@@ -3,7 +3,8 @@
 Everything here blocks: for threads.
 """
 
-from contextlib import ExitStack
+import threading
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import apsw
@@ -27,6 +28,9 @@ SCRUB = "scrub"  # the control value with the plan of the check of all data
 # new one, and would vote as if it had promised nothing.
 _OPENED_FILE = "opened"
 _READ_BYTES = 1 << 20
+# The log takes about this share of the file system at most. A checkpoint enlarges the database by less than the length
+# of the log, so the reserve of a full drive is enough for both.
+_MAX_LOG_SHARE = 1 / 64
 NO_ROOM = "there is no room even for deletions: make some on its file system"
 
 
@@ -65,6 +69,10 @@ class DriveFolder:
             _evict_index(root, files, whole=check_index)
             self.writer = Index(root, vfs=vfs, writable=True)
             on_error.callback(self.writer.close, checkpoint=False)
+            self.writer.limit_log(int(files.free_bytes(root)[0] * _MAX_LOG_SHARE))
+            self.checkpointer, self._checkpointing = Index(root, vfs=vfs), threading.Lock()
+            on_error.callback(self.checkpointer.close, checkpoint=False)
+            self._ballast = Ballast(root, files, ballast_bytes)
             if check_index:
                 self._check_pages()
             files.sync_directory(root)
@@ -73,7 +81,7 @@ class DriveFolder:
             self.last_body = self.writer.last_body()
             self.durable = int(self.writer.value(COMMIT_SEQ) or 0)
             if (restart := restart_commits_at(self.control.layout, drive)) > self.durable:
-                self.writer.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
+                self.apply(Batch(ctl={COMMIT_SEQ: b"%d" % restart, ROLLBACK: b""}))
                 self.durable = restart
             was_opened = _was_opened(root, drive)
             if was_opened and not acknowledged and self.writer.value("clean") is None:
@@ -83,19 +91,16 @@ class DriveFolder:
             lost = describe_rollback(acknowledged=acknowledged, found=self.durable)
             if lost and not self.rollback:
                 self.rollback = lost
-                self.writer.apply(Batch(ctl={ROLLBACK: lost.encode()}))
+                self.apply(Batch(ctl={ROLLBACK: lost.encode()}))
             self.scrub = self.writer.value(SCRUB)
             make_folders(root, files)  # a file system check may have dropped some
             # After a crash any folder may hold files without a row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_folders(root, int(reconciled or 0))
-            self.writer.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
+            self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             if not was_opened:  # needs no sync: if a crash loses it, the next opening writes it
                 (root / _OPENED_FILE).write_text(drive.hex())
-            self.checkpointer = Index(root, vfs=vfs)
-            on_error.callback(self.checkpointer.close)
             self.guard = FolderGuard(root, drive)
-            self._ballast = Ballast(root, files, ballast_bytes)
             self._ballast.restore()
             on_error.pop_all()
 
@@ -115,11 +120,21 @@ class DriveFolder:
         return IndexCheck(self.root, vfs=self._vfs)
 
     def apply(self, batch: Batch) -> None:
-        """Commit a batch; on a full file system, remove the ballast and try again. Raises apsw.Error, OSError."""
+        """Commits a batch.
+
+        If the file system is full, the ballast is removed and the log is emptied, so that the commit can reuse the
+        space of the log.
+
+        Raises:
+            apsw.FullError: The batch does not fit even then.
+            apsw.Error, OSError: The disk has failed.
+        """
         try:
             self.writer.apply(batch)
         except apsw.FullError:
-            self._ballast.release()
+            with self._checkpointing, suppress(apsw.FullError, apsw.BusyError):
+                self._ballast.release()
+                self.checkpointer.checkpoint(truncate=True)
             try:
                 self.writer.apply(batch)  # the failed transaction was rolled back as a whole
             except apsw.FullError:
@@ -134,17 +149,20 @@ class DriveFolder:
 
         Its file keeps its size, unless that is above `file_limit`.
         """
-        is_too_large = self.checkpointer.log_file_bytes > file_limit
-        if self.checkpointer.log_bytes <= limit and not is_too_large:
-            return False
-        try:
-            self.checkpointer.checkpoint(truncate=is_too_large)
-        except apsw.FullError:
-            self._ballast.release()
-            return False
-        except apsw.BusyError:
-            return False  # a reader still uses the log: next time
-        return True
+        with self._checkpointing:
+            is_too_large = self.checkpointer.log_file_bytes > file_limit
+            if self.checkpointer.log_bytes <= limit and not is_too_large:
+                return False
+            try:
+                self.checkpointer.checkpoint(truncate=is_too_large)
+            except apsw.FullError:
+                self._ballast.release()
+                return False
+            except apsw.BusyError:
+                return False  # a reader still uses the log: next time
+            if self._ballast.is_released:
+                self._ballast.restore()
+            return True
 
     def close(self, *, checkpoint: bool = True) -> None:
         """Close the index. No thread may use it any more. After an I/O error there must be no `checkpoint`."""

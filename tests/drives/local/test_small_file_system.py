@@ -1,0 +1,93 @@
+"""The write-ahead log never uses up a small file system, however late the background checkpoint comes.
+
+Each case runs in a process with a mount namespace of its own, on a tmpfs of 24 MiB.
+"""
+
+import errno
+import subprocess
+import sys
+from pathlib import Path
+
+import apsw
+import pytest
+
+from cluster.base.ids import DriveId
+from cluster.drives.index.rows import Batch
+from cluster.drives.index.sqlite import CHECKSUM_VFS, Index
+from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.file_ops import FileOps
+
+
+def open_drive(root):
+    return DriveFolder(root, DriveId(bytes(16)), FileOps(), CHECKSUM_VFS, ballast_bytes=8 << 20)
+
+
+def fill(root, *, leave):
+    """Takes all free space but `leave` bytes, as shard files or another program would."""
+    with (root / "other").open("ab", buffering=0) as file:
+        try:
+            file.write(bytes(FileOps().free_bytes(root)[1] - leave))
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+
+
+def update(number):
+    return Batch(ctl={"value": bytes([number % 256]) * 20_000})
+
+
+def the_log_stays_short(root):
+    drive = open_drive(root)
+    for number in range(300):
+        drive.apply(update(number))
+    assert drive.writer.log_file_bytes < 600_000
+
+
+def commits_go_on_without_free_space(root):
+    drive = open_drive(root)
+    drive.apply(update(0))
+    fill(root, leave=0)
+    for number in range(300):
+        drive.apply(update(number))
+    assert not (root / "ballast").exists()
+    (root / "other").unlink()
+    drive.checkpoint(0, 0)
+    assert (root / "ballast").exists()
+
+
+def a_drive_opens_although_its_log_has_taken_the_last_byte(root):
+    drive = open_drive(root)
+    drive.apply(update(0))
+    drive.close()
+    drive.release()
+    (root / "ballast").unlink()
+    index = Index(root, writable=True)
+    fill(root, leave=1 << 20)
+    with pytest.raises(apsw.FullError):  # noqa: PT012 - it is not known which commit fails
+        for number in range(100_000):
+            index.apply(Batch(ctl={"clean": b"%d" % (number % 2)}))
+    index.close(checkpoint=False)
+    fill(root, leave=0)
+    open_drive(root).apply(update(1))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case",
+    [
+        the_log_stays_short,
+        commits_go_on_without_free_space,
+        a_drive_opens_although_its_log_has_taken_the_last_byte,
+    ],
+    ids=lambda case: case.__name__,
+)
+def test_on_a_small_file_system(tmp_path, case):
+    if subprocess.run(["unshare", "-rm", "true"], check=False, capture_output=True).returncode:
+        pytest.skip("this user cannot make a mount namespace")
+    script = 'mount -t tmpfs -o size=24m tmpfs "$1" && exec "$2" "$3" "$4" "$1"'
+    arguments = [tmp_path, sys.executable, __file__, case.__name__]
+    subprocess.run(["unshare", "-rm", "sh", "-c", script, "-", *arguments], check=True)
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]](Path(sys.argv[2]))
