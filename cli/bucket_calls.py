@@ -7,7 +7,8 @@ from cli.access_calls import AdminCall, Arguments, given
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.running import Node
-from cluster.objects.ledgers import Quota, Usage
+from cluster.objects.model import Quota
+from cluster.objects.quotas.ledger import Usage
 
 
 def _quota(arguments: Arguments) -> Quota:

@@ -21,7 +21,7 @@ from cluster.drives.slots.readmission import readmit_running
 from cluster.layout.document import Position
 from cluster.layout.names import name_of
 from cluster.node.running import Node
-from cluster.topology.changes import position_at
+from cluster.topology.changes.positions import position_at
 
 
 async def _list(node: Node, _: Arguments) -> Any:

@@ -10,8 +10,8 @@ from cluster.erasure.profile import Profile, parse_profile
 from cluster.layout.document import ErasureSet, Layout
 from cluster.layout.names import NodeNames, node_names
 from cluster.node.running import Node
+from cluster.topology.changes.unused_sets import remove_sets
 from cluster.topology.growth import Growth, set_auto_grow
-from cluster.topology.unused_sets import remove_sets
 
 
 async def _show(node: Node, _: Arguments) -> Any:

@@ -15,7 +15,7 @@ from cluster.layout.names import find_node, name_of
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
 from cluster.node.stop_gate import Obstacle
-from cluster.topology.members import remove_node
+from cluster.topology.changes.members import remove_node
 
 if TYPE_CHECKING:
     from cluster.node.join.server import JoinDesk

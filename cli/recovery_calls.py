@@ -11,15 +11,15 @@ from cluster.admin.forced_recovery import finish_recovery, force_recovery, prepa
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import DriveStatus
+from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
-from cluster.healing.undecodable import Survey, Undecodable
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import group_workers, node_names
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
 from cluster.register.keys import bucket_of, object_key
-from cluster.topology.forced_recovery import ForcedRecovery, QuorumExistsError, resume_gc
+from cluster.topology.changes.forced_recovery import ForcedRecovery, QuorumExistsError, resume_gc
 from s3.versions import version_text
 
 _PAGE_SECONDS = 5.0  # of one call that lists objects, as are these many objects:

@@ -10,10 +10,10 @@ import trio
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveStatus
-from cluster.healing.outdated_buckets import catch_up_with_fences
+from cluster.healing.gc.outdated_buckets import catch_up_with_fences
 from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
 from cluster.node.core import Core, ask_status
-from cluster.topology.forced_recovery import ForcedRecovery, Survivors, plan_recovery
+from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, plan_recovery
 
 _STORE_SECONDS = 20.0  # for the survivors to adopt the forced layout, and to store it
 _RETRY_SECONDS = 0.2

@@ -17,7 +17,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.base.timers import sleep_at_most
 from cluster.node.running import Node
-from cluster.topology.changes import position_at
+from cluster.topology.changes.positions import position_at
 
 _CHECK_SECONDS = 5.0
 _AGAIN_SECONDS = 86_400.0  # a disk that damages its data more often has to be looked at

@@ -14,7 +14,7 @@ from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import node_names
 from cluster.node.core import ask_status
 from cluster.node.running import Node
-from cluster.topology.changes import PositionRef, find_place
+from cluster.topology.changes.positions import PositionRef, find_place
 
 Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
 _SHORTEST_ID = 4  # hex digits by which a drive may be named

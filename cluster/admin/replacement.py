@@ -24,7 +24,12 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes import PositionRef, begin_replacement, find_place, position_at
+from cluster.topology.changes.positions import (
+    PositionRef,
+    begin_replacement,
+    find_place,
+    position_at,
+)
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 

@@ -17,9 +17,9 @@ from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.names import name_of
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes import PositionRef, begin_move, cancel_move, find_place
+from cluster.topology.changes.members import set_node_state, uses_of
+from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_place
 from cluster.topology.growth import FreeDrives
-from cluster.topology.members import set_node_state, uses_of
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 

@@ -6,8 +6,8 @@ import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
-from cluster.healing.copying import Copier
-from cluster.healing.lost_data import LostData, find_lost_data
+from cluster.healing.repair.lost_data import LostData, find_lost_data
+from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.node.core import Core
 from cluster.register.keys import BUCKET_ID_BYTES, bucket_of

@@ -6,7 +6,7 @@ from typing import Protocol
 from cluster.base.ids import DataId
 from cluster.drives.drive import CommitWatermark, Drive
 from cluster.drives.rows.layout_copy import LayoutCopy
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 
 
 class HostedDrive(Drive, Protocol):

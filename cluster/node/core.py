@@ -29,11 +29,11 @@ from cluster.drives.remote.server import DriveServer, ServingSettings
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.write_counts import WriteCounts
 from cluster.healing.background_settings import UpkeepControl
-from cluster.healing.completion import Completion
-from cluster.healing.full_sets import FullSets
-from cluster.healing.reference_checks import ReferenceCheckWorker
-from cluster.healing.repair import ShardRepair
-from cluster.healing.service import Healing
+from cluster.healing.gc.reference_checks import ReferenceCheckWorker
+from cluster.healing.rebalance.full_sets import FullSets
+from cluster.healing.repair.completion import Completion
+from cluster.healing.repair.shards import ShardRepair
+from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import name_of
@@ -48,7 +48,7 @@ from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.state.secrets import Vault
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.history import LayoutAdopted, describe_change
+from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
 

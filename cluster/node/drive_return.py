@@ -8,7 +8,7 @@ from cluster.drives.drive import DriveState
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.slots import DriveSlots
 from cluster.layout.document import Layout
-from cluster.topology.changes import find_place
+from cluster.topology.changes.positions import find_place
 from cluster.topology.tolerance import set_tolerates, tolerates
 
 _PASSING = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})

@@ -17,8 +17,8 @@ from cluster.drives.slots.slots import DriveSlots
 from cluster.node.preparation import write_node_record
 from cluster.state.directory import StateFolder
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.changes import placed_drives
-from cluster.topology.unused_sets import freed_drives
+from cluster.topology.changes.positions import placed_drives
+from cluster.topology.changes.unused_sets import freed_drives
 
 
 class NodeDrives:

@@ -15,8 +15,8 @@ from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.messages import StopIntent
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.drives.remote.peers import Peers
-from cluster.healing.copying import Copier
-from cluster.healing.exposure import find_lagging_drive, has_exposed_body
+from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
+from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.names import node_names
 from cluster.objects.context import StoreContext

@@ -15,9 +15,9 @@ from cluster.metadata.table import Reading, RegisterRef, Table
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.free_space import FreeSpaceMeter
+from cluster.objects.hedging import ReadTimes
 from cluster.objects.model import Bucket
 from cluster.objects.quotas.enforcement import Quotas
-from cluster.objects.read_times import ReadTimes
 from cluster.objects.recent_reads import RecentReads
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices

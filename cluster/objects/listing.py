@@ -13,7 +13,7 @@ from cluster.objects.model import (
     VersionListing,
     VersionPlace,
 )
-from cluster.objects.spilled_listing import read_versions, versions_behind
+from cluster.objects.spill.listing import read_versions, versions_behind
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.records import KeyState, decode_outline
 

@@ -7,7 +7,6 @@ from typing import Protocol
 import msgspec
 
 from cluster.base.ids import BucketId, UploadId
-from cluster.objects.ledgers import Quota
 from cluster.register.mutations import (
     Absent,
     AttributesAre,
@@ -43,6 +42,16 @@ class Versioning(enum.Enum):
     SUSPENDED = (
         "suspended"  # a PUT replaces the version without an id; so does the marker of a deletion
     )
+
+
+class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The most that a bucket, an account or the buckets of a user may hold; 0: no limit."""
+
+    bytes: int = 0
+    objects: int = 0
+
+    def __bool__(self) -> bool:
+        return bool(self.bytes or self.objects)
 
 
 class Bucket(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from cluster.objects.model import (
     SealParts,
     UploadInfo,
 )
-from cluster.objects.spilled import find_register, start_move
+from cluster.objects.spill.registers import find_register, start_move
 from cluster.objects.write.put import committed_version, put_body
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (

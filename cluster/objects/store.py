@@ -17,13 +17,11 @@ from cluster.drives.rows.write_counts import Stamp, WriteCounts
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects import multipart
-from cluster.objects.attributes import change_attributes
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.context import StoreContext
-from cluster.objects.delete import delete_key
 from cluster.objects.free_space import FreeSpaceMeter
-from cluster.objects.ledgers import Ledger
+from cluster.objects.hedging import ReadTimes
 from cluster.objects.listing import list_objects, list_versions
 from cluster.objects.model import (
     Bucket,
@@ -40,13 +38,15 @@ from cluster.objects.model import (
     VersionPlace,
 )
 from cluster.objects.quotas.enforcement import Quotas
+from cluster.objects.quotas.ledger import Ledger
 from cluster.objects.quotas.recount import recount
 from cluster.objects.read.get import find_object
-from cluster.objects.read_times import ReadTimes
 from cluster.objects.recent_reads import RecentReads
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.shown_reads import ShownReads
 from cluster.objects.stop_notices import StopNotices
+from cluster.objects.write.attributes import change_attributes
+from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
 from cluster.register.mutations import Precondition

@@ -157,7 +157,7 @@ def _find_layout(found: OfflineDrives) -> Layout:
 def _list_versions(
     record: FoundRegister, registers: OfflineRegisters
 ) -> Iterator[tuple[FoundRegister, Version]]:
-    """Yields the versions of a key with their registers, by the rules of cluster.objects.spilled_listing."""
+    """Yields the versions of a key with their registers, by the rules of cluster.objects.spill.listing."""
     yield from zip(repeat(record), record.state.versions)
     spilled = record.state.spilled
     if spilled is not None:

@@ -22,7 +22,7 @@ from cluster.layout.document import Layout, LayoutError, decode_layout, encode_l
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
 from cluster.register.records import Version
-from cluster.topology.history import add_to_history
+from cluster.topology.changes.history import add_to_history
 
 LAYOUT_DOCUMENT = b"layout"
 UPDATE_SECONDS = 5.0

@@ -11,11 +11,11 @@ from cluster.erasure.profile import Profile
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import name_of
 from cluster.layout.quorum import Quorum
-from cluster.topology.changes import next_epoch
+from cluster.topology.changes.members import add_pool
+from cluster.topology.changes.positions import next_epoch
+from cluster.topology.changes.refusals import NotInLayoutError
+from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.formation import divide_by_worker, interleave
-from cluster.topology.members import add_pool
-from cluster.topology.refusals import NotInLayoutError
-from cluster.topology.system_changes import choose_system_drives
 from cluster.topology.tolerance import Threshold, machines_to_lose
 
 _SYSTEM_SIZES = (3, 5)  # to which the system set grows; more drives would slow down all its changes

@@ -1,4 +1,4 @@
-"""Takes new sets into use before anything is stored in them. See cluster.topology.unused_sets."""
+"""Takes new sets into use before anything is stored in them. See cluster.topology.changes.unused_sets."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -11,8 +11,8 @@ from cluster.base.errors import ClusterError, UnavailableError
 from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LayoutAgreement
-from cluster.topology.refusals import WrongStepError
-from cluster.topology.unused_sets import mark_used
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.changes.unused_sets import mark_used
 
 # Returns those of the given sets that may be used from now on; the others were removed. Raises UnavailableError.
 UseSets: TypeAlias = Callable[[Sequence[int]], Awaitable[tuple[int, ...]]]

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
-from cluster.topology.changes import PositionRef, find_place, is_crowded, position_at
+from cluster.topology.changes.positions import PositionRef, find_place, is_crowded, position_at
 
 
 class Successors(msgspec.Struct, frozen=True):

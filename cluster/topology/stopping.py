@@ -1,6 +1,6 @@
 """Decides whether enough drives are left when some nodes stop. Pure.
 
-It counts drives. Whether those that are left also hold their shards is for cluster.healing.exposure to find out.
+It counts drives. Whether those that are left also hold their shards is for cluster.healing.repair.exposure to find out.
 """
 
 from collections.abc import Collection, Set as AbstractSet

@@ -12,7 +12,7 @@ import trio
 from cluster.access.directory import tell_nobody
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.system_set import begin_system_change
 from tests.access.world import SEALING_KEY
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES, ClusterWorld

@@ -6,8 +6,8 @@ from cluster.admin.known_drives import KnownDrive, find_known_drive, most_used, 
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
-from cluster.topology.changes import PositionRef
-from cluster.topology.members import set_node_state
+from cluster.topology.changes.members import set_node_state
+from cluster.topology.changes.positions import PositionRef
 from tests.topology.layouts import drive_ref, make_layout
 
 ME = NodeId(1)

@@ -23,7 +23,6 @@ from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.files import shard_path
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.succeeding_drive import SucceedingDrive
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
@@ -38,6 +37,7 @@ from cluster.register.messages import (
     Request,
 )
 from cluster.register.records import Applied, BodyId, BodyRef, KeyState, Part, Upload, Version
+from tests.drives.memory.drive import MemoryDrive
 from tests.objects.local_store import ThreadRuntime
 
 R = TypeVar("R", bound=object)

@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from cluster.base.ids import BucketId, RowKey
 from cluster.drives.index import sqlite
-from cluster.drives.memory import index
 from cluster.register.anti_entropy import ListRows, RowKind, RowPage
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.messages import Accepted, Done, Page, Scan, Skip
 from cluster.register.records import KeyState
 from tests.contracts.benches import BUCKET, accept, at, expect, learn, live, tombstone, version
+from tests.drives.memory import index
 
 START = object_row(BUCKET, b"")
 STOP = RowKey(successor(START) or b"")

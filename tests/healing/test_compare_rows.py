@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import RowKey
-from cluster.drives.rows.undecided_rows import UNDECIDED_SECONDS
-from cluster.healing.anti_entropy_scan import Walked, compare_rows
-from cluster.healing.missing_rows import FilledRows, deliver_hints, fill_missing_rows
+from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
+from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
+from cluster.healing.anti_entropy.scan import Walked, compare_rows
 from cluster.layout.document import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,

@@ -1,6 +1,6 @@
 """A drive that was away when a bucket was deleted hears of it from its peers, and drops the bucket's data."""
 
-from cluster.healing.fences import copy_fences
+from cluster.healing.gc.fences import copy_fences
 from cluster.register.anti_entropy import Sync
 from cluster.register.messages import Fence, StaleBucket
 from tests.healing.world import BUCKET, world

@@ -4,7 +4,7 @@ import trio
 import trio.lowlevel
 
 from cluster.base.errors import UnavailableError
-from cluster.healing.copying import for_each
+from cluster.healing.row_repair import for_each
 
 
 async def test_what_is_refused_among_many_is_done_by_itself():

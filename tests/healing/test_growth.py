@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.drives.memory.drive import MemoryDrive
-from cluster.healing.growth_driver import GrowthDriver
+from cluster.healing.rebalance.growth import GrowthDriver
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.topology.growth import set_auto_grow
+from tests.drives.memory.drive import MemoryDrive
 from tests.healing.test_layout_changes import ME, World
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref

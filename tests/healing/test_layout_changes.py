@@ -9,21 +9,21 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.memory.drive import MemoryDrive
-from cluster.healing.layout_changes import LayoutDriver
+from cluster.healing.rebalance.layout_changes import LayoutDriver
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
-from cluster.topology.changes import (
+from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
     find_place,
     position_at,
     replace_drive,
 )
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.system_set import begin_system_change
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref, make_layout
 

@@ -3,7 +3,7 @@
 import trio
 
 from cluster.drives.index.rows import CheckKind
-from cluster.healing.reference_checks import ReferenceCheckWorker
+from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.metadata.table import Table
 from cluster.register.records import encode_parts
 from tests.healing.world import world

@@ -14,7 +14,7 @@ from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import DriveError
 from cluster.drives.local.shards.files import list_shards
 from cluster.healing.clients_first import ACTIVE_SECONDS, REST, ClientsFirst
-from cluster.healing.repair import RoundPacing, ShardRepair, rank_bodies
+from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
-from cluster.healing.copying import for_each
-from cluster.healing.service import Healing
+from cluster.healing.row_repair import for_each
+from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.metadata.table import RegisterRef
@@ -16,7 +16,7 @@ from cluster.register.keys import object_row
 from cluster.register.mutations import AbortUpload, OpenUpload
 from cluster.register.records import Upload
 from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
-from cluster.topology.changes import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, replace_drive
 from tests.healing.test_layout_changes import ME, world
 from tests.healing.world import BUCKET
 from tests.topology.layouts import drive_ref

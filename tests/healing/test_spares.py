@@ -4,9 +4,9 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
+from cluster.healing.rebalance.spares import Absences, SparesDriver, find_gone, without_outages
 from cluster.healing.settings import HealingSettings
-from cluster.healing.spares_driver import Absences, SparesDriver, find_gone, without_outages
-from cluster.topology.members import set_node_state
+from cluster.topology.changes.members import set_node_state
 from tests.healing.test_growth import add_drives, growing
 from tests.topology.layouts import drive_ref, make_layout
 

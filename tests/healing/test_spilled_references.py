@@ -8,7 +8,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.superseded import SupersededData
 from cluster.metadata.table import Table
-from cluster.objects.spilled import change_version, finish_move
+from cluster.objects.spill.registers import change_version, finish_move
 from cluster.register import spill
 from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind
 from cluster.register.mutations import DeleteVersion, PutVersion

@@ -7,7 +7,7 @@ import xxhash
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, floor_at
 from cluster.drives.drive import DriveState
-from cluster.healing.sync import SyncProgress, sync
+from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
 from cluster.layout.document import encode_layout
 from cluster.register.anti_entropy import Install, RaiseFloor
 from cluster.register.messages import (
@@ -21,8 +21,8 @@ from cluster.register.messages import (
     Value,
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, Register
-from cluster.topology.changes import Evidence, PositionRef, activate, replace_drive
-from cluster.topology.refusals import NotSyncedError
+from cluster.topology.changes.positions import Evidence, PositionRef, activate, replace_drive
+from cluster.topology.changes.refusals import NotSyncedError
 from tests.contracts.benches import live, version
 from tests.healing.world import BUCKET, world
 from tests.topology.layouts import drive_ref

@@ -3,7 +3,7 @@
 import trio
 from msgspec.structs import replace
 
-from cluster.healing.anti_entropy_scan import Walked, purge
+from cluster.healing.anti_entropy.scan import Walked, purge
 from cluster.healing.settings import HealingSettings, is_settled
 from cluster.layout.document import SYSTEM
 from cluster.register.records import BOTTOM

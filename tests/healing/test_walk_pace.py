@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from cluster.healing.anti_entropy_scan import RowWalk
-from cluster.healing.walk_pace import WalkPace
+from cluster.healing.anti_entropy.scan import RowWalk
+from cluster.healing.anti_entropy.schedule import WalkPace
 from tests.healing.world import world
 
 DAY, PAGE = 86_400.0, 0.01

@@ -8,9 +8,8 @@ import xxhash
 
 from cluster.base.clock import BALLOT_ZERO, HybridClock
 from cluster.base.ids import BucketId, DataId, NodeId, UploadId, new_data_id
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.erasure.shard_format import ShardHeader
-from cluster.healing.copying import Copier
+from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
@@ -20,6 +19,7 @@ from cluster.register.messages import Learn, Query
 from cluster.register.mutations import DeleteVersion, OpenUpload, PutVersion
 from cluster.register.records import BodyId, BodyRef, Part, Upload, Version
 from tests.contracts.benches import Answers
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import make_layout
 

@@ -7,7 +7,7 @@ from hypothesis import given, settings, strategies as st
 
 from cluster.layout.document import SYSTEM, check_layout, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.topology.changes import (
+from cluster.topology.changes.positions import (
     Evidence,
     PositionRef,
     activate,
@@ -17,8 +17,8 @@ from cluster.topology.changes import (
     replace_drive,
     switch_move,
 )
-from cluster.topology.refusals import LayoutRefusedError
-from cluster.topology.system_changes import (
+from cluster.topology.changes.refusals import LayoutRefusedError
+from cluster.topology.changes.system_set import (
     begin_system_change,
     cancel_system_change,
     finish_system_change,

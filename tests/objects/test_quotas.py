@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, QuotaExceededError
 from cluster.base.ids import BucketId
-from cluster.objects.ledgers import BucketCount, Ledger, Quota, Usage, check_quota
-from cluster.objects.model import NULL_VERSION, PartChoice, Versioning
+from cluster.objects.model import NULL_VERSION, PartChoice, Quota, Versioning
+from cluster.objects.quotas.ledger import BucketCount, Ledger, Usage, check_quota
 from tests.objects.local_store import Bytes, put_request
 from tests.sim.run import simulate
 from tests.sim.single_node import SingleNode

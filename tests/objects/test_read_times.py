@@ -1,7 +1,7 @@
 """What counts as slow and as late, and how often a read may be doubled for it."""
 
 from cluster.base.ids import DriveId
-from cluster.objects.read_times import KEPT, ReadTimes
+from cluster.objects.hedging import KEPT, ReadTimes
 
 FAST, SLOW = DriveId(b"f" * 16), DriveId(b"s" * 16)
 

@@ -18,7 +18,6 @@ from cluster.base.errors import (
     PreconditionError,
     TooManyVersionsError,
 )
-from cluster.objects.delete import removed_version
 from cluster.objects.model import (
     NULL_VERSION,
     AttributesAre,
@@ -29,6 +28,7 @@ from cluster.objects.model import (
     Versioning,
     VersionPlace,
 )
+from cluster.objects.write.delete import removed_version
 from cluster.register import mutations, spill
 from cluster.register.mutations import Absent, ValidatorIn
 from cluster.register.proposer import Committed

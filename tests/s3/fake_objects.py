@@ -30,7 +30,7 @@ from cluster.objects.model import (
     VersionPlace,
 )
 from cluster.objects.read.get import choose_version
-from cluster.objects.spilled_listing import versions_behind
+from cluster.objects.spill.listing import versions_behind
 from cluster.register.mutations import (
     AbortUpload,
     CompleteUpload,

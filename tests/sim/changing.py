@@ -12,18 +12,18 @@ import trio
 
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.layout.document import SYSTEM, DriveRef, NodeEntry
 from cluster.layout.votes import voters_of
-from cluster.topology.changes import (
+from cluster.topology.changes.members import add_node, add_pool, remove_node
+from cluster.topology.changes.positions import (
     PositionRef,
     begin_move,
     begin_replacement,
     cancel_move,
     position_at,
 )
-from cluster.topology.members import add_node, add_pool, remove_node
-from cluster.topology.system_changes import begin_system_change, cancel_system_change
+from cluster.topology.changes.system_set import begin_system_change, cancel_system_change
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES, ClusterWorld, LocalFace
 

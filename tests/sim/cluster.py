@@ -7,13 +7,13 @@ import trio
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout, NodeEntry
 from cluster.node.core import Core
 from cluster.topology.formation import form_sets
 from cluster.transport.base import PeerDownError, Traffic
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
 from tests.sim.network import LinkSettings, SimNetwork, SimTransport
 from tests.sim.oracle import Oracle

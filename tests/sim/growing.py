@@ -9,9 +9,9 @@ from collections import Counter
 import trio
 
 from cluster.layout.document import DriveRef, NodeEntry
-from cluster.topology.changes import PositionRef, begin_move
-from cluster.topology.members import add_node
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.members import add_node
+from cluster.topology.changes.positions import PositionRef, begin_move
+from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.tolerance import tolerates
 from tests.sim import changing
 from tests.sim.changing import ChangingWorld

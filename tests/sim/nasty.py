@@ -7,7 +7,6 @@ from types import ModuleType
 import attrs
 
 from cluster.drives.index import group_commit, group_read
-from cluster.drives.memory import drive as memory_drive, index
 from cluster.drives.remote import messages
 from cluster.drives.remote.node import PeerSettings
 from cluster.drives.remote.server import ServingSettings
@@ -20,6 +19,7 @@ from cluster.metadata.commit import TableSettings
 from cluster.node.core import CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
+from tests.drives.memory import drive as memory_drive, index
 
 # Bounds that no settings object holds. Changed for one run at a time, in this process alone.
 CONSTANTS: tuple[tuple[ModuleType, str, float], ...] = (

@@ -11,15 +11,15 @@ from cluster.admin.forced_recovery import force_recovery, prepare_recovery
 from cluster.base.errors import ClusterError, NotFoundError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
+from cluster.healing.repair.undecodable import Survey
 from cluster.healing.settings import span_of
-from cluster.healing.undecodable import Survey
 from cluster.layout.document import DriveRef, NodeEntry
 from cluster.layout.quorum import Quorum
 from cluster.register.keys import object_key
-from cluster.topology.changes import PositionRef, begin_replacement
-from cluster.topology.forced_recovery import Risk
-from cluster.topology.members import add_node
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.forced_recovery import Risk
+from cluster.topology.changes.members import add_node
+from cluster.topology.changes.positions import PositionRef, begin_replacement
+from cluster.topology.changes.system_set import begin_system_change
 from tests.objects.local_store import read_all
 from tests.sim.checkers import ViolationError
 from tests.sim.content import content, put_request, value_of

@@ -7,7 +7,6 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.supervision import Background
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.rows.write_counts import count_writes
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
@@ -17,6 +16,7 @@ from cluster.metadata.table import Table
 from cluster.objects.shown_reads import SLOT_BYTES
 from cluster.objects.store import ObjectStore
 from cluster.topology.formation import form_sets
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty
 from tests.sim.oracle import Oracle
 from tests.sim.run import Calendar, SimRuntime

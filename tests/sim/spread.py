@@ -8,7 +8,6 @@ import trio
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveError
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.remote.node import PeerSettings
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
@@ -19,6 +18,7 @@ from cluster.node.core import Core, CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
 from cluster.transport.base import PeerDownError, Traffic
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.network import LinkSettings, SimNetwork
 from tests.sim.run import SimRuntime
 

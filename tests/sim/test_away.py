@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.healing import reference_checks
+from cluster.healing.gc import reference_checks
 from cluster.register.remote_bodies import BodyVerdict
 from tests.sim.away_world import scenario
 from tests.sim.run import simulate

@@ -17,13 +17,13 @@ from cluster.base.errors import (
 )
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveRef
 from cluster.objects.model import PartChoice, Seal
 from cluster.objects.read.source import object_source
 from cluster.register.age_rule import Limits
-from cluster.topology.changes import PositionRef, position_at, replace_drive
+from cluster.topology.changes.positions import PositionRef, position_at, replace_drive
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import content, part_request, put_request
 from tests.sim.run import simulate
 from tests.sim.spread import Face, Plan, Spread, in_a_spread

@@ -7,13 +7,13 @@ import trio
 
 from cluster.base.errors import OutcomeUnknownError
 from cluster.drives.drive import ShardCorruptError
-from cluster.drives.memory.drive import MemoryDrive
+from cluster.healing.rebalance import data_moves as moving
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.commit import TableSettings
-from cluster.objects import moving
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
 from cluster.register.messages import Accept, Failed
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.content import put_request
 from tests.sim.spread import Plan
 from tests.sim.test_data_sets import bucket_in_the_first_set, fill_up, run

@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, NotEmptyError, QuorumError, UnavailableError
 from cluster.base.ids import BucketId, DataId, DriveId
-from cluster.drives.memory.drive import MemoryDrive
-from cluster.healing import service
-from cluster.healing.missing_rows import DeliveredHints, FilledRows
+from cluster.healing import scheduler as service
+from cluster.healing.anti_entropy.missing_rows import DeliveredHints, FilledRows
 from cluster.layout.document import SYSTEM
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.model import PutRequest, Seal
@@ -29,7 +28,8 @@ from cluster.register.messages import (
     ScanUploads,
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, Part, Version, encode_parts
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.system_set import begin_system_change
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world

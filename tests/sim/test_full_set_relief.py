@@ -8,10 +8,10 @@ import trio
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.drives.drive import DriveUsage
 from cluster.erasure.profile import Profile
-from cluster.healing.full_sets import is_roomy
+from cluster.healing.rebalance import data_moves as moving
+from cluster.healing.rebalance.full_sets import is_roomy
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.table import Table
-from cluster.objects import moving
 from cluster.objects.model import PartChoice, Seal, Versioning
 from cluster.register.spill import MoveVersions
 from tests.objects.local_store import read_range

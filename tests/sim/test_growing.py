@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from cluster.layout.document import SYSTEM
 from cluster.objects.context import StoreContext
-from cluster.topology.system_changes import choose_system_drives
+from cluster.topology.changes.system_set import choose_system_drives
 from tests.sim import growing
 from tests.sim.growing import scenario, self_growing_scenario
 from tests.sim.run import simulate

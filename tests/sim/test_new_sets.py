@@ -14,8 +14,8 @@ from cluster.erasure.profile import Profile
 from cluster.objects.write.set_choice import SPREAD_BYTES
 from cluster.topology import set_usage
 from cluster.topology.agreement import LAYOUT_DOCUMENT
-from cluster.topology.refusals import StillInUseError
-from cluster.topology.unused_sets import remove_sets
+from cluster.topology.changes.refusals import StillInUseError
+from cluster.topology.changes.unused_sets import remove_sets
 from tests.sim.content import put_request
 from tests.sim.network import LinkSettings
 from tests.sim.spread import Plan

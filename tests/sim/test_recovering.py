@@ -15,10 +15,10 @@ from cluster.layout.document import DriveRef, encode_layout
 from cluster.layout.quorum import Electorate, Group
 from cluster.objects.model import Versioning
 from cluster.register.age_rule import Limits
-from cluster.topology.changes import PositionRef, begin_replacement
-from cluster.topology.forced_recovery import Risk, resume_gc
-from cluster.topology.members import change_node
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.forced_recovery import Risk, resume_gc
+from cluster.topology.changes.members import change_node
+from cluster.topology.changes.positions import PositionRef, begin_replacement
+from cluster.topology.changes.system_set import begin_system_change
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request
 from tests.sim.recovering import DISASTERS, KEYS, NEW_NODE, Recovering, scenario

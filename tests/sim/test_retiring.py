@@ -4,8 +4,8 @@ import pytest
 import trio
 
 from cluster.layout.document import NodeEntry
-from cluster.topology.changes import PositionRef
-from cluster.topology.members import add_node, remove_node, set_node_state, uses_of
+from cluster.topology.changes.members import add_node, remove_node, set_node_state, uses_of
+from cluster.topology.changes.positions import PositionRef
 from tests.objects.local_store import read_all
 from tests.sim.changing import GUEST
 from tests.sim.cluster import NODES

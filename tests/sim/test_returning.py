@@ -8,9 +8,9 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.drives.drive import DriveState
-from cluster.drives.memory import drive as memory_drive
 from cluster.layout.document import DriveRef
-from cluster.topology.changes import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, replace_drive
+from tests.drives.memory import drive as memory_drive
 from tests.sim.checkers import ViolationError
 from tests.sim.content import put_request, value_of
 from tests.sim.returning import scenario

@@ -7,7 +7,7 @@ import trio
 
 from cluster.drives.drive import DriveState
 from cluster.layout.document import SYSTEM
-from cluster.topology.system_changes import begin_system_change
+from cluster.topology.changes.system_set import begin_system_change
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate

@@ -10,11 +10,11 @@ import trio
 from cluster.base.errors import NotEmptyError, NotFoundError
 from cluster.drives.drive import DriveError
 from cluster.drives.index.rows import CheckKind
-from cluster.drives.rows import reference_checks
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues import reference_checks
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.erasure.codec import CODEC
 from cluster.erasure.shard_format import ShardHeader
-from cluster.healing import reference_checks as healing_checks
+from cluster.healing.gc import reference_checks as healing_checks
 from cluster.healing.settings import HealingSettings
 from cluster.objects.buckets import deletion as bucket_deletion
 from cluster.objects.model import PartChoice, Seal

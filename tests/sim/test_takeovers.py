@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.layout.document import SYSTEM, DriveRef
 from cluster.objects.context import StoreContext
-from cluster.topology import changes, system_changes
-from cluster.topology.changes import PositionRef, replace_drive
+from cluster.topology.changes import positions as changes, system_set as system_changes
+from cluster.topology.changes.positions import PositionRef, replace_drive
 from tests.sim.changing import ChangingWorld
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES

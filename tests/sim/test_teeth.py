@@ -4,18 +4,18 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.drives.memory import drive
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.remote.operations import OpenOperations
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.superseded import SupersededData
-from cluster.healing import anti_entropy_scan as row_walk
-from cluster.healing.anti_entropy_scan import Walked
-from cluster.healing.copying import Copier
+from cluster.healing.anti_entropy import scan as row_walk
+from cluster.healing.anti_entropy.scan import Walked
+from cluster.healing.row_repair import Copier
 from cluster.objects.write import put, staging
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import GetBallots, HeldBallots
+from tests.drives.memory import drive
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim import cluster, single_node
 from tests.sim.cluster import NODES
 from tests.sim.content import part_request, put_request

@@ -8,8 +8,8 @@ import trio
 
 from cluster.base.errors import NotEmptyError, NotFoundError, UnavailableError
 from cluster.metadata.table import Table
-from cluster.objects import spilled
 from cluster.objects.model import NULL_VERSION, PartChoice, Seal, Versioning
+from cluster.objects.spill import registers as spilled
 from cluster.register import spill
 from cluster.register.spill import MoveVersions
 from tests.objects.local_store import read_range

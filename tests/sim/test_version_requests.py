@@ -3,7 +3,9 @@
 import pytest
 
 from cli.chaos.versions.model import ListedVersions, Outcome, Put, Read, Remove
-from cluster.objects import attributes, multipart, spilled, spilled_listing
+from cluster.objects import multipart
+from cluster.objects.spill import listing as spilled_listing, registers as spilled
+from cluster.objects.write import attributes
 from cluster.register import spill
 from s3.ops import acl, copying, delete_many, object_lock, tagging
 from tests.sim.mutants import edited

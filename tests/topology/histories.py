@@ -10,7 +10,7 @@ import attrs
 
 from cluster.base.ids import DriveId
 from cluster.layout.votes import voters_of
-from cluster.topology.changes import (
+from cluster.topology.changes.positions import (
     Evidence,
     PositionRef,
     activate,
@@ -19,7 +19,7 @@ from cluster.topology.changes import (
     replace_drive,
     switch_move,
 )
-from cluster.topology.refusals import LayoutRefusedError
+from cluster.topology.changes.refusals import LayoutRefusedError
 from tests.topology.layouts import drive_ref, make_layout, with_system_apart
 
 

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from cluster.base.clock import HybridClock
 from cluster.base.errors import OutcomeUnknownError, QuorumError, UnavailableError
 from cluster.base.ids import ClusterId, NodeId
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.layout.document import LayoutError, NodeEntry, encode_layout
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
@@ -20,9 +19,10 @@ from cluster.topology.agreement import (
     LayoutConflictError,
     LayoutRacedError,
 )
-from cluster.topology.changes import PositionRef, replace_drive
-from cluster.topology.members import add_node
-from cluster.topology.refusals import DriveInUseError
+from cluster.topology.changes.members import add_node
+from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.refusals import DriveInUseError
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.run import SimRuntime
 from tests.topology.layouts import drive_ref, make_layout
 

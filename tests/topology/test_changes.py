@@ -5,7 +5,8 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, ErasureSet, NodeEntry
-from cluster.topology.changes import (
+from cluster.topology.changes.members import add_node, add_pool, remove_node, set_node_state
+from cluster.topology.changes.positions import (
     Evidence,
     PositionRef,
     activate,
@@ -15,9 +16,7 @@ from cluster.topology.changes import (
     replace_drive,
     switch_move,
 )
-from cluster.topology.formation import CrowdedNodeError
-from cluster.topology.members import add_node, add_pool, remove_node, set_node_state
-from cluster.topology.refusals import (
+from cluster.topology.changes.refusals import (
     ChangeInFlightError,
     DataLossError,
     DriveInUseError,
@@ -30,13 +29,14 @@ from cluster.topology.refusals import (
     TooFewRemainError,
     WrongStepError,
 )
-from cluster.topology.system_changes import (
+from cluster.topology.changes.system_set import (
     begin_system_change,
     cancel_system_change,
     choose_system_drives,
     finish_system_change,
     switch_system_set,
 )
+from cluster.topology.formation import CrowdedNodeError
 from tests.topology.layouts import drive_ref, make_layout, with_system_apart
 
 LAYOUT = make_layout(6, 1, 4, 2)  # Qw 4, Qr 3

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
 from cluster.layout.votes import voters_of
-from cluster.topology.changes import (
+from cluster.topology.changes.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
+from cluster.topology.changes.members import add_node
+from cluster.topology.changes.positions import (
     Evidence,
     PositionRef,
     activate,
@@ -18,12 +20,10 @@ from cluster.topology.changes import (
     refuse_in_flight,
     switch_move,
 )
-from cluster.topology.forced_recovery import Risk, Survivors, plan_recovery, resume_gc
+from cluster.topology.changes.refilling import refill_sources
+from cluster.topology.changes.refusals import LayoutRefusedError, NotSyncedError
+from cluster.topology.changes.system_set import begin_system_change
 from cluster.topology.growth import find_system_size
-from cluster.topology.members import add_node
-from cluster.topology.refilling import refill_sources
-from cluster.topology.refusals import LayoutRefusedError, NotSyncedError
-from cluster.topology.system_changes import begin_system_change
 from tests.topology.layouts import drive_ref, make_layout
 
 NOW_MS = 1_800_000_000_000

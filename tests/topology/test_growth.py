@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import NodeEntry
+from cluster.topology.changes.system_set import begin_system_change, choose_system_drives
 from cluster.topology.growth import find_system_size, grow, plan_growth
-from cluster.topology.system_changes import begin_system_change, choose_system_drives
 from tests.topology.layouts import drive_ref, make_layout
 
 

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from cluster.layout.quorum import Quorum
-from cluster.topology import changes
+from cluster.topology.changes import positions as changes
 from tests.topology.histories import History, stale
 
 HISTORIES = 3000

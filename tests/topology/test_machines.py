@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.topology.changes import PositionRef, replace_drive
+from cluster.topology.changes.positions import PositionRef, replace_drive
+from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.formation import CrowdedNodeError
-from cluster.topology.system_changes import choose_system_drives
 from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import drive_ref, make_layout
 

@@ -4,7 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
-from cluster.topology.changes import (
+from cluster.topology.changes.members import set_node_state
+from cluster.topology.changes.moves import continue_move
+from cluster.topology.changes.positions import (
     PositionRef,
     begin_move,
     begin_replacement,
@@ -12,11 +14,9 @@ from cluster.topology.changes import (
     placed_drives,
     position_at,
 )
-from cluster.topology.members import set_node_state
-from cluster.topology.moves import continue_move
-from cluster.topology.refusals import ChangeInFlightError, DataLossError, WrongStepError
+from cluster.topology.changes.refusals import ChangeInFlightError, DataLossError, WrongStepError
+from cluster.topology.changes.system_set import begin_system_change, choose_system_drives
 from cluster.topology.spares import choose_successors
-from cluster.topology.system_changes import begin_system_change, choose_system_drives
 from tests.topology.layouts import drive_ref, make_layout
 
 PLACE, NEW = PositionRef(0, 0), drive_ref(1, 7)

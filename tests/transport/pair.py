@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.drives.remote.server import DriveServer
@@ -18,6 +17,7 @@ from cluster.register.keys import object_row
 from cluster.register.messages import (
     Query,
 )
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.network import SimNetwork
 from tests.sim.run import SimRuntime, simulate
 

@@ -53,7 +53,7 @@ from cluster.drives.rows.layout_copy import (
     state_by_vote,
     take_place,
 )
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.running import Brake

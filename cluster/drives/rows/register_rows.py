@@ -17,12 +17,12 @@ from cluster.drives.index.rows import HeadRow, pack_bodies
 from cluster.drives.rows.bodies import RowBodies
 from cluster.drives.rows.chosen_flags import ChosenFlags
 from cluster.drives.rows.drive_clock import DriveClock
-from cluster.drives.rows.handoff import HintedHandoff
 from cluster.drives.rows.known_gaps import KnownGaps
-from cluster.drives.rows.missing_rows import KnownMissingRows
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.hints import HintedHandoff
+from cluster.drives.rows.queues.missing_rows import KnownMissingRows
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.undecided_rows import UndecidedRows
 from cluster.drives.rows.superseded import SupersededData
-from cluster.drives.rows.undecided_rows import UndecidedRows
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo

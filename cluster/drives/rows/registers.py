@@ -20,8 +20,8 @@ from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
+from cluster.drives.rows.queues.repair_queue import ShardDebts
 from cluster.drives.rows.register_rows import LOST, RegisterRows
-from cluster.drives.rows.repair_queue import ShardDebts
 from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
 from cluster.register.anti_entropy import DropDebts, FindLacking, ListChecks, ListDebts
 from cluster.register.messages import (

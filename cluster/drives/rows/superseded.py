@@ -9,7 +9,7 @@ from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.row_cache import Row
 from cluster.drives.rows.drive_clock import DriveClock
-from cluster.drives.rows.reference_checks import ReferenceChecks
+from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.register.keys import bucket_of, is_part, part_row, successor
 from cluster.register.messages import ScanRow
 from cluster.register.mutations import record_data

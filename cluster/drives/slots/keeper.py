@@ -32,13 +32,13 @@ from cluster.drives.index.sqlite import IndexVersionError
 from cluster.drives.local.directory import NO_ROOM
 from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.drive import LocalDrive, open_local_drive
-from cluster.drives.local.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import heal_copies, store_fault
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import Brake
 from cluster.drives.slots.absent_drive import AbsentDrive
+from cluster.drives.slots.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.slots.flap_damping import FlapDamping
 from cluster.drives.slots.quarantine import QuarantinedDrive
 from cluster.drives.slots.start_plan import Plan, Slot, find_drive

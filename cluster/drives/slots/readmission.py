@@ -19,8 +19,8 @@ from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.local.directory import DriveFolder
 from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.directory_lock import DriveLock
-from cluster.drives.local.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.local.file_ops import FileOps
+from cluster.drives.slots.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.slots.keeper import OPENING_ERRORS, explain_opening_error
 from cluster.drives.slots.slots import DriveSlots
 from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_folders, plan_known_drives

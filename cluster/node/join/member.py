@@ -25,7 +25,7 @@ from cluster.node.join.token_uses import use_token
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.config import Config
 from cluster.state.directory import StateFolder
-from cluster.topology.members import add_node
+from cluster.topology.changes.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport

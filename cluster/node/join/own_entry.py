@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.node.core import Core
-from cluster.topology.members import change_node
+from cluster.topology.changes.members import change_node
 
 _POLL_SECONDS = 5.0
 

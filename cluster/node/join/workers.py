@@ -51,8 +51,8 @@ from cluster.state.directory import (
     StateFolder,
 )
 from cluster.state.secrets import write_private
+from cluster.topology.changes.members import add_node
 from cluster.topology.formation import assign_positions
-from cluster.topology.members import add_node
 from cluster.transport.identity import PeerName, key_fingerprint, make_request, request_fingerprint
 
 _RETRY_SECONDS = 0.5

@@ -16,8 +16,8 @@ from cluster.base.errors import OutcomeUnknownError, PreconditionError, Unavaila
 from cluster.base.ids import BucketId
 from cluster.base.supervision import Background
 from cluster.metadata.table import Table
-from cluster.objects.ledgers import NO_USAGE, BucketCount, Ledger, Usage, check_quota
 from cluster.objects.model import Bucket
+from cluster.objects.quotas.ledger import NO_USAGE, BucketCount, Ledger, Usage, check_quota
 from cluster.register.mutations import (
     AbortUpload,
     CompleteUpload,

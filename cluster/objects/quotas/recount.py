@@ -8,9 +8,9 @@ from contextlib import suppress
 import trio
 
 from cluster.base.errors import NotFoundError
-from cluster.objects.ledgers import BucketCount, Usage
 from cluster.objects.model import Bucket, Objects, UploadInfo, VersionPlace
 from cluster.objects.quotas.enforcement import EXCHANGE_SECONDS, Quotas
+from cluster.objects.quotas.ledger import BucketCount, Usage
 
 _PAGE = 1000
 _REST = 3  # seconds of rest for each second of work: clients come first

@@ -25,7 +25,7 @@ from cluster.objects.read.buffer_slices import ShardRooms
 from cluster.objects.read.cached_chunk import read_cached_chunk
 from cluster.objects.read.chunk_read import ChunkRead, Piece
 from cluster.objects.settings import SMALL_WORK
-from cluster.objects.spilled import find_register, locate_version
+from cluster.objects.spill.registers import find_register, locate_version
 from cluster.register.keys import owner_row
 from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts

@@ -16,7 +16,7 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, PutRequest, Seal, Source
-from cluster.objects.spilled import start_move
+from cluster.objects.spill.registers import start_move
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.mutations import Precondition, PutVersion, RoomForVersion, check_preconditions
 from cluster.register.proposer import Committed

@@ -29,11 +29,11 @@ from cluster.drives.index.sqlite import (
     Index,
     IndexVersionError,
 )
-from cluster.drives.memory.index import MemoryIndex
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
+from tests.drives.memory.index import MemoryIndex
 
 BUCKET = BucketId(bytes(16))
 DATA, OTHER = DataId(b"d" * 16), DataId(b"e" * 16)

@@ -8,11 +8,11 @@ import trio
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import NodeId
 from cluster.drives.drive import CommitWatermark, DriveState
-from cluster.drives.memory.drive import MemoryDrive
 from cluster.drives.rows.write_counts import count_writes
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Failed
 from tests.contracts.benches import BUCKET, LocalBench, accept, ask, at, expect, live, query
+from tests.drives.memory.drive import MemoryDrive
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world

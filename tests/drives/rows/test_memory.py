@@ -2,8 +2,8 @@
 
 import trio
 
-from cluster.drives.rows import undecided_rows
-from cluster.drives.rows.undecided_rows import UNDECIDED_SECONDS
+from cluster.drives.rows.queues import undecided_rows
+from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.register.anti_entropy import GetBallots, HeldBallots, ListMissing, MissingRows, RowAt
 from cluster.register.keys import object_row
 from cluster.register.messages import Accepted, Done, Value

@@ -1,1 +1,0 @@
-"""A drive in memory, for the simulator."""

@@ -1,0 +1,271 @@
+"""Walks over the rows of a drive, page by page, and compares each page with all drives of the set.
+
+    rows known to be chosen      a drive that lacks one notes that, and gets it soon (healing.missing_rows)
+    old tombstones               are purged on all drives once all hold them
+    parts of closed uploads      are dropped on this drive
+
+The pace follows the work (healing.walk_pace). A row is missed without a hint only where a process has died, or could
+not be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+import msgspec
+import trio
+
+from cluster.base.clock import Ballot
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import ANSWERING, VOTING, Drive
+from cluster.healing.anti_entropy.schedule import WalkPace
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import healing_ref, is_settled, span_of
+from cluster.layout.document import SYSTEM, Layout
+from cluster.metadata.table import RegisterRef
+from cluster.register.anti_entropy import (
+    DropUnneeded,
+    GetBallots,
+    HeldBallots,
+    ListRows,
+    Purge,
+    RowAt,
+    RowKind,
+    RowPage,
+)
+from cluster.register.eras import ANY_EPOCH
+from cluster.register.keys import owner_row, part_upload
+from cluster.register.messages import Done, Learn, Query, Value
+from cluster.register.records import BOTTOM
+
+# The time of a pass that expects no work, in units of `cleanup_seconds`: a day, or ten minutes.
+_PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
+
+
+class Walked(msgspec.Struct, frozen=True):
+    """The result for one page."""
+
+    rows: int = 0  # for which there was something to do
+    next: RowKey | None = None  # where to go on; None: from the start
+
+
+class RowWalk:
+    """The walk over the rows of one set on one drive."""
+
+    def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
+        """`pause`: seconds between two passes."""
+        now, phase = trio.current_time(), drive[0] / 256
+        self._paces = {kind: WalkPace(n * pause, pause, now, phase) for kind, n in _PERIODS.items()}
+        self._count_outages, self._outages = count_outages, 0
+        self._places: dict[RowKind, RowKey | None] = {}
+
+    async def step(
+        self, copier: Copier, drive: Drive, layout: Layout, purge_after_ms: int
+    ) -> float:
+        """Works on a page of each kind that is due. Returns for how many seconds none is."""
+
+        async def work(kind: RowKind, start: RowKey | None) -> Walked:
+            if kind is RowKind.CHOSEN:
+                return await compare_rows(copier, drive, start)
+            if layout.is_gc_paused:
+                return Walked()
+            if kind is RowKind.TOMBSTONE:
+                return await purge(copier, layout, drive, start, after_ms=purge_after_ms)
+            return await drop_closed_parts(copier, drive, start)
+
+        before, self._outages = self._outages, self._count_outages()
+        members = copier.table.members_of(copier.set_id).drives
+        if self._outages != before or any(one.state not in VOTING for one in members):
+            for pace in self._paces.values():
+                pace.hurry()
+        for kind, pace in self._paces.items():
+            begun, start = trio.current_time(), self._places.get(kind)
+            if begun < pace.due:
+                continue
+            done = Walked(next=start)
+            if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # it has no uploads
+                with suppress(ClusterError):  # no quorum now
+                    done = await work(kind, start)
+            now, self._places[kind] = trio.current_time(), done.next
+            if start is not None and done.next == start:
+                pace.note_failure(now)
+            else:
+                pace.note_page(now - begun, now, had_work=done.rows > 0, is_last=done.next is None)
+        return max(0.0, min(pace.due for pace in self._paces.values()) - trio.current_time())
+
+
+async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> Walked:
+    """Lets the other drives of a set find out which of the next rows of one drive they lack.
+
+    This finds rows without a hint: a coordinator may die between LEARN and the hints.
+    """
+    page = await _list_rows(copier, own, RowKind.CHOSEN, start)
+    if page is None:
+        return Walked(next=start)
+    members = copier.table.members_of(copier.set_id)
+    others = [d for d in members.drives if d.drive_id != own.drive_id and d.state in VOTING]
+    answers = await _ask_ballots(copier, others, page.rows, members.epoch)
+    lacking = find_missing(page.rows, [held for held in answers if held is not None])
+    return Walked(len(lacking), page.next)
+
+
+async def purge(
+    copier: Copier, layout: Layout, own: Drive, start: RowKey | None = None, *, after_ms: int
+) -> Walked:
+    """Purges the next old tombstones of one drive everywhere. All n members of the set must answer.
+
+    A drive that lacks a tombstone gets it, and the tombstone waits for a later round. Such a drive may still hold the
+    deleted state; or an earlier purge reached only some drives.
+    """
+    members = copier.table.members_of(copier.set_id)
+    if layout.epoch != members.epoch or not is_settled(layout, copier.set_id):
+        return Walked(next=start)
+    if any(drive.state not in ANSWERING for drive in members.drives):
+        return Walked(next=start)  # a drive may be away for months
+    before_ms = copier.table.clock.tick().hlc - after_ms
+    page = await _list_rows(copier, own, RowKind.TOMBSTONE, start, before_ms=before_ms)
+    if page is None:
+        return Walked(next=start)
+    answers = await _ask_ballots(copier, members.drives, page.rows, members.epoch)
+    held = [one for one in answers if one is not None]
+    if len(held) < len(answers):
+        return Walked(next=page.next)
+    missing = find_missing(page.rows, held)
+
+    async def give(place: tuple[int, RowKey]) -> bool:
+        drive, row = place
+        return await copier.copy_from(own, members.drives[drive], row)
+
+    await for_each(missing, copier.settings.at_once, give)
+    ready = held_by_all(page.rows, held)
+    if ready:
+        request = Purge(rows=ready, epoch=members.epoch)
+        replies = await copier.ask_each([(drive, request) for drive in members.drives])
+        if not all(isinstance(reply, Done) for reply in replies):
+            ready = []
+    return Walked(len(ready) + len(missing), page.next)
+
+
+async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None = None) -> Walked:
+    """Drops the next parts of closed uploads on one drive. Their data is then unreferenced, and is collected as such.
+
+    A part is accepted only after its upload was read as open, and a closed upload stays closed. So where the owner's
+    chosen state does not have the upload, no request reads the part's row any more, however young it is. The drive
+    itself still needs the row until it knows that state to be chosen: it finds the upload's data by its parts.
+
+    The other drives that know this state drop the rows at the same time. Otherwise they would copy them back to this
+    one, and the rows could go from drive to drive forever.
+    """
+    page = await _list_rows(copier, drive, RowKind.STRAY_PART, start)
+    if page is None:
+        return Walked(next=start)
+    by_owner: dict[RowKey, list[RowAt]] = {}
+    for stray in page.rows:
+        by_owner.setdefault(owner_row(stray.row), []).append(stray)
+    unneeded: list[RowAt] = []
+    closed_at: dict[RowKey, Ballot] = {}  # by owner
+
+    async def check_owner(owner: RowKey) -> bool:
+        ref = healing_ref(owner, copier.set_id)
+        reading = await copier.table.read(ref)
+        still_open = {upload.upload_id for upload in reading.state.uploads}
+        closed = [s for s in by_owner[owner] if part_upload(s.row) not in still_open]
+        if closed and await _knows_chosen(copier, drive, ref, reading.ballot):
+            unneeded.extend(closed)
+            closed_at[owner] = reading.ballot
+        return True
+
+    await for_each(list(by_owner), copier.settings.at_once, check_owner)
+    if unneeded:
+        await _drop_on_others(copier, drive, unneeded, closed_at)
+        reply = await copier.ask(drive, DropUnneeded(rows=unneeded, epoch=copier.epoch))
+        if not isinstance(reply, Done):
+            unneeded.clear()
+    return Walked(len(unneeded), page.next)
+
+
+async def _drop_on_others(
+    copier: Copier, own: Drive, parts: Sequence[RowAt], closed_at: Mapping[RowKey, Ballot]
+) -> None:
+    """Drops parts on each other drive that holds the owner's state of this ballot, or a later one, as chosen."""
+
+    async def drop(drive: Drive) -> bool:
+        queries = [
+            (drive, Query(row=owner, epoch=copier.epoch, bucket_epoch=ANY_EPOCH))
+            for owner in closed_at
+        ]
+        known = {
+            owner
+            for owner, value in zip(closed_at, await copier.ask_each(queries), strict=True)
+            if isinstance(value, Value)
+            and (value.register.chosen or value.register == BOTTOM)
+            and value.register.ballot >= closed_at[owner]
+        }
+        if rows := [part for part in parts if owner_row(part.row) in known]:
+            await copier.ask(drive, DropUnneeded(rows=rows, epoch=copier.epoch))
+        return True
+
+    members = copier.table.members_of(copier.set_id).drives
+    others = [one for one in members if one.drive_id != own.drive_id and one.state in VOTING]
+    await for_each(others, copier.settings.at_once, drop)
+
+
+async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: Ballot) -> bool:
+    """Whether the drive knows the register's state to be chosen. If not, it is told, and knows by the next round."""
+    query = Query(row=ref.row, epoch=copier.epoch, bucket_epoch=ref.bucket_epoch)
+    value = await copier.ask(drive, query)
+    if not isinstance(value, Value):
+        return False
+    if value.register.chosen or value.register == BOTTOM:
+        return True
+    await copier.ask(drive, Learn(row=ref.row, ballot=chosen))
+    return False
+
+
+def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldBallots]) -> list[RowAt]:
+    """The rows that every drive holds, or has newer. A corrupt row counts as not held. Pure."""
+    return [
+        row
+        for index, row in enumerate(named)
+        if all(
+            (ballot := held.ballots[index]) is not None and ballot >= row.ballot for held in answers
+        )
+    ]
+
+
+def find_missing(
+    named: Sequence[RowAt], answers: Sequence[HeldBallots]
+) -> list[tuple[int, RowKey]]:
+    """The drives, by index, that hold an older state of a row, or none, and the row. Pure."""
+    return [
+        (drive, row.row)
+        for drive, held in enumerate(answers)
+        for row, ballot in zip(named, held.ballots, strict=True)
+        if ballot is not None and ballot < row.ballot
+    ]
+
+
+async def _list_rows(
+    copier: Copier, own: Drive, kind: RowKind, start: RowKey | None, *, before_ms: int = 0
+) -> RowPage | None:
+    """The next page of rows of a kind; None: the drive does not answer."""
+    first, stop = span_of(copier.set_id)
+    request = ListRows(
+        kind=kind, start=first if start is None else start, stop=stop, before_ms=before_ms,
+        limit=copier.settings.rows, epoch=copier.epoch,
+    )  # fmt: skip
+    page = await copier.ask(own, request)
+    return page if isinstance(page, RowPage) else None
+
+
+async def _ask_ballots(
+    copier: Copier, drives: Sequence[Drive], rows: Sequence[RowAt], epoch: int
+) -> list[HeldBallots | None]:
+    """Asks drives which ballots of these rows they hold. Each notes the rows that it lacks; None: no answer."""
+    if not rows:
+        return [HeldBallots([], 0)] * len(drives)
+    request = GetBallots(rows=rows, epoch=epoch)
+    return [
+        held if isinstance(held, HeldBallots) and len(held.ballots) == len(rows) else None
+        for held in await copier.ask_each([(drive, request) for drive in drives])
+    ]

@@ -1,0 +1,64 @@
+"""Brings the records of buckets up to their fences, after a forced recovery has undone changes of the system set.
+
+A fence is raised only after the record that allows it was chosen. If that record is lost and the fence is not, the
+drives refuse every request for the bucket, for ever. The fences are read first, so a record that is found behind them
+afterwards was really undone, and is not just being changed.
+"""
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
+from cluster.base.ids import BucketId
+from cluster.healing.gc.fences import read_fences
+from cluster.healing.row_repair import Copier
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import Layout
+from cluster.metadata.table import Table
+from cluster.objects.buckets.records import (
+    begin_era,
+    read_bucket,
+    read_era,
+    record_ref,
+    recorded_names,
+    write_bucket,
+)
+from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
+from cluster.register.mutations import DeleteVersion, HeadIs
+
+
+async def catch_up_with_fences(table: Table, layout: Layout) -> None:
+    """Raises the epochs of buckets and the era to their fences, and removes the records of deleted buckets.
+
+    Raises UnavailableError unless the drives of all sets answer.
+    """
+    epochs, dead = await _collect_fences(table, layout)
+    while pack_bucket_epoch(await read_era(table), 0) < epochs.get(EVERY_BUCKET, 0):
+        await begin_era(table)
+    for name, _ in await recorded_names(table) if epochs else ():
+        with suppress(NotFoundError, PreconditionError):  # a client has changed it meanwhile
+            record, stamp = await read_bucket(table, name)
+            fence, unchanged = epochs.get(record.bucket_id, 0), HeadIs(stamp=stamp)
+            if record.bucket_id in dead:
+                await table.commit(record_ref(table, name), DeleteVersion(), expect=(unchanged,))
+            elif fence > record.epoch + record.deleting:  # a deletion fences the next epoch
+                current = replace(record, epoch=fence, deleting=False)
+                await write_bucket(table, name, current, unchanged)
+
+
+async def _collect_fences(
+    table: Table, layout: Layout
+) -> tuple[dict[BucketId, int], set[BucketId]]:
+    """The highest fence of each bucket on any drive that counts, and the buckets that any knows to be deleted."""
+    epochs, dead = dict[BucketId, int](), set[BucketId]()
+    for set_id in (one.set_id for one in layout.sets):
+        members = table.members_of(set_id)
+        drives = [members.drives[index] for index in members.readers]
+        for fences in await read_fences(Copier(table, set_id, HealingSettings()), drives):
+            if fences is None:
+                raise UnavailableError(f"a drive of set {set_id} does not answer")
+            for fence in fences:
+                epochs[fence.bucket] = max(epochs.get(fence.bucket, 0), fence.bucket_epoch)
+            dead.update(fence.bucket for fence in fences if fence.dead)
+    return epochs, dead

@@ -1,0 +1,185 @@
+"""Checks whether records still refer to bodies. A drive keeps a reference check for each body of which it cannot tell.
+
+These are bodies in another set than their register, and old bodies to which no record of the drive refers.
+
+    a drive of the register    accepts a state, and keeps a reference check for the drives of the body
+    this node                  delivers the check to these drives, which keep it as their own
+    their node                 asks the register when the check is due, and decides: keep, collect, or repair a shard
+
+A drive removes a body only because the chosen state of its owner says so, never because of a check that it got.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.ids import DriveId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import keep_all_running
+from cluster.base.timers import shared_deadline
+from cluster.drives.drive import Drive, DriveError
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.index.rows import CheckKind
+from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
+from cluster.healing.clients_first import ClientsFirst
+from cluster.healing.references import decide_bodies
+from cluster.healing.row_repair import for_each
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import Layout
+from cluster.metadata.table import Table
+from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
+
+_PAUSE_SECONDS = 0.1  # between two pages: by then the results of the first are normally durable
+_DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
+
+
+@attrs.define
+class _Body:
+    """The due checks of several drives on one body. `check` is the one that says the most, for all their positions."""
+
+    check: ReferenceCheck
+    found: list[tuple[ReferenceChecks, DueCheck]] = attrs.field(factory=list)
+
+    def add(self, keeper: ReferenceChecks, due: DueCheck) -> None:
+        self.found.append((keeper, due))
+        best = max(self.check, due.check, key=lambda check: check.rank)
+        positions = self.check.positions | due.check.positions
+        self.check = msgspec.structs.replace(best, positions=positions)
+
+
+class ReferenceCheckWorker:
+    """Delivers and runs the reference checks of one node."""
+
+    def __init__(
+        self,
+        *,
+        table: Table,
+        drives_of: Callable[[int], Sequence[Drive]],
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
+        layout: Callable[[], Layout],
+        runtime: Runtime,
+        settings: HealingSettings,
+        count_requests: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """`count_requests`: how many requests of clients this node has begun."""
+        self._table, self._drives_of, self._own, self._layout = table, drives_of, own, layout
+        self._runtime, self._settings, self._count_requests = runtime, settings, count_requests
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        await keep_all_running(
+            {
+                "deliver reference checks": partial(self._every_period, self.deliver),
+                "check references": partial(self._every_period, self.check),
+            },
+            self._runtime.emit,
+        )
+
+    async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
+        period, more, spent = self._settings.reference_seconds, False, 0.0
+        clients_first = ClientsFirst(self._count_requests)
+        while True:
+            # Spread over the period, so that the nodes do not ask all at once.
+            spread = period * (0.75 + self._runtime.rng.random() / 2)
+            now = trio.current_time()
+            due = shared_deadline(now, _PAUSE_SECONDS if more else spread)
+            await trio.sleep_until(max(due, now + clients_first.rest(spent, now)))
+            begun = trio.current_time()
+            more = await work()
+            spent = trio.current_time() - begun
+
+    async def _due(self, kind: CheckKind) -> tuple[list[_Body], bool]:
+        """Reads a page of due checks of every drive, by body. True: there may be more."""
+        bodies: dict[tuple[int, bytes], _Body] = {}
+        more = False
+        for drive in self._own().values():
+            if drive.reference_checks is None:
+                continue
+            found: list[DueCheck] = []
+            with suppress(DriveError), trio.move_on_after(_DRIVE_SECONDS):
+                # A drive that fails or is busy keeps its checks for the next round.
+                found = await drive.reference_checks.due(kind)
+            for due in found:
+                key = due.check.set_id, due.check.data_id
+                bodies.setdefault(key, _Body(due.check)).add(drive.reference_checks, due)
+            more = more or len(found) == CHECKS_AT_A_TIME
+        return list(bodies.values()), more
+
+    # -- checks for other drives
+
+    async def deliver(self) -> bool:
+        """Delivers checks to the drives of the bodies. True: there may be more.
+
+        A check stays here until all of these drives have it durably.
+        """
+        bodies, more = await self._due(CheckKind.OUTGOING)
+        by_drive: dict[tuple[int, int], list[_Body]] = {}
+        for body in bodies:
+            for position in range(body.check.positions.bit_length()):
+                if body.check.positions >> position & 1:
+                    by_drive.setdefault((body.check.set_id, position), []).append(body)
+        delivered: dict[int, int] = {}  # by id(body): bitmap of the positions that have the check
+        async with trio.open_nursery() as nursery:
+            for (set_id, position), due_bodies in by_drive.items():
+                nursery.start_soon(self._deliver_to, set_id, position, due_bodies, delivered)
+        for body in bodies:
+            for keeper, due in body.found:
+                keeper.mark_sent(due, delivered.get(id(body), 0), self._settings.reference_again_ms)
+        return more
+
+    async def _deliver_to(
+        self, set_id: int, position: int, bodies: Sequence[_Body], delivered: dict[int, int]
+    ) -> None:
+        try:
+            drive = self._drives_of(set_id)[position]
+        except (UnavailableError, IndexError):
+            return  # a set of a newer layout than this node has
+        for start in range(0, len(bodies), CHECKS_AT_A_TIME):
+            some = bodies[start : start + CHECKS_AT_A_TIME]
+            with suppress(DriveError), trio.move_on_after(_DRIVE_SECONDS):
+                await drive.check_references([body.check for body in some])
+                for body in some:
+                    delivered[id(body)] = delivered.get(id(body), 0) | 1 << position
+
+    # -- checks of this node's drives
+
+    async def check(self) -> bool:
+        """Asks the registers of due checks, and lets the drives act on the decisions. True: there may be more."""
+        bodies, more = await self._due(CheckKind.OWN)
+        by_owner: dict[tuple[int, bytes], list[_Body]] = {}
+        for body in bodies:
+            by_owner.setdefault((body.check.home, body.check.owner), []).append(body)
+        await for_each(list(by_owner.values()), self._settings.at_once, self._check_bodies)
+        return more
+
+    async def _check_bodies(self, bodies: Sequence[_Body]) -> bool:
+        """Checks some bodies with the same owner."""
+        settings = self._settings
+        again = {
+            BodyVerdict.OPEN: settings.reference_open_ms,
+            BodyVerdict.UNNAMED: settings.reference_later_ms,
+            BodyVerdict.LATER: settings.reference_later_ms,
+        }
+        try:
+            verdicts = await self._decide([body.check for body in bodies])
+        except ClusterError:
+            verdicts = [BodyVerdict.LATER] * len(bodies)
+            again[BodyVerdict.LATER] = settings.reference_again_ms
+        if self._layout().is_gc_paused:  # the body stays, and is checked again
+            verdicts = [BodyVerdict.UNNAMED if v is BodyVerdict.COLLECT else v for v in verdicts]
+        for body, verdict in zip(bodies, verdicts, strict=True):
+            for keeper, due in body.found:
+                keeper.apply_verdict(due, verdict, again.get(verdict, 0))
+        return True
+
+    async def _decide(self, checks: Sequence[ReferenceCheck]) -> list[BodyVerdict]:
+        if all(check.dead for check in checks):
+            return [BodyVerdict.COLLECT] * len(checks)
+        if all(erasure_set.set_id != checks[0].home for erasure_set in self._layout().sets):
+            return [BodyVerdict.LATER] * len(checks)  # a set of a newer layout than this node has
+        return await decide_bodies(self._table, checks, self._settings.limits)

@@ -1,0 +1,140 @@
+"""Grows the cluster without an operator: forms sets of free drives, and spreads the system set over the machines.
+
+The first reachable node does this. Another one may do the same at the same time: each change is a compare-and-set on
+the layout's register.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import trio
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.timers import sleep_at_most
+from cluster.drives.drive import VOTING
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.erasure.profile import Profile
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM, DriveRef, Layout
+from cluster.metadata.table import Table
+from cluster.register.anti_entropy import FIRST_ROW, ListRows, RowKind, RowPage
+from cluster.register.messages import StaleEpoch
+from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.changes.system_set import begin_system_change
+from cluster.topology.growth import (
+    FreeDrives,
+    Growth,
+    find_obstacle,
+    find_system_size,
+    grow,
+    plan_growth,
+)
+
+_CHECK_SECONDS = 2.0  # between two checks for free drives
+_ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # until both nodes have the same layout
+
+
+class GrowthDriver:
+    """Grows the cluster from one node. `run` must be running."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        agreement: LayoutAgreement,
+        table: Table,
+        layout_drives: LayoutDrives,
+        is_routable: Callable[[NodeId], bool],
+        settings: HealingSettings,
+    ) -> None:
+        self._me, self._agreement, self._table = me, agreement, table
+        self._layout_drives, self._is_routable = layout_drives, is_routable
+        self._settings = settings
+
+    async def run(self) -> None:
+        """Runs until cancelled. It waits until no more drives come: nodes often join one soon after the other."""
+        seen, since = None, 0.0
+        while True:
+            await sleep_at_most(_CHECK_SECONDS)
+            now = self._agreement.current, self._layout_drives.free_drives(), self.find_obstacle()
+            if now != seen:
+                seen, since = now, trio.current_time()
+            elif len(now[0].nodes) == 1 and not any(now[1].values()) and now[0].recovery is None:
+                continue  # there is nothing to grow on
+            elif trio.current_time() - since >= self._settings.grow_after_seconds:
+                with suppress(ClusterError):  # no quorum: the next check tries again
+                    await self._grow(now[1])
+
+    def find_obstacle(self) -> str:
+        """Says why free drives form no set without a command now; empty: they do."""
+        return find_obstacle(self._agreement.current, self._layout_drives.find_down())
+
+    async def plan(self, profile: Profile | None = None) -> Growth:
+        """Plans which sets the free drives can form now, by default with the code of the first pool."""
+        free = await self.choose_fresh(self._layout_drives.free_drives())
+        return plan_growth(self._agreement.current, free, profile)
+
+    async def apply(self, profile: Profile | None = None) -> Growth:
+        """Forms all sets that are possible now, whatever `find_obstacle` says. Raises ClusterError."""
+        growth = await self.plan(profile)
+        if growth.sets:
+            await self._agreement.propose(self._table, partial(grow, growth=growth))
+        return growth
+
+    async def choose_fresh(self, free: FreeDrives) -> FreeDrives:
+        """Chooses the drives that answer and hold no rows. A drive with old rows would bring deleted data back."""
+        copier = Copier(self._table, SYSTEM, self._settings)
+        fresh: set[DriveId] = set()
+
+        async def ask(ref: DriveRef) -> bool:
+            reply = None
+            for _ in range(_ADOPTION_TRIES):
+                request = ListRows(
+                    kind=RowKind.CHOSEN, start=FIRST_ROW, stop=None, limit=1, epoch=copier.epoch
+                )
+                reply = await copier.ask(self._layout_drives.drive(ref), request)
+                if not isinstance(reply, StaleEpoch):
+                    break
+                await trio.sleep(_ADOPTION_SECONDS)  # the layout has just changed
+            if isinstance(reply, RowPage) and not reply.rows and reply.next is None:
+                fresh.add(ref.drive)
+            return True
+
+        refs = [DriveRef(drive, node) for node, drives in free.items() for drive in drives]
+        await for_each(refs, self._settings.at_once, ask)
+        return {node: [d for d in drives if d in fresh] for node, drives in free.items()}
+
+    def is_first(self) -> bool:
+        """Whether this node is the first reachable one."""
+        nodes = (entry.node for entry in self._agreement.current.nodes)
+        return next((node for node in nodes if self._is_routable(node)), None) == self._me
+
+    async def _grow(self, free: FreeDrives) -> None:
+        if not self.is_first():
+            return
+        layout = self._agreement.current
+        if plan_growth(layout, free).sets and not self.find_obstacle():
+            growth = await self.plan()
+            if growth.sets:
+                await self._agreement.propose(self._table, partial(self._grow_unasked, growth))
+                return
+        # An unused set gets no system registers, so that it can still be removed.
+        unused = {p.drive for one in layout.sets if not one.is_used for p in one.positions}
+        down = [
+            ref.drive
+            for ref in layout.all_drives()
+            if ref.drive in unused or self._layout_drives.drive(ref).state not in VOTING
+        ]
+        size = find_system_size(layout, down)
+        if size is not None:
+            change = partial(begin_system_change, size=size, avoid=down)
+            await self._agreement.propose(self._table, change)
+
+    def _grow_unasked(self, growth: Growth, layout: Layout) -> Layout:
+        """Checks again under the newest layout: an operator may just have turned automatic growth off."""
+        if obstacle := find_obstacle(layout, self._layout_drives.find_down()):
+            raise WrongStepError(obstacle)
+        return grow(layout, growth)

@@ -1,0 +1,199 @@
+"""Completes changes of the layout: moves positions, rebuilds drives until they vote, and replaces the system set.
+
+This needs no operator. Two nodes may do the same: every step is a compare-and-set on the layout's register, and checks
+its evidence again. The node of the new drive moves a position, and rebuilds the drive. The system set is changed by the
+first reachable node that hosts one of its new drives.
+"""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+import msgspec
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.healing.anti_entropy.full_sync import SyncProgress, sync
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM, DriveRef, Layout, Position
+from cluster.layout.quorum import Quorum
+from cluster.metadata.table import Table
+from cluster.register.anti_entropy import ListMissing, MissingRows
+from cluster.register.messages import StaleEpoch
+from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.moves import continue_move
+from cluster.topology.changes.positions import Evidence, PositionRef, activate, position_at
+from cluster.topology.changes.refilling import refill_sources
+from cluster.topology.changes.system_set import finish_system_change, switch_system_set
+
+PAGES = (
+    8  # copied for one drive in one step; clients, other drives and a newer layout wait meanwhile
+)
+
+
+class Rebuild(msgspec.Struct, frozen=True):
+    """A position whose drive has no vote yet, and the sources of its rows."""
+
+    place: PositionRef
+    position: Position
+    sources: tuple[DriveRef, ...]
+    needed: int
+
+
+def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
+    """Lists the rebuilding positions on a node's drives. Pure."""
+    found = []
+    for erasure_set in layout.sets:
+        for number, position in enumerate(erasure_set.positions):
+            if position.voting or position.node != node or position.recovery == "lost":
+                continue
+            place = PositionRef(erasure_set.set_id, number)
+            if position.recovery:
+                sources, needed = refill_sources(erasure_set, number)
+                found.append(Rebuild(place, position, tuple(sources), needed))
+                continue
+            sources = [other.ref for other in erasure_set.positions if other.voting]
+            if position.previous is not None:
+                sources.append(position.previous)
+            needed = Quorum(len(erasure_set.positions)).read
+            found.append(Rebuild(place, position, tuple(sources), needed))
+    return found
+
+
+def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
+    """Lists the positions that are to move to a node's drives. Pure."""
+    return [
+        PositionRef(erasure_set.set_id, number)
+        for erasure_set in layout.sets
+        for number, position in enumerate(erasure_set.positions)
+        if position.learner is not None and position.learner.node == node
+    ]
+
+
+def system_change_leader(layout: Layout, is_routable: Callable[[NodeId], bool]) -> NodeId | None:
+    """The node that continues a change of the system set; None: there is no change, or no reachable node. Pure."""
+    refs = layout.system_next or (layout.system if layout.system_previous else ())
+    nodes = list(dict.fromkeys(ref.node for ref in refs))
+    return next((node for node in nodes if is_routable(node)), None)
+
+
+class LayoutDriver:
+    """Continues changes of the layout on one node. `step` is called after every change, and periodically."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        agreement: LayoutAgreement,
+        table: Table,
+        layout_drives: LayoutDrives,
+        is_routable: Callable[[NodeId], bool],
+        settings: HealingSettings,
+    ) -> None:
+        self._me, self._agreement, self._table = me, agreement, table
+        self._layout_drives, self._is_routable = layout_drives, is_routable
+        self._settings = settings
+        self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
+        self.gone: set[DriveId] = (
+            set()
+        )  # the operator vouches that these drives will never answer again
+
+    @property
+    def copied_pages(self) -> int:
+        """Pages of rows that new drives have got in changes that are under way."""
+        return sum(progress.pages for progress in self._progress.values())
+
+    async def step(self) -> None:
+        """Does what can be done now for every change that belongs to this node."""
+        layout = self._agreement.current
+        for place in moves_to(layout, self._me):
+            with suppress(ClusterError):  # it has to wait for another change, or for a quorum
+                await self._move(layout, place)
+        for rebuild in rebuilds_of(layout, self._me):
+            with suppress(ClusterError):  # too early, or no quorum now: the next step tries again
+                await self._rebuild(layout, rebuild)
+        if system_change_leader(layout, self._is_routable) == self._me:
+            with suppress(ClusterError):
+                await self._change_system_set(layout)
+        is_over = not (layout.system_next or layout.system_previous)
+        if self._agreement.current is layout and is_over and not rebuilds_of(layout, self._me):
+            self._progress.clear()
+
+    # -- a position
+
+    async def _move(self, layout: Layout, place: PositionRef) -> None:
+        learner = position_at(layout, place).learner
+        assert learner is not None
+        if self._layout_drives.drive(learner).state in ANSWERING:
+            down = self._layout_drives.find_down()
+            await self._agreement.propose(self._table, lambda now: continue_move(now, place, down))
+
+    async def _rebuild(self, layout: Layout, rebuild: Rebuild) -> None:
+        place, position = rebuild.place, rebuild.position
+        drive = self._layout_drives.drive(position.ref)
+        sets = [place.set_id]
+        if layout.system_set == place.set_id:
+            sets.append(SYSTEM)
+        synced = {ref.drive for ref in rebuild.sources}
+        for set_id in sets:
+            synced &= await self._sync(set_id, drive, rebuild.sources, position.since)
+        if len(synced) < rebuild.needed:
+            return
+        evidence = Evidence(
+            epochs=await self._ask_epochs(layout),
+            synced={position.drive: synced},
+            gone=self._find_gone(),
+        )
+        await self._agreement.propose(self._table, lambda now: activate(now, place, evidence))
+
+    async def _sync(
+        self, set_id: int, drive: Drive, sources: tuple[DriveRef, ...], since: int
+    ) -> set[DriveId]:
+        key = (drive.drive_id, set_id, since)
+        progress = self._progress.setdefault(key, SyncProgress(since))
+        copier = Copier(self._table, set_id, self._settings)
+        source_drives = [
+            self._layout_drives.drive(ref) for ref in sources if ref.drive != drive.drive_id
+        ]
+        await sync(copier, drive, source_drives, progress, pages=PAGES)
+        return progress.synced
+
+    # -- the system set
+
+    async def _change_system_set(self, layout: Layout) -> None:
+        old, new, step = layout.system_drives, layout.system_next, switch_system_set
+        if layout.system_previous:
+            old, new, step = layout.system_previous, layout.system, finish_system_change
+        synced: dict[DriveId, set[DriveId]] = {}
+        for ref in new:
+            drive = self._layout_drives.drive(ref)
+            synced[ref.drive] = await self._sync(SYSTEM, drive, old, layout.system_since)
+        evidence = Evidence(
+            epochs=await self._ask_epochs(layout), synced=synced, gone=self._find_gone()
+        )
+        await self._agreement.propose(self._table, lambda now: step(now, evidence))
+
+    # -- evidence
+
+    def _find_gone(self) -> set[DriveId]:
+        """The drives that never answer again: their nodes have let them go, or the operator vouches for it."""
+        return self.gone | self._layout_drives.find_dropped()
+
+    async def _ask_epochs(self, layout: Layout) -> Mapping[DriveId, int]:
+        """Asks every drive which epoch it holds durably."""
+        copier = Copier(self._table, SYSTEM, self._settings)
+        epochs: dict[DriveId, int] = {}
+
+        async def ask(ref: DriveRef) -> bool:
+            reply = await copier.ask(
+                self._layout_drives.drive(ref), ListMissing(limit=1, epoch=layout.epoch)
+            )
+            if isinstance(reply, StaleEpoch):
+                epochs[ref.drive] = reply.epoch
+            elif isinstance(reply, MissingRows):
+                epochs[ref.drive] = layout.epoch
+            return True
+
+        await for_each(layout.all_drives(), self._settings.at_once, ask)
+        return epochs

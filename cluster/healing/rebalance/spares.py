@@ -1,0 +1,153 @@
+"""Gives free drives to positions that need another one: those of retired nodes and, if wanted, of drives that are gone.
+
+The first reachable node does this. Another one may do the same at the same time: each change is a compare-and-set on
+the layout's register.
+
+A drive is gone when its node has called it faulty for a minute. A drive that hangs or is away, or whose node is, is
+likely to come back; after an hour a free drive takes its place nevertheless. That is safe: if the old drive comes back,
+the new one reads from it what it still lacks. Time in which the drive's set has no quorum does not count: drives that
+fail together have a common cause, and after it has passed, the first to return must not give up the others.
+"""
+
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+
+import attrs
+import trio
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId
+from cluster.base.timers import sleep_at_most
+from cluster.drives.drive import ANSWERING, DriveState
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.healing.rebalance.growth import GrowthDriver
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import DriveRef, Layout, Position
+from cluster.layout.quorum import Quorum
+from cluster.metadata.table import Table
+from cluster.topology.agreement import LayoutAgreement
+from cluster.topology.changes.positions import (
+    PositionRef,
+    begin_move,
+    begin_replacement,
+    find_place,
+    position_at,
+)
+from cluster.topology.changes.refusals import WrongStepError
+from cluster.topology.spares import choose_successors
+
+_CHECK_SECONDS = 2.0
+_RETIRED_SECONDS = 15.0  # nobody waits for a drive of a node that is to go
+
+
+@attrs.define
+class Absences:
+    """How long each drive has been out of service without a break. Pure: `now` is in seconds of any clock."""
+
+    _since: dict[tuple[DriveId, bool], float] = attrs.field(factory=dict)
+
+    def update(
+        self, states: Mapping[DriveId, DriveState], now: float
+    ) -> Mapping[tuple[DriveId, bool], float]:
+        """Takes the present states. Returns the seconds for (drive, whether it is faulty)."""
+        out = {(d, s is DriveState.FAULTY) for d, s in states.items() if s not in ANSWERING}
+        self._since = {key: self._since.get(key, now) for key in out}
+        return {key: now - since for key, since in self._since.items()}
+
+
+def without_outages(
+    layout: Layout, states: Mapping[DriveId, DriveState], down: Collection[DriveId]
+) -> dict[DriveId, DriveState]:
+    """The states of the drives whose sets have a write quorum without the drives that are `down`. Pure."""
+    counted = dict(states)
+    for erasure_set in layout.sets:
+        drives = [position.drive for position in erasure_set.positions]
+        if sum(drive not in down for drive in drives) < Quorum(len(drives)).accept:
+            counted = {drive: state for drive, state in counted.items() if drive not in drives}
+    return counted
+
+
+def find_gone(
+    layout: Layout, absences: Mapping[tuple[DriveId, bool], float], settings: HealingSettings
+) -> set[DriveId]:
+    """The drives whose places free drives may take now, as if they were dead. Pure."""
+    retired = {position.drive for position in _retired_positions(layout)}
+    gone = {
+        position.drive for position in _retired_positions(layout) if position.recovery == "lost"
+    }
+    for (drive, is_faulty), seconds in absences.items():
+        limit = settings.replace_faulty_seconds if is_faulty else settings.replace_away_seconds
+        if drive in retired:
+            limit = _RETIRED_SECONDS
+        if (settings.auto_replace or drive in retired) and seconds >= limit:
+            gone.add(drive)
+    return gone
+
+
+def _retired_positions(layout: Layout) -> list[Position]:
+    draining = {entry.node for entry in layout.nodes if entry.state == "draining"}
+    return [
+        position
+        for erasure_set in layout.sets
+        for position in erasure_set.positions
+        if position.node in draining and position.learner is None
+    ]
+
+
+class SparesDriver:
+    """Uses the free drives of the cluster. `run` must be running."""
+
+    def __init__(
+        self,
+        agreement: LayoutAgreement,
+        table: Table,
+        layout_drives: LayoutDrives,
+        growth: GrowthDriver,
+        settings: HealingSettings,
+    ) -> None:
+        self._agreement, self._table = agreement, table
+        self._layout_drives, self._growth, self._settings = layout_drives, growth, settings
+        self._absences = Absences()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await sleep_at_most(_CHECK_SECONDS)
+            layout = self._agreement.current
+            if not (self._settings.auto_replace or _retired_positions(layout)):
+                self._absences = Absences()
+                await self._agreement.wait_changed()
+                continue
+            positions = [p for one in layout.sets for p in one.positions if p.learner is None]
+            states = {p.drive: self._layout_drives.drive(p.ref).state for p in positions}
+            counted = without_outages(layout, states, self._layout_drives.find_down())
+            absences = self._absences.update(counted, trio.current_time())
+            if self._growth.is_first():
+                gone = find_gone(layout, absences, self._settings)
+                moving = [
+                    p.drive for p in _retired_positions(layout) if states[p.drive] in ANSWERING
+                ]
+                await self._use_free_drives(layout, gone, begin_replacement)
+                await self._use_free_drives(layout, moving, begin_move)
+
+    async def _use_free_drives(
+        self, layout: Layout, drives: Collection[DriveId], begin: Callable[..., Layout]
+    ) -> None:
+        """Gives the places of these drives to free ones, as far as there are any, and the layout can be changed now."""
+        if not drives:
+            return
+        fresh = await self._growth.choose_fresh(self._layout_drives.free_drives())
+        for place, new in choose_successors(layout, drives, fresh).chosen.items():
+            old = position_at(layout, place).drive
+            change = partial(_begin, begin=begin, place=place, old=old, new=new)
+            with suppress(ClusterError):  # no quorum, or another change: the next check tries again
+                await self._agreement.propose(self._table, change)
+
+
+def _begin(
+    layout: Layout, *, begin: Callable[..., Layout], place: PositionRef, old: DriveId, new: DriveRef
+) -> Layout:
+    if find_place(layout, old) != place:
+        raise WrongStepError(f"{place} has another drive meanwhile")
+    return begin(layout, place, new)

@@ -1,0 +1,100 @@
+"""Finds out whether objects depend on drives that are about to stop, because the other drives lack shards.
+
+A drive learns that it lacks a shard from the record that names it. So the search has two steps, in this order: whether
+the remaining drives have missed records, and what their repair queues hold.
+"""
+
+from collections.abc import Collection, Sequence
+
+from cluster.base.errors import CorruptError, StaleBucketError, UnavailableError
+from cluster.base.ids import DataId, DriveId, RowKey, data_id_hlc
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.healing.anti_entropy.missing_rows import held_by
+from cluster.healing.references import read_open_parts, read_parts
+from cluster.healing.repair.lost_data import BEFORE_ALL, read_short_bodies
+from cluster.healing.repair.shards import LackingBody
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import healing_ref, span_of
+from cluster.register.anti_entropy import FindLacking, Lacking, ListHints, RowPage
+
+
+async def find_lagging_drive(
+    copier: Copier, gone: Collection[DriveId], ignored: range
+) -> DriveId | None:
+    """Finds a remaining drive of the set that lacks a record for which another drive keeps a hint.
+
+    `gone`: the drives that stop, or are out of service. `ignored`: hybrid times in ms of writes that do not count.
+    Raises UnavailableError if a drive does not answer.
+    """
+    drives = copier.table.members_of(copier.set_id).drives
+    holders = [drive for drive in drives if drive.state in ANSWERING]
+    start, stop = span_of(copier.set_id)
+    for position, drive in enumerate(drives):
+        if drive.drive_id in gone:
+            continue
+        cursors: list[tuple[Drive, RowKey]] = [(one, start) for one in holders if one is not drive]
+        while cursors:
+            limit, epoch = copier.settings.rows, copier.epoch
+            pages = await copier.ask_each(
+                [
+                    (holder, ListHints(position=position, after=after, stop=stop, limit=limit, epoch=epoch))
+                    for holder, after in cursors
+                ]
+            )  # fmt: skip
+            asked, cursors = cursors, []
+            for (holder, _), page in zip(asked, pages, strict=True):
+                if not isinstance(page, RowPage):
+                    raise UnavailableError(f"drive {holder.drive_id.hex()[:8]} does not answer")
+                missed = [row for row in page.rows if row.ballot.hlc not in ignored]
+                if await held_by(copier, drive, missed, epoch) != missed:
+                    return drive.drive_id
+                if page.next is not None:
+                    cursors.append((holder, page.next))
+    return None
+
+
+async def has_exposed_body(
+    copier: Copier, remaining: Sequence[Drive], stopping: Sequence[Drive], k: int, ignored: range
+) -> bool:
+    """Whether a version or an uploaded part can be read now, but not from the `remaining` drives of the set alone.
+
+    `k`: data shards of the set's code. `ignored`: hybrid times in ms of uploads that do not count. It reads the repair
+    queues until it finds such a body. Raises UnavailableError where it cannot tell.
+    """
+    exposed: list[LackingBody] = []
+
+    async def check(body: LackingBody) -> bool:
+        needed = 0 if exposed else await _count_needed_shards(copier, body)
+        # What is unreadable already must not keep every node from being restarted.
+        if body.good < needed <= body.good + await _count_shards(copier, stopping, body):
+            exposed.append(body)
+        return True
+
+    after: DataId | None = BEFORE_ALL
+    while after is not None and not exposed:
+        bodies, after, is_complete = await read_short_bodies(copier, remaining, k, after)
+        counted = [body for body in bodies if data_id_hlc(body.debt.data_id) not in ignored]
+        failures = await for_each(counted, copier.settings.at_once, check)
+        if not exposed and (failures or not is_complete):
+            raise UnavailableError(f"the repair queues of set {copier.set_id} cannot be checked")
+    return bool(exposed)
+
+
+async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
+    """How many shards it takes to read the body; 0: no readable record refers to it. Raises UnavailableError."""
+    debt, table = body.debt, copier.table
+    ref = healing_ref(debt.owner, copier.set_id if debt.home is None else debt.home)
+    try:
+        state = (await table.read(ref)).state
+        parts = await read_parts(table, ref, state, {debt.data_id})
+        parts += await read_open_parts(table, ref, state)
+    except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
+        return 0
+    return next((part.k for part in parts if part.data_id == debt.data_id), 0)
+
+
+async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:
+    """How many of these drives may hold their shard of the body."""
+    request = FindLacking(data=[body.debt.data_id], epoch=copier.epoch)
+    replies = await copier.ask_each([(drive, request) for drive in drives])
+    return sum(not (isinstance(reply, Lacking) and reply.data) for reply in replies)

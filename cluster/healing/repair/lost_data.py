@@ -1,0 +1,70 @@
+"""Finds the data that cannot be read or repaired now, because too few of its shards are left or can be reached."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from cluster.base.ids import DataId, RowKey
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.healing.references import read_parts
+from cluster.healing.repair.shards import LackingBody, rank_bodies
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import healing_ref
+from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDebts
+
+BEFORE_ALL = DataId(bytes(16))
+
+
+class LostData(msgspec.Struct, frozen=True):
+    """A body with fewer shards than it takes to read it."""
+
+    owner: RowKey  # the register of its key
+    shards: int  # that can be read now
+    needed: int
+
+
+async def find_lost_data(
+    copier: Copier, drives: Sequence[Drive], k: int, limit: int, lost: list[LostData]
+) -> None:
+    """Adds to `lost` what the heal debt of a set's drives shows, up to `limit`. `k`: data shards of the usual code.
+
+    It may be cancelled at any time. Raises ClusterError.
+    """
+    after: DataId | None = BEFORE_ALL
+
+    async def check(body: LackingBody) -> bool:
+        ref = healing_ref(
+            body.debt.owner, body.debt.home if body.debt.home is not None else copier.set_id
+        )
+        state = (await copier.table.read(ref)).state
+        for part in await read_parts(copier.table, ref, state, {body.debt.data_id}):
+            is_lost = part.data_id == body.debt.data_id and body.good < part.k
+            if is_lost and len(lost) < limit:
+                lost.append(LostData(body.debt.owner, body.good, part.k))
+        return True
+
+    while after is not None and len(lost) < limit:
+        few, after, _ = await read_short_bodies(copier, drives, k, after)
+        await for_each(few, copier.settings.at_once, check)
+
+
+async def read_short_bodies(
+    copier: Copier, drives: Sequence[Drive], k: int, after: DataId
+) -> tuple[list[LackingBody], DataId | None, bool]:
+    """Reads a page of the drives' repair queues, and returns the bodies of which they hold fewer than k shards.
+
+    Also returns where to go on (None: this was the last page), and whether all drives in service have answered.
+    """
+    request = ListDebts(after=after, limit=copier.settings.rows, epoch=copier.epoch)
+    asked = [(drive, request) for drive in drives if drive.state in ANSWERING]
+    pages = [page for page in await copier.ask_each(asked) if isinstance(page, DebtPage)]
+    end = min((page.next for page in pages if page.next is not None), default=None)
+    debts = {d.data_id: d for page in pages for d in page.debts if end is None or d.data_id <= end}
+    question = FindLacking(data=list(debts), epoch=copier.epoch)
+    replies = await copier.ask_each([(drive, question) for drive in drives]) if debts else []
+    answers = {
+        position: reply.data if isinstance(reply, Lacking) else None
+        for position, reply in enumerate(replies)
+    }
+    few = [body for body in rank_bodies(debts, answers, ()) if body.good < k]
+    return few, end, len(pages) == len(asked)

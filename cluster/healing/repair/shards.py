@@ -1,0 +1,338 @@
+"""Repairs lost shards: what drives missed while they were away, what a PUT left out, what a read or a scrub found bad.
+
+Each drive keeps heal debt: the bodies whose shard it should hold, and lacks or cannot read. A node reads the debt of
+its drives and asks the other drives of the set what they lack. Of the nodes that owe a body, the one with the lowest
+position repairs it for all, from one read of k shards. Bodies with the fewest good shards come first.
+
+A repair changes no record: it only brings a body's bytes to where the record says they are.
+"""
+
+import math
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import TypeAlias
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError, StaleBucketError
+from cluster.base.ids import DataId, NodeId, RowKey
+from cluster.base.runtime import Runtime
+from cluster.base.timers import shared_deadline
+from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
+from cluster.healing.clients_first import ClientsFirst
+from cluster.healing.references import decide_bodies, read_open_parts, read_parts
+from cluster.healing.repair.reconstruction import Rebuilder
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import HealingSettings, healing_ref
+from cluster.healing.turns import Turns
+from cluster.layout.document import ErasureSet, Layout
+from cluster.objects.settings import SMALL_WORK
+from cluster.objects.store import ObjectStore
+from cluster.register.anti_entropy import (
+    DebtPage,
+    DropDebts,
+    FindLacking,
+    Lacking,
+    ListDebts,
+    ShardDebt,
+)
+from cluster.register.records import Part
+from cluster.register.remote_bodies import BodyVerdict, first_check
+
+_BEFORE_ALL = DataId(bytes(16))
+_LOST_KEPT = 1000  # bodies beyond repair whose names are remembered
+_UNNAMED_KEPT = 1000
+_LEFT_KEPT = 256
+_TAKE_OVER = 0.05  # share of the bodies that are repaired although another node should do it: it may not be able to
+
+
+AfterRound: TypeAlias = Callable[[Collection[DataId]], Awaitable[None]]
+
+
+class BeyondRepair(msgspec.Struct, frozen=True):
+    """Event: too few shards of a body can be read now. It is tried again."""
+
+    owner: RowKey
+    reason: str
+
+
+class LackingBody(msgspec.Struct, frozen=True):
+    """A body that lacks shards."""
+
+    debt: ShardDebt
+    lacking: Collection[int]  # positions whose drives lack it, and can take it
+    good: int  # shards that are there, as far as the drives know
+
+
+@attrs.define
+class RepairCount:
+    """Counts the repairs of this process."""
+
+    shards: int = 0
+    bytes: int = 0
+    dropped: int = 0  # debts for bodies that no record refers to any more
+    lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # beyond repair now, and whose they are
+
+
+def rank_bodies(
+    debts: Mapping[DataId, ShardDebt],
+    answers: Mapping[int, Collection[DataId] | None],
+    takers: Collection[int],
+) -> list[LackingBody]:
+    """The bodies of a page, those with the fewest good shards first. Pure.
+
+    `answers`: which of the bodies each position lacks; None: its drive does not answer. `takers`: positions whose
+    drives can take shards.
+    """
+    silent = sum(found is None for found in answers.values())
+    lacking: dict[DataId, list[int]] = {data_id: [] for data_id in debts}
+    for position, found in sorted(answers.items()):
+        for data_id in found or ():
+            if data_id in lacking:
+                lacking[data_id].append(position)
+    bodies = [
+        LackingBody(
+            debt,
+            [position for position in lacking[data_id] if position in takers],
+            len(answers) - silent - len(lacking[data_id]),
+        )
+        for data_id, debt in debts.items()
+    ]
+    return sorted(bodies, key=lambda body: body.good)
+
+
+@attrs.define
+class RoundPacing:
+    """Decides how long the repair waits between two rounds over its queue. Pure."""
+
+    period_seconds: float
+    _last_idle_seconds: float = 0.0
+
+    def delay_after(self, seconds: float, *, is_idle: bool) -> float:
+        """The delay in seconds after a round of this duration. `is_idle`: it has not shortened the queue.
+
+        A long queue of which nothing can be repaired must not keep the node busy, so the delay grows with the duration
+        of idle rounds. One slow round does not count: it may have waited for a disk that has stalled and works again.
+        """
+        usual = min(seconds, self._last_idle_seconds)
+        self._last_idle_seconds = seconds if is_idle else 0.0
+        if is_idle:
+            return max(self.period_seconds, 10 * usual)
+        return max(0.0, self.period_seconds - seconds)
+
+
+class ShardRepair:
+    """Repairs what the drives of one node owe. `run` must be running."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        store: ObjectStore,
+        layout: Callable[[], Layout],
+        runtime: Runtime,
+        settings: HealingSettings,
+        after_round: AfterRound | None = None,
+        switch: UpkeepSwitch | None = None,
+    ) -> None:
+        """`after_round` gets the bodies that no record names yet."""
+        self._me, self._store, self._context = me, store, store.context
+        self._layout, self._runtime, self._settings = layout, runtime, settings
+        self._after_round = after_round
+        self._switch = switch or UpkeepSwitch(UpkeepOrders())
+        self._unnamed: set[DataId] = (
+            set()
+        )  # owed by drives that accepted a state which may never be chosen
+        self._left: set[DataId] = set()  # some bodies that lacked shards in the last round
+        self._lacking: set[DataId] = set()  # the same of this round
+        turns = Turns(ClientsFirst(lambda: store.requests), self._switch)
+        self._rebuilder = Rebuilder(store.context, turns.take)
+        self.count = RepairCount()
+
+    async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
+        """Runs until cancelled. A round begins early when the layout changes: a drive may have got a place."""
+        pacing = RoundPacing(self._settings.repair_seconds)
+        while True:
+            begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
+            self._unnamed.clear()
+            self._left, self._lacking = self._lacking, set()
+            await self.repair_all()
+            if self._after_round is not None:
+                await self._after_round(self._unnamed)
+            is_idle = before == (self.count.shards, self.count.dropped)
+            rest = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            rest *= 1 + self._runtime.rng.random() / 2
+            with trio.move_on_at(shared_deadline(trio.current_time(), rest)):
+                await wait_for_layout()
+
+    async def repair_all(self) -> None:
+        """Goes through the debt of this node's drives once, set by set."""
+        for erasure_set in self._layout().sets:
+            if any(position.node == self._me for position in erasure_set.positions):
+                with suppress(ClusterError):  # no quorum now: the next round tries again
+                    await self._repair_set(erasure_set)
+
+    async def _repair_set(self, erasure_set: ErasureSet) -> None:
+        """Walks over the debt of a set, once for each number of good shards that there is."""
+        good: float = 0
+        while good < math.inf:
+            good = await self._walk(erasure_set, good)
+
+    async def _walk(self, erasure_set: ErasureSet, most: float) -> float:
+        """Repairs the bodies with at most so many good shards. Returns the next higher number; inf: there is none."""
+        copier = Copier(self._context.table, erasure_set.set_id, self._settings)
+        after: DataId | None = _BEFORE_ALL
+        left = math.inf
+        while after is not None:
+            await self._switch.wait_running()
+            is_first = after == _BEFORE_ALL
+            debts, after = await self._read_page(copier, erasure_set, after)
+            if not debts:
+                continue
+            bodies = await self._find_bodies(copier, erasure_set, debts)
+            if is_first and after is None:
+                most = math.inf  # one page holds all: its order is enough
+            await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
+            left = min([left, *(body.good for body in bodies if body.good > most)])
+        return left
+
+    async def _read_page(
+        self, copier: Copier, erasure_set: ErasureSet, after: DataId
+    ) -> tuple[dict[DataId, ShardDebt], DataId | None]:
+        """The next bodies that drives of this node owe, and where to go on."""
+        request = ListDebts(after=after, limit=self._settings.rows, epoch=copier.epoch)
+        mine = [
+            drive
+            for position, drive in zip(
+                erasure_set.positions, self._context.drives_of(erasure_set.set_id), strict=True
+            )
+            if position.node == self._me and drive.state in ANSWERING
+        ]
+        answers = await copier.ask_each([(drive, request) for drive in mine])
+        pages = [answer for answer in answers if isinstance(answer, DebtPage)]
+        ends = [page.next for page in pages if page.next is not None]
+        end = min(ends, default=None)
+        debts = {
+            debt.data_id: debt
+            for page in pages
+            for debt in page.debts
+            if end is None or debt.data_id <= end
+        }
+        return debts, end
+
+    async def _find_bodies(
+        self, copier: Copier, erasure_set: ErasureSet, debts: Mapping[DataId, ShardDebt]
+    ) -> list[LackingBody]:
+        drives: Sequence[Drive] = self._context.drives_of(erasure_set.set_id)
+        request = FindLacking(data=list(debts), epoch=copier.epoch)
+        replies = await copier.ask_each([(drive, request) for drive in drives])
+        answers = {
+            position: reply.data if isinstance(reply, Lacking) else None
+            for position, reply in enumerate(replies)
+        }
+        takers = [
+            position
+            for position, drive in enumerate(drives)
+            if drive.state in STAGING or (drive.state in FULL and not drive.cost)
+        ]
+        return rank_bodies(debts, answers, takers)
+
+    # -- repairing
+
+    async def _repair_bodies(
+        self, copier: Copier, erasure_set: ErasureSet, bodies: Sequence[LackingBody]
+    ) -> None:
+        nodes = [position.node for position in erasure_set.positions]
+
+        def is_mine(body: LackingBody) -> bool:
+            is_first = nodes[min(body.lacking)] == self._me
+            # The first node may not know that its drive lacks the body: a state that names it came to few drives.
+            return (
+                is_first
+                or body.debt.data_id in self._left
+                or self._runtime.rng.random() < _TAKE_OVER
+            )
+
+        mine = [body for body in bodies if body.lacking and is_mine(body)]
+        room = _LEFT_KEPT - len(self._lacking)
+        self._lacking.update(body.debt.data_id for body in bodies[: max(room, 0)])
+        parts: dict[DataId, Part] = {}
+        gone: list[DataId] = []
+        by_owner: dict[tuple[RowKey, int], list[ShardDebt]] = {}
+        for body in mine:
+            home = copier.set_id if body.debt.home is None else body.debt.home
+            by_owner.setdefault((body.debt.owner, home), []).append(body.debt)
+
+        async def find(owner: tuple[RowKey, int]) -> bool:
+            await self._find_parts(*owner, by_owner[owner], parts, gone)
+            return True
+
+        async def repair(body: LackingBody) -> bool:
+            await self._repair(body, parts[body.debt.data_id], copier.set_id)
+            return True
+
+        await for_each(list(by_owner), self._settings.at_once, find)
+        known = [body for body in mine if body.debt.data_id in parts]
+        small = [body for body in known if parts[body.debt.data_id].size <= SMALL_WORK]
+        large = [body for body in known if parts[body.debt.data_id].size > SMALL_WORK]
+        # The largest first: one that began last would end alone, long after the others.
+        large.sort(key=lambda body: (body.good, -parts[body.debt.data_id].size))
+        # Small ones share reads and commits of the drives' indexes: the more at a time, the less each costs.
+        for some, at_once in (
+            (small, self._settings.at_once),
+            (large, self._settings.repairs_at_once),
+        ):
+            await for_each(some, at_once, repair)
+        if gone:
+            request = DropDebts(data=gone, epoch=copier.epoch)
+            drives = self._context.drives_of(copier.set_id)
+            await copier.ask_each([(drive, request) for drive in drives])
+            self.count.dropped += len(gone)
+
+    async def _find_parts(
+        self,
+        owner: RowKey,
+        home: int,
+        debts: Sequence[ShardDebt],
+        parts: dict[DataId, Part],
+        gone: list[DataId],
+    ) -> None:
+        """Finds the parts of one register that are owed, and those that it does not refer to any more."""
+        ref, table = healing_ref(owner, home), self._context.table
+        wanted = {debt.data_id for debt in debts}
+        try:
+            state = (await table.read(ref)).state
+            found = {part.data_id: part for part in await read_parts(table, ref, state, wanted)}
+            if state.uploads and not wanted <= found.keys():
+                found |= {p.data_id: p for p in await read_open_parts(table, ref, state)}
+        except StaleBucketError:  # only the registers of a deleted bucket refuse healing
+            gone += wanted
+            return
+        parts |= {data_id: found[data_id] for data_id in wanted & found.keys()}
+        unnamed = sorted(wanted - found.keys())
+        if not unnamed:
+            return
+        checks = [first_check(data_id, owner, home) for data_id in unnamed]
+        verdicts = await decide_bodies(table, checks, self._settings.limits)
+        for data_id, verdict in zip(unnamed, verdicts, strict=True):
+            if verdict is BodyVerdict.COLLECT:
+                gone.append(data_id)
+                self.count.lost.pop(data_id, None)
+            elif len(self._unnamed) < _UNNAMED_KEPT:
+                self._unnamed.add(data_id)
+
+    async def _repair(self, body: LackingBody, part: Part, set_id: int) -> None:
+        debt, lost = body.debt, self.count.lost
+        home = set_id if debt.home is None else debt.home
+        try:
+            done = await self._rebuilder.rebuild(debt.owner, home, part, body.lacking)
+        except ClusterError as error:
+            if debt.data_id not in lost and len(lost) < _LOST_KEPT:
+                lost[debt.data_id] = debt.owner
+                self._runtime.emit(BeyondRepair(debt.owner, str(error)))
+            return
+        lost.pop(debt.data_id, None)
+        self.count.shards += len(done)
+        self.count.bytes += len(done) * -(-part.size // part.k)

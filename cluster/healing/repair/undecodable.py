@@ -1,0 +1,154 @@
+"""Finds the objects that the surviving drives cannot decode. It needs no quorum, and changes nothing.
+
+Of each row it takes the state with the highest ballot on any survivor, as reads do after a forced recovery, and counts
+the shards that the indexes of the survivors list. Corruption that no read or scrub has found yet is not seen.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+
+import msgspec
+
+from cluster.base.errors import CorruptError, UnavailableError
+from cluster.base.ids import BucketId, DataId, DriveId, RowKey
+from cluster.drives.drive import Drive
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.healing.references import read_open_parts, read_parts
+from cluster.healing.row_repair import Copier
+from cluster.healing.settings import HealingSettings, healing_ref, span_of
+from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.votes import voters_of
+from cluster.metadata.table import Table
+from cluster.objects.buckets.records import bucket_name, decode_bucket
+from cluster.register.anti_entropy import FindLacking, Lacking, ShardDebt, Sync, SyncPage, SyncRow
+from cluster.register.keys import is_part, owner_row
+from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
+
+
+class Undecodable(msgspec.Struct, frozen=True):
+    """A version of an object with too few shards. The numbers are those of its worst part."""
+
+    owner: RowKey  # the register of its key
+    version_id: bytes | None
+    shards: int
+    needed: int
+
+
+class Survey:
+    """Reads what some drives hold. Every method raises UnavailableError if one of them does not answer."""
+
+    def __init__(
+        self, table: Table, layout: Layout, drives: LayoutDrives, survivors: Collection[DriveId]
+    ) -> None:
+        self._table, self._layout, self._drives = table, layout, drives
+        self._survivors, self._settings = survivors, HealingSettings()
+
+    async def bucket_names(self) -> dict[BucketId, str]:
+        """The names of all buckets by their ids."""
+        names = {}
+        start: RowKey | None = span_of(SYSTEM)[0]
+        while start is not None:
+            rows, start = await self._read_page(SYSTEM, start)
+            for row in rows:
+                name, live = bucket_name(row.row), decode_state(row.encoded).live
+                body = live.body if name and live is not None else None
+                if body is not None and (data := await self._read_body(SYSTEM, row, body)):
+                    names[decode_bucket(data).bucket_id] = name
+        return names
+
+    async def check_page(
+        self, set_id: int, start: RowKey
+    ) -> tuple[list[Undecodable], RowKey | None]:
+        """Checks the next objects whose registers are in a set. Also returns where to go on; None: at the end."""
+        rows, following = await self._read_page(set_id, start)
+        versions = [
+            (owner_row(row.row), version, await self._parts_of(set_id, row, version))
+            for row in rows
+            if not is_part(row.row)
+            for version in decode_state(row.encoded).versions
+        ]
+        shards = await self._count_shards([part for *_, parts in versions for part in parts or ()])
+        found = []
+        for owner, version, parts in versions:
+            counts = [(0, 1)] if parts is None else [(shards[p.data_id], p.k) for p in parts]
+            left, needed = min(counts, key=lambda count: count[0] - count[1], default=(0, 0))
+            if left < needed:
+                found.append(Undecodable(owner, version.version_id, left, needed))
+        return found, following
+
+    async def is_lost(self, debt: ShardDebt, set_id: int) -> bool:
+        """Whether a record refers to a body of a set that has too few shards. Unlike the rest, this needs a quorum."""
+        ref = healing_ref(debt.owner, set_id if debt.home is None else debt.home)
+        state = (await self._table.read(ref)).state
+        parts = await read_parts(self._table, ref, state, {debt.data_id})
+        parts += await read_open_parts(self._table, ref, state)
+        part = next((part for part in parts if part.data_id == debt.data_id), None)
+        return part is not None and (await self._count_shards([part]))[part.data_id] < part.k
+
+    async def _count_shards(self, parts: Sequence[Part]) -> Mapping[DataId, int]:
+        """The number of positions at which a survivor has the shard of each part."""
+        counts, size = Counter[DataId](), self._settings.rows
+        for erasure_set in self._layout.sets:
+            wanted = list({part.data_id for part in parts if part.set_id == erasure_set.set_id})
+            holders = [
+                (number, self._drives.drive(ref))
+                for number, position in enumerate(erasure_set.positions)
+                for ref in (position.ref, position.previous)
+                if ref is not None and ref.drive in self._survivors
+            ]
+            for first in range(0, len(wanted), size):
+                held = await self._find_held(holders, wanted[first : first + size])
+                counts.update(data_id for _, data_id in held)
+        return counts
+
+    async def _find_held(
+        self, holders: Sequence[tuple[int, Drive]], data: Sequence[DataId]
+    ) -> set[tuple[int, DataId]]:
+        request = FindLacking(data=data, epoch=self._layout.epoch, is_survey=True)
+        replies = await self._copier(SYSTEM).ask_each([(drive, request) for _, drive in holders])
+        held = set[tuple[int, DataId]]()
+        for (position, drive), reply in zip(holders, replies, strict=True):
+            if not isinstance(reply, Lacking):
+                raise _silent(drive)
+            held.update((position, data_id) for data_id in set(data).difference(reply.data))
+        return held
+
+    async def _read_page(self, set_id: int, start: RowKey) -> tuple[list[SyncRow], RowKey | None]:
+        """The newest copy of each of the next rows."""
+        refs = [r for r in voters_of(self._layout, set_id).refs if r.drive in self._survivors]
+        drives = [self._drives.drive(ref) for ref in refs]
+        request = Sync(
+            start=start, stop=span_of(set_id)[1], limit=self._settings.rows,
+            max_bytes=self._settings.page_bytes, epoch=self._layout.epoch, is_survey=True,
+        )  # fmt: skip
+        replies = await self._copier(set_id).ask_each([(drive, request) for drive in drives])
+        pages = []
+        for drive, reply in zip(drives, replies, strict=True):
+            if not isinstance(reply, SyncPage):
+                raise _silent(drive)
+            pages.append(reply)
+        end = min((page.next for page in pages if page.next is not None), default=None)
+        copies = [row for page in pages for row in page.rows if end is None or row.row < end]
+        copies.sort(key=lambda row: (row.row, row.ballot or b""))
+        return list({row.row: row for row in copies if row.ballot is not None}.values()), end
+
+    async def _parts_of(self, set_id: int, row: SyncRow, version: Version) -> Sequence[Part] | None:
+        """None: the list of the parts is lost."""
+        if version.body is None or not version.body.count:
+            return version.parts
+        data = await self._read_body(set_id, row, version.body)
+        return None if data is None else decode_parts(data)
+
+    async def _read_body(self, set_id: int, row: SyncRow, body: BodyRef) -> bytes | None:
+        try:
+            ref = healing_ref(row.row, set_id)
+            return row.bodies.get(body.id) or await self._table.read_body(ref, body)
+        except CorruptError:
+            return None
+
+    def _copier(self, set_id: int) -> Copier:
+        return Copier(self._table, set_id, self._settings)
+
+
+def _silent(drive: Drive) -> UnavailableError:
+    return UnavailableError(f"drive {drive.drive_id.hex()[:8]} did not answer: try again")

@@ -1,0 +1,268 @@
+"""Runs the background upkeep of a node's drives, each kind in a loop of its own.
+
+Each loop does one bounded round after the other: upkeep is not urgent, and must not slow down requests.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import DriveId, NodeId, RowKey
+from cluster.base.supervision import keep_all_running
+from cluster.base.timers import shared_deadline
+from cluster.drives.drive import VOTING, Drive
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.healing.anti_entropy.missing_rows import deliver_hints, fill_missing_rows
+from cluster.healing.anti_entropy.scan import RowWalk
+from cluster.healing.clients_first import ClientsFirst
+from cluster.healing.gc.fences import (
+    VanishedBuckets,
+    copy_fences,
+    drop_fences,
+    fences_of_live_buckets,
+    find_vanished_buckets,
+    mark_deleted_buckets,
+)
+from cluster.healing.rebalance.growth import GrowthDriver
+from cluster.healing.rebalance.layout_changes import LayoutDriver
+from cluster.healing.rebalance.spares import SparesDriver
+from cluster.healing.row_repair import Copier, for_each
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM, DriveRef, Layout, LayoutError
+from cluster.layout.votes import voters_of
+from cluster.metadata.table import Table
+from cluster.objects.buckets.records import recorded_buckets
+from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
+
+_MIN_REST_SECONDS = 0.01
+_SOON_SECONDS = 0.1  # after a change of the layout; then the pauses grow
+
+
+def sets_of(layout: Layout, drive: DriveId) -> list[int]:
+    """The sets whose rows a drive holds, including SYSTEM. Pure."""
+    ids = [s.set_id for s in layout.sets if any(p.drive == drive for p in s.positions)]
+    if any(ref.drive == drive for ref in voters_of(layout, SYSTEM).refs):
+        ids.append(SYSTEM)
+    return ids
+
+
+class LayoutInDoubt(msgspec.Struct, frozen=True):
+    """Event: the layout's register contradicts the layout on this node's drives."""
+
+    reason: str
+
+
+class Healing:
+    """Keeps the drives of one node complete, and free of what is not needed. `run` must be running."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        agreement: LayoutAgreement,
+        table: Table,
+        layout_drives: LayoutDrives,
+        is_routable: Callable[[NodeId], bool],
+        own: Callable[[], Mapping[DriveId, HostedDrive]],
+        emit: Callable[[object], None],
+        settings: HealingSettings,
+        count_requests: Callable[[], int] = lambda: 0,
+        count_outages: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """`count_requests`: how many requests of clients this node has begun.
+
+        `count_outages`: how often this node or a peer was away, as far as this process knows.
+        """
+        self._me, self._agreement, self._table = me, agreement, table
+        self._is_routable = is_routable
+        self._own, self._emit, self._settings = own, emit, settings
+        self._count_requests, self._count_outages = count_requests, count_outages
+        self.layout_driver = LayoutDriver(
+            me, agreement, table, layout_drives, is_routable, settings
+        )
+        self.growth = GrowthDriver(me, agreement, table, layout_drives, is_routable, settings)
+        self.spares = SparesDriver(agreement, table, layout_drives, self.growth, settings)
+        self._walks: dict[tuple[DriveId, int], RowWalk] = {}
+        self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
+        self._vanished: dict[int, VanishedBuckets] = {}
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        settings = self._settings
+        await keep_all_running(
+            {
+                "change the layout": self._change_layout,
+                "growth": self.growth.run,
+                "spares": self.spares.run,
+                "refresh the layout": partial(
+                    self._every, settings.layout_seconds, self._refresh_layout
+                ),
+                "fill missing rows": partial(
+                    self._every, settings.catch_up_seconds, self._fill_missing_rows
+                ),
+                "walk over rows": partial(self._every, settings.cleanup_seconds, self._walk_rows),
+                "fences": partial(
+                    self._every, settings.gone_buckets_seconds, self._care_for_fences
+                ),
+            },
+            self._emit,
+        )
+
+    async def _change_layout(self) -> None:
+        """Goes on at once while rows are copied, and soon after a change, which other drives have to adopt first."""
+        driver, longest = self.layout_driver, self._settings.layout_change_seconds
+        pause, clients_first = longest, ClientsFirst(self._count_requests)
+        while True:
+            with trio.move_on_at(_end_of(pause, longest)) as waiting:
+                await self._agreement.wait_changed()
+            begun, layout, pages = trio.current_time(), self._agreement.current, driver.copied_pages
+            await driver.step()
+            now = trio.current_time()
+            if driver.copied_pages > pages:
+                pause = max(clients_first.rest(now - begun, now), _MIN_REST_SECONDS)
+            elif waiting.cancelled_caught and self._agreement.current is layout:
+                pause *= 2
+            else:
+                pause = _SOON_SECONDS
+            pause = min(pause, longest)
+
+    async def _every(self, seconds: float, work: Callable[[], Awaitable[float | None]]) -> None:
+        """Repeats `work` every `seconds`, or sooner: `work` may return after how many seconds there is more to do.
+
+        While clients are active, the pause follows the time that a round took.
+        """
+        pause, clients_first = seconds, ClientsFirst(self._count_requests)
+        while True:
+            await trio.sleep_until(_end_of(pause, seconds))
+            begun, wanted = trio.current_time(), None
+            with suppress(ClusterError):  # no quorum now: the next round tries again
+                wanted = await work()
+            now = trio.current_time()
+            rest = max(clients_first.rest(now - begun, now), _MIN_REST_SECONDS)
+            pause = seconds if wanted is None else min(seconds, max(wanted, rest))
+
+    async def _refresh_layout(self) -> None:
+        """Reads the layout's register. The node that changes it tells its peers, but it may die before that."""
+        try:
+            await self._agreement.refresh(self._table)
+        except (LayoutConflictError, LayoutError) as error:
+            self._emit(LayoutInDoubt(str(error)))
+
+    async def _fill_missing_rows(self) -> float | None:
+        """Brings missed rows to all drives.
+
+        It serves all drives at once, so that their questions to a node share one call.
+        """
+        has_more = False
+
+        async def work(place: tuple[int, Drive]) -> bool:
+            nonlocal has_more
+            set_id, drive = place
+            copier = Copier(self._table, set_id, self._settings)
+            cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
+            hints = await deliver_hints(copier, drive, self._peers(set_id, drive), cursors)
+            rows = await fill_missing_rows(copier, drive)
+            has_more |= rows.brought > 0 or 2 * hints.dropped > self._settings.rows
+            return True
+
+        voting = [(set_id, drive) for set_id, drive in self._sets() if drive.state in VOTING]
+        behind = {set_id for set_id in dict(voting) if not self._is_in_sync(set_id)}
+        await for_each([one for one in voting if one[0] in behind], self._settings.at_once, work)
+        return 0.0 if has_more else None
+
+    def _is_in_sync(self, set_id: int) -> bool:
+        """Whether this node has all drives of a set, and a round over them would find nothing."""
+        own, members = self._own(), self._table.members_of(set_id).drives
+        return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
+
+    async def _walk_rows(self) -> float | None:
+        """Goes on with the walk over the rows of each drive.
+
+        Of a set's drives the first one purges tombstones for all. Where a purge did not reach all drives, the others
+        start it later.
+        """
+        layout, pauses = self._agreement.current, []
+        for set_id, drive in self._sets():
+            if drive.state not in VOTING:
+                continue
+            copier = Copier(self._table, set_id, self._settings)
+            walk = self._walks.get((drive.drive_id, set_id))
+            if walk is None:
+                walk = RowWalk(drive.drive_id, self._settings.cleanup_seconds, self._count_outages)
+                self._walks[drive.drive_id, set_id] = walk
+            is_first = self._is_first(layout, set_id, drive.drive_id)
+            after_ms = self._settings.purge_after_ms * (1 if is_first else 2)
+            pauses.append(await walk.step(copier, drive, layout, after_ms))
+        return min(pauses, default=None)
+
+    async def _care_for_fences(self) -> None:
+        """Brings missed fences to drives, and tells them which fenced buckets are deleted.
+
+        It reads every bucket record, so it runs seldom.
+        """
+        found = []
+        for set_id, drive in self._sets():
+            if set_id != SYSTEM and drive.state in VOTING:
+                copier = Copier(self._table, set_id, self._settings)
+                await copy_fences(copier, drive, self._peers(set_id, drive))
+                found.append((copier, drive, await fences_of_live_buckets(copier, drive)))
+        if self._agreement.current.is_gc_paused:
+            return
+        if any(fences for _, _, fences in found):
+            recorded = await recorded_buckets(self._table)
+            for copier, drive, fences in found:
+                await mark_deleted_buckets(copier, drive, fences, recorded)
+        await self._drop_old_fences()
+
+    async def _drop_old_fences(self) -> None:
+        """Drops the fences of buckets that had no data left at an earlier call.
+
+        That must be long enough ago that the raised floor stops no live proposal.
+        """
+        layout = self._agreement.current
+        for set_id, drive in self._sets():
+            if set_id == SYSTEM or not self._is_first(layout, set_id, drive.drive_id):
+                continue
+            copier = Copier(self._table, set_id, self._settings)
+            found, before = (
+                await find_vanished_buckets(copier, layout),
+                self._vanished.pop(set_id, VanishedBuckets()),
+            )
+            vanished = replace(before, buckets=before.buckets & found.buckets)
+            if not vanished.buckets:
+                self._vanished[set_id] = found
+            elif (
+                self._table.clock.tick().hlc <= vanished.ceiling_ms + self._settings.purge_after_ms
+            ):
+                self._vanished[set_id] = vanished
+            else:
+                await drop_fences(copier, vanished)
+
+    def _peers(self, set_id: int, drive: Drive) -> list[Drive]:
+        members = self._table.members_of(set_id).drives
+        return [d for d in members if d.drive_id != drive.drive_id and d.state in VOTING]
+
+    def _is_first(self, layout: Layout, set_id: int, drive: DriveId) -> bool:
+        """Whether this drive is the first of its set whose node is reachable."""
+        refs: tuple[DriveRef, ...] = voters_of(layout, set_id).refs
+        routable = (ref.drive for ref in refs if self._is_routable(ref.node))
+        return next(routable, None) == drive
+
+    def _sets(self) -> list[tuple[int, Drive]]:
+        layout = self._agreement.current
+        return [
+            (set_id, drive)
+            for drive_id, drive in self._own().items()
+            for set_id in sets_of(layout, drive_id)
+        ]
+
+
+def _end_of(pause: float, period: float) -> float:
+    """A whole period may end a little early, with those of other tasks. A shorter pause is a rest that clients need."""
+    now = trio.current_time()
+    return now + pause if pause < period else shared_deadline(now, pause)

@@ -1,0 +1,44 @@
+"""Changes the attributes of a version, such as its tags. Its data, its ETag and its time stay as they are."""
+
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from cluster.base.errors import PreconditionError, UnavailableError
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket
+from cluster.objects.read.get import choose_version
+from cluster.objects.spill.registers import change_version, locate_version
+from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
+from cluster.register.records import Version
+
+_MAX_TRIES = 8  # while other requests change the same version
+
+
+async def change_attributes(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    version_id: bytes | None,
+    change: Callable[[bytes], bytes],
+) -> Version:
+    """See Objects.change_attributes."""
+    ref = context.key_ref(bucket, key)
+    for _ in range(_MAX_TRIES):
+        _, state = await locate_version(context.table, ref, version_id)
+        version = choose_version(state, version_id)
+        attributes = change(version.attributes)
+        if attributes == version.attributes:
+            return version
+        unchanged = AttributesAre(stamp=version.stamp, attributes=version.attributes)
+        is_current = (HeadIs(stamp=version.stamp),) if version_id is None else ()
+        mutation = SetAttributes(stamp=version.stamp, attributes=attributes)
+        try:
+            done = await change_version(
+                context.table, ref, version.version_id, mutation, (unchanged, *is_current)
+            )
+        except PreconditionError:
+            continue
+        if done.wrote:
+            return replace(version, attributes=attributes)
+    raise UnavailableError("the object changes faster than its attributes can be written")

@@ -1,0 +1,71 @@
+"""Deletes a version, or the object: in a bucket that keeps versions, that inserts a delete marker."""
+
+from functools import partial
+
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.errors import PreconditionError
+from cluster.objects.context import StoreContext
+from cluster.objects.model import Bucket, Versioning
+from cluster.objects.spill.registers import change_version, locate_version, start_move
+from cluster.objects.write.put import committed_version
+from cluster.register.mutations import (
+    DeleteVersion,
+    Precondition,
+    PutVersion,
+    RoomForVersion,
+    find_version,
+)
+from cluster.register.proposer import Committed
+from cluster.register.records import Version
+
+
+async def delete_key(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    expect: tuple[Precondition, ...],
+    version_id: bytes | None,
+) -> Version | None:
+    """See Objects.delete."""
+    ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
+    try:
+        if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
+            return await _insert_marker(context, bucket, key, expect)
+        write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
+        done = await context.quotas.commit(bucket, mutation, write)
+    except PreconditionError as error:
+        if not error.absent:
+            raise
+        if version_id is not None:
+            _, state = await locate_version(context.table, ref, mutation.version_id)
+            if find_version(state, mutation.version_id) is not None:
+                raise PreconditionError("the current version is a delete marker") from None
+        return None
+    return removed_version(done, mutation.version_id)
+
+
+async def _insert_marker(
+    context: StoreContext, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
+) -> Version:
+    """Inserts a marker as the newest version, also for a key that never had one, as S3 does."""
+    named = bucket.names_versions
+    marker = Version(
+        version_id=None, delete_marker=True, stamp=BALLOT_ZERO, op_hlc=0, size=0, validator="",
+        attributes=b"", mtime_ms=context.runtime.wall_ms(),
+    )  # fmt: skip
+    ref, mutation = context.key_ref(bucket, key), PutVersion(version=marker, named=named)
+    write = partial(
+        context.table.commit,
+        ref,
+        mutation,
+        expect=(*expect, RoomForVersion()) if named else expect,
+    )
+    done = await context.quotas.commit(bucket, mutation, write)
+    start_move(context, ref, done)
+    return committed_version(done, marker, named=named)
+
+
+def removed_version(done: Committed, version_id: bytes | None) -> Version | None:
+    """Finds the version that a deletion removed; None: there was none, or a repeated proposal found itself applied."""
+    is_own = done.wrote and done.base is not done.state
+    return find_version(done.base, version_id) if is_own else None

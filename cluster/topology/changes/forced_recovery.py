@@ -1,0 +1,209 @@
+"""Makes the layout with which the survivors go on after a quorum is lost for good (ADR 21). Pure.
+
+The forced layout is the only one that no quorum has chosen. It gives up every drive and node that does not answer, and
+reduces the quorums to the drives that are left (cluster.layout.votes). Everything after it is an ordinary change.
+"""
+
+import enum
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.layout.document import (
+    SYSTEM,
+    DriveRef,
+    ErasureSet,
+    Layout,
+    Position,
+    Recovery,
+    check_layout,
+)
+from cluster.layout.names import group_workers, name_of
+from cluster.layout.votes import voters_of
+from cluster.topology.changes.history import add_to_history
+from cluster.topology.changes.positions import next_epoch
+from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
+
+# More changes than the lost side can have made without the survivors.
+_EPOCH_GAP = 1_000_000
+
+
+class QuorumExistsError(LayoutRefusedError):
+    """Every set has its write quorum, so nothing needs to be forced."""
+
+
+class Survivors(msgspec.Struct, frozen=True, kw_only=True):
+    """The nodes and drives that answer. All others are given up."""
+
+    nodes: frozenset[NodeId]
+    drives: frozenset[DriveId]  # including those that were rolled back
+    rolled_back: frozenset[DriveId] = frozenset()
+
+    @property
+    def intact(self) -> frozenset[DriveId]:
+        """The drives that still have everything that they have acknowledged."""
+        return self.drives - self.rolled_back
+
+    def keep(self, ref: DriveRef | None) -> DriveRef | None:
+        """The drive if it has survived, otherwise None."""
+        return ref if ref is not None and ref.drive in self.drives else None
+
+
+class Risk(enum.Enum):
+    """What a forced recovery may undo in one set."""
+
+    NONE = "none"
+    DELETIONS = "deletions"  # a rolled-back drive may bring back keys whose tombstones were purged
+    WRITES = "writes"  # and deletions: an accept quorum may have consisted of lost drives alone
+
+
+class ForcedRecovery(msgspec.Struct, frozen=True, kw_only=True):
+    """A forced recovery that is possible now."""
+
+    survivors: Survivors
+    layout: Layout  # the forced one
+    risks: Mapping[int, Risk]  # by set, including SYSTEM
+
+
+def plan_recovery(
+    layout: Layout, survivors: Survivors, now_ms: int, wall_ms: int
+) -> ForcedRecovery:
+    """Makes the forced layout. `now_ms`: a hybrid time above all ballots that the survivors hold.
+
+    `wall_ms` is the date for the history.
+    Raises QuorumExistsError, and other LayoutRefusedErrors where the recovery is not needed or not possible.
+    """
+    _refuse_needless(layout, survivors)
+    _refuse_partial_nodes(layout, survivors)
+    # Of two recoveries from the same layout, the later one has the higher epoch.
+    epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
+    lost = [node for node in layout.members if node not in survivors.nodes]
+    forced = replace(
+        _force_system_set(layout, survivors),
+        epoch=epoch,
+        # The lost side may have taken a set into use without the survivors' knowledge.
+        sets=tuple(
+            replace(_force_set(layout, one, survivors, epoch), is_used=True) for one in layout.sets
+        ),
+        recovery=Recovery(epoch, now_ms, (*layout.excluded, *lost)),
+    )
+    check_layout(forced)
+    return ForcedRecovery(
+        survivors=survivors,
+        layout=add_to_history(layout, forced, wall_ms),
+        risks={set_id: _find_risk(layout, set_id, survivors) for set_id in _set_ids(layout)},
+    )
+
+
+def resume_gc(layout: Layout) -> Layout:
+    """Ends the pause of garbage collection. Raises WrongStepError if there is none."""
+    if layout.recovery is None or not layout.recovery.gc_paused:
+        raise WrongStepError("garbage collection is not paused")
+    return next_epoch(layout, recovery=replace(layout.recovery, gc_paused=False))
+
+
+def _set_ids(layout: Layout) -> list[int]:
+    return [SYSTEM, *(one.set_id for one in layout.sets)]
+
+
+def _can_read(layout: Layout, set_id: int, survivors: Survivors) -> bool:
+    voters = voters_of(layout, set_id)
+    return voters.electorate.read.is_met(voters.bitmap(survivors.intact))
+
+
+def _can_write(layout: Layout, set_id: int, survivors: Survivors) -> bool:
+    voters = voters_of(layout, set_id)
+    has_accepts = voters.electorate.have_accepted(voters.bitmap(survivors.intact))
+    return has_accepts and _can_read(layout, set_id, survivors)
+
+
+def _find_risk(layout: Layout, set_id: int, survivors: Survivors) -> Risk:
+    """Every acknowledged value is on at least one drive of every read quorum."""
+    if not _can_read(layout, set_id, survivors):
+        return Risk.WRITES
+    return Risk.DELETIONS if voters_of(layout, set_id).bitmap(survivors.rolled_back) else Risk.NONE
+
+
+def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
+    # A set that has lost all its drives in an earlier recovery only needs new ones.
+    empty = {one.set_id for one in layout.sets if one.lost == len(one.positions)}
+    stuck = [s for s in _set_ids(layout) if s not in empty and not _can_write(layout, s, survivors)]
+    if not stuck:
+        raise QuorumExistsError(
+            "every set has its write quorum, so nothing needs to be forced. `storectl drive replace` replaces a dead "
+            "drive, and `storectl node retire` a dead node"
+        )
+    if SYSTEM not in stuck and all(_is_replaceable(layout, one, survivors) for one in stuck):
+        raise LayoutRefusedError(
+            f"set {', '.join(map(str, stuck))} can be made writable without force: replace all its dead drives with "
+            "`storectl drive replace` on their nodes"
+        )
+
+
+def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
+    """Whether new drives would pass the activation rule. For that, the nodes of the old ones must let them go.
+
+    A drive that was rolled back is not replaced in such a set: its index may hold small shards that objects need.
+    """
+    erasure_set = layout.erasure_set(set_id)
+    refs = [ref for p in erasure_set.positions for ref in (p.ref, p.previous) if ref is not None]
+    return (
+        not erasure_set.is_recovering
+        and _can_read(layout, set_id, survivors)
+        and all(ref.node in survivors.nodes for ref in refs)
+        and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
+    )
+
+
+def _refuse_partial_nodes(layout: Layout, survivors: Survivors) -> None:
+    for workers in group_workers(layout.nodes):
+        silent = [entry.node for entry in workers if entry.node not in survivors.nodes]
+        if 0 < len(silent) < len(workers) and silent[0] not in layout.excluded:
+            raise LayoutRefusedError(
+                f"{name_of(layout, silent[0])} does not answer, but other workers of its node do: wait until it has "
+                "started, or stop the whole node"
+            )
+
+
+def _force_set(
+    layout: Layout, erasure_set: ErasureSet, survivors: Survivors, epoch: int
+) -> ErasureSet:
+    """Gives up the dead drives of a set. A set that has lost nothing keeps its quorums."""
+    is_whole = _can_write(layout, erasure_set.set_id, survivors) and all(
+        p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
+        for p in erasure_set.positions
+    )
+
+    def force(old: Position) -> Position:
+        kept = replace(
+            old, learner=survivors.keep(old.learner), previous=survivors.keep(old.previous)
+        )
+        if is_whole or (old.voting and old.drive in survivors.intact):
+            return kept
+        kept = replace(kept, voting=False, data_complete=False, vote_since=epoch)
+        if old.drive in survivors.drives:
+            return replace(kept, recovery="refilling", since=epoch)
+        return replace(kept, recovery="lost")
+
+    return replace(erasure_set, positions=tuple(map(force, erasure_set.positions)))
+
+
+def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:
+    """Ends a change of the system set that is under way, and keeps the drives that may hold its rows."""
+    settled = replace(layout, system_next=(), system_previous=(), system_since=0)
+    everyone = voters_of(layout, SYSTEM).refs
+    if not any(map(survivors.keep, everyone)):
+        raise TooFewRemainError(
+            "no drive of the system set is left, and only these knew the buckets, users and keys. Bring one of them "
+            "back, or copy the objects out of the remaining drives with `storectl salvage`"
+        )
+    if layout.system_set != SYSTEM and (
+        not layout.system_next or _can_read(layout, SYSTEM, survivors)
+    ):
+        return settled  # the quorums are those of the set, and each accept has needed that set
+    if layout.system_set == SYSTEM and all(ref.drive in survivors.intact for ref in everyone):
+        return layout
+    left = tuple(ref for ref in everyone if ref.drive in survivors.drives)
+    return replace(settled, system_set=SYSTEM, system=left, system_forced=True)

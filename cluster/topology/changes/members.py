@@ -1,0 +1,113 @@
+"""Adds and removes nodes, and adds sets of new drives: each function returns the layout of the next epoch. Pure."""
+
+from collections.abc import Mapping, Sequence
+from typing import Literal
+
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId, NodeId
+from cluster.erasure.profile import Profile
+from cluster.layout.document import EXCLUDED, Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
+from cluster.layout.names import name_of
+from cluster.topology.changes.positions import (
+    PositionRef,
+    next_epoch,
+    refuse_in_flight,
+    refuse_used,
+)
+from cluster.topology.changes.refusals import (
+    DriveInUseError,
+    NotInLayoutError,
+    StillInUseError,
+    WrongStepError,
+)
+from cluster.topology.formation import divide_by_worker, form_pool
+
+
+def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "draining"]) -> Layout:
+    """Begins to empty a node, or stops that. Raises NotInLayoutError, WrongStepError."""
+    entry = next((known for known in layout.nodes if known.node == node), None)
+    if entry is None:
+        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
+    if entry.state == state:
+        raise WrongStepError(
+            f"node {name_of(layout, node)} is {state} already: nothing is to be done"
+        )
+    return change_node(layout, node, state=state)
+
+
+def add_node(layout: Layout, node: NodeEntry) -> Layout:
+    """Adds a node without drives. Raises DriveInUseError for an id that is taken."""
+    if node.node in layout.excluded:
+        raise DriveInUseError(EXCLUDED)
+    if any(node.node == known.node for known in layout.nodes):
+        raise DriveInUseError(f"node {node.node} is a member already: remove it first")
+    return next_epoch(layout, nodes=(*layout.nodes, node))
+
+
+def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
+    """Replaces these fields of a member's entry, and keeps the others. Raises NotInLayoutError."""
+    if all(node != known.node for known in layout.nodes):
+        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
+    nodes = tuple(
+        replace(known, **fields) if known.node == node else known for known in layout.nodes
+    )
+    return next_epoch(layout, nodes=nodes)
+
+
+def remove_node(layout: Layout, node: NodeId) -> Layout:
+    """Removes a node. Its drives must be formatted before they can be used again. Raises StillInUseError."""
+    if all(node != known.node for known in layout.nodes):
+        raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
+    uses, name = sorted(uses_of(layout, node)), name_of(layout, node)
+    if uses:
+        raise StillInUseError(
+            f"node {name} still has {', '.join(uses[:6])}{' and more' if len(uses) > 6 else ''}: "
+            f"move them to other nodes with `storectl node retire {name}`, and wait until that is complete"
+        )
+    return next_epoch(layout, nodes=tuple(known for known in layout.nodes if known.node != node))
+
+
+def uses_of(layout: Layout, node: NodeId) -> set[str]:
+    """What the layout still has on a node, in words."""
+    uses = {
+        str(PositionRef(s.set_id, number))
+        for s in layout.sets
+        for number, p in enumerate(s.positions)
+        if any(ref is not None and ref.node == node for ref in (p.ref, p.learner, p.previous))
+    }
+    system = (*layout.system, *layout.system_next, *layout.system_previous)
+    return uses | ({"a system drive"} if any(ref.node == node for ref in system) else set())
+
+
+def add_pool(
+    layout: Layout,
+    name: str,
+    drives_of: Mapping[NodeId, Sequence[DriveId]],
+    *,
+    profile: Profile | None = None,
+    force: bool = False,
+) -> Layout:
+    """Adds unused sets of new drives on member nodes, by default with the code of the first pool.
+
+    Raises LayoutRefusedError, CrowdedNodeError, ConfigError.
+    """
+    refuse_in_flight(layout)
+    for node, drives in drives_of.items():
+        for drive in drives:
+            refuse_used(layout, DriveRef(drive, node))
+    profile = profile or Profile(layout.k, layout.m)
+    first = max(layout.sets[-1].set_id, layout.last_removed_set) + 1
+    new: tuple[ErasureSet, ...] = ()
+    for group in divide_by_worker(drives_of, layout.workers):
+        new += form_pool(
+            group, profile, machines=layout.machines, first_set=first + len(new),
+            since=layout.epoch + 1, force=force,
+        )  # fmt: skip
+    sets = layout.sets + tuple(
+        replace(one, code=Code(profile.k, profile.m), is_used=False) for one in new
+    )
+    pool = Pool(name, tuple(one.set_id for one in new))
+    if any(known.name == name for known in layout.all_pools):
+        raise DriveInUseError(f"there is a pool named {name!r}: choose another name")
+    return next_epoch(layout, sets=sets, pools=(*layout.all_pools, pool))

@@ -1,0 +1,180 @@
+"""Changes the drives of the system set, 1 -> 3 -> 5 -> 7 and back, by joint quorums. Pure.
+
+The old drives O hand over to the new drives N in three epochs:
+
+    epoch  an ACCEPT needs  a read asks  step                      allowed when
+    e+1    O and N          O            begin_system_change
+    e+2    O and N          N            switch_system_set         N has the rows of Qr of O, and Qw of O hold e+1
+    e+3    N                N            finish_system_change      N has the ceilings of Qw of O, and these hold e+2
+
+To drop O with e+2 would be unsafe: a coordinator still at e+1 would read O while another at e+2 writes to N alone, and
+the two would not meet. With the joint quorum in force for one epoch more, the reads of each epoch meet the accepts of
+the epochs beside it, and drives that hold a newer epoch refuse older ones.
+
+Drives that are in O and in N copy rows, too: each of them may lack what Qw of O have chosen, and N may be so small that
+one drive counts.
+
+A proposal that O alone prepared, and few drives accepted, must not outrank what N alone chooses later at a lower
+ballot. So every drive of N takes the ceilings of Qw of O as its floor before O leaves, as for a replaced drive.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId
+from cluster.layout.document import SYSTEM, SYSTEM_SIZES, DriveRef, Layout
+from cluster.layout.quorum import Quorum
+from cluster.topology.changes.positions import Evidence
+from cluster.topology.changes.refusals import (
+    ChangeInFlightError,
+    NotAdoptedError,
+    NotInLayoutError,
+    NotSyncedError,
+    WrongStepError,
+)
+from cluster.topology.changes.unused_sets import with_used_sets
+
+
+def choose_system_drives(
+    layout: Layout, size: int, avoid: Collection[DriveId] = ()
+) -> tuple[DriveRef, ...]:
+    """Chooses `size` drives on as many machines as possible; present system drives are preferred.
+
+    Raises NotInLayoutError for too few drives, and for a size that is not allowed.
+    """
+    if size not in SYSTEM_SIZES:
+        raise NotInLayoutError(f"no system set of {size} drives: take 1, 3, 5 or 7")
+    present = layout.system_drives
+    draining = {node.node for node in layout.nodes if node.state == "draining"}
+    voters = [
+        p.ref
+        for s in layout.sets
+        for p in s.positions
+        if p.voting and p.data_complete and p.learner is None and p.node not in draining
+    ]
+    # Present members first; the rest in the order of positions, which is interleaved across machines.
+    wanted = [s for s in dict.fromkeys((*present, *voters)) if s.drive not in avoid and s in voters]
+    if len(wanted) < size:
+        raise NotInLayoutError(
+            f"{size} system drives are asked for and {len(wanted)} are fit for it: take a smaller size"
+        )
+    chosen: list[DriveRef] = []
+    machines, on_machine = layout.machines, Counter[str]()
+    while len(chosen) < size:
+        ref = min(
+            (s for s in wanted if s not in chosen), key=lambda s: on_machine[machines[s.node]]
+        )
+        chosen.append(ref)
+        on_machine[machines[ref.node]] += 1
+    return tuple(chosen)
+
+
+def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId] = ()) -> Layout:
+    """First epoch: the new drives copy the system registers, and accepts need a majority of them, too.
+
+    `avoid`: drives that are dead or about to leave. The caller must know them: from now on nothing is accepted without
+    a majority of the new drives, not even the end of this change.
+    """
+    _refuse_another_change(layout)
+    new = choose_system_drives(layout, size, avoid)
+    if set(new) == set(layout.system_drives) and not layout.system_forced:
+        raise WrongStepError("the system set is like that already: nothing is to be done")
+    epoch = layout.epoch + 1
+    hosts = [one.set_id for one in layout.sets if any(p.ref in new for p in one.positions)]
+    sets = with_used_sets(layout, hosts)
+    return replace(layout, epoch=epoch, sets=sets, system_next=new, system_since=epoch)
+
+
+def _refuse_another_change(layout: Layout) -> None:
+    """Raises ChangeInFlightError while the drives of the system set change already, or one of them has no vote."""
+    if layout.system_next or layout.system_previous:
+        raise ChangeInFlightError("the system set is changing: finish or cancel that first")
+    if layout.system_set != SYSTEM:
+        positions = layout.erasure_set(layout.system_set).positions
+        if not all(position.voting for position in positions):
+            raise ChangeInFlightError(
+                "a drive of the system set is rebuilding: wait until it votes"
+            )
+
+
+def cancel_system_change(layout: Layout) -> Layout:
+    """Returns to the old drives. Allowed before the second epoch: until then each accept needed them."""
+    if not layout.system_next:
+        raise WrongStepError(
+            "no change of the system set can be cancelled now: once reads ask the new drives, finish it and change back"
+        )
+    return replace(layout, epoch=layout.epoch + 1, system_next=(), system_since=0)
+
+
+def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
+    """Second epoch: reads ask the new drives. Raises NotSyncedError, NotAdoptedError, WrongStepError."""
+    if not layout.system_next:
+        raise WrongStepError("the system set is not changing: begin that first")
+    old = layout.system_drives
+    needed = len(old) if layout.system_forced else Quorum(len(old)).read
+    known = {ref.drive for ref in old}
+    for ref in layout.system_next:
+        copied = {
+            drive
+            for drive in known.intersection(evidence.synced.get(ref.drive, ()))
+            if evidence.epochs.get(drive, 0) >= layout.system_since
+        }
+        held = copied | known.intersection([ref.drive])
+        if len(held) < needed:
+            raise NotSyncedError(
+                f"drive {ref.drive.hex()} has the system registers of {len(held)} drives, and needs those of "
+                f"{needed}: wait for its sync, or cancel the change"
+            )
+    _require_epoch(old, layout.system_since, evidence)
+    epoch = layout.epoch + 1
+    return replace(
+        layout,
+        epoch=epoch,
+        system_set=SYSTEM,
+        system=layout.system_next,
+        system_next=(),
+        system_previous=old,
+        system_forced=False,
+        system_since=epoch,
+    )
+
+
+def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
+    """Third epoch: the new drives alone. Raises NotAdoptedError, NotSyncedError, WrongStepError."""
+    if not layout.system_previous:
+        raise WrongStepError(
+            "reads do not ask the new system drives yet: begin the change, and switch first"
+        )
+    _require_epoch(layout.system_previous, layout.system_since, evidence)
+    _require_ceilings(layout, evidence)
+    return replace(layout, epoch=layout.epoch + 1, system_previous=(), system_since=0)
+
+
+def _require_ceilings(layout: Layout, evidence: Evidence) -> None:
+    old = {ref.drive for ref in layout.system_previous}
+    needed = Quorum(len(old)).accept
+    left = [ref for ref in layout.system if ref.drive not in evidence.gone]
+    if len(left) < Quorum(len(layout.system)).accept:
+        left = list(layout.system)  # the others could not decide anything
+    for ref in left:  # a drive that is gone will never vote
+        copied = {ref.drive, *evidence.synced.get(ref.drive, ())}
+        fenced = {
+            drive for drive in old & copied if evidence.epochs.get(drive, 0) >= layout.system_since
+        }
+        if len(fenced) < needed and not old - fenced <= set(evidence.gone):
+            raise NotSyncedError(
+                f"drive {ref.drive.hex()} has the ceilings of {len(fenced)} of the old system drives, and needs those "
+                f"of {needed}, or all that are not gone: bring their nodes back, or vouch that they are gone"
+            )
+
+
+def _require_epoch(old: Collection[DriveRef], epoch: int, evidence: Evidence) -> None:
+    hold = sum(evidence.holds(ref.drive, epoch) for ref in old)
+    needed = Quorum(len(old)).accept
+    if hold < needed:
+        raise NotAdoptedError(
+            f"{hold} of the old system drives hold epoch {epoch}, and {needed} must: bring their nodes back, or vouch "
+            f"that the missing ones are gone"
+        )
