@@ -8,9 +8,10 @@ import re
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, get_args, get_origin
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 import attrs
+import msgspec
 
 from cluster.base.errors import ConfigError
 
@@ -69,7 +70,7 @@ class Config:
         "processes of this node; 0: as many as its store has; a new one without peers gets one for each core",
         most=1024,
     )
-    transport: str = _setting(
+    transport: Literal["auto", "quic", "tcp"] = _setting(
         "node.transport",
         "auto",
         "between nodes: auto (QUIC for calls, TCP for shards), quic or tcp",
@@ -132,7 +133,7 @@ class Config:
     stop_seconds: float = _setting(
         "s3.stop_seconds", 20.0, "requests in flight get that long when the node stops"
     )
-    ack: str = _setting(
+    ack: Literal["shards", "node"] = _setting(
         "write.ack",
         "shards",
         "when a PUT is acknowledged: shards (k+1 are durable), or node, which waits up to a second more until "
@@ -183,16 +184,14 @@ class Config:
         least=0.01,
         most=365,
     )
-    log_format: str = _setting("log.format", "human", "human or json")
-    log_requests: str = _setting(
+    log_format: Literal["human", "json"] = _setting("log.format", "human", "human or json")
+    log_requests: Literal["none", "errors", "all"] = _setting(
         "log.requests", "errors", "which requests are logged: none, errors or all"
     )
 
     def __attrs_post_init__(self) -> None:
-        _one_of("write.ack", self.ack, "shards", "node")
-        _one_of("node.transport", self.transport, "auto", "quic", "tcp")
-        _one_of("log.format", self.log_format, "human", "json")
-        _one_of("log.requests", self.log_requests, "none", "errors", "all")
+        for field in attrs.fields(Config):
+            _convert(field, getattr(self, field.name))
         if 0 < self.buffer_mib < MIN_BUFFERS_MIB:
             raise ConfigError(
                 f"memory.buffer_mib must be at least {MIN_BUFFERS_MIB}, not {self.buffer_mib}"
@@ -209,14 +208,6 @@ class Config:
         for domain in self.domains:
             if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
                 raise ConfigError(f"s3.domains: {domain!r} is no domain name in small letters")
-        for field in attrs.fields(Config):
-            value, name = getattr(self, field.name), field.metadata["name"]
-            if isinstance(value, int | float):
-                least, most = field.metadata["least"], field.metadata["most"]
-                if not value >= least:  # also true for "not a number"
-                    raise ConfigError(f"{name} must be at least {least:g}, not {value}")
-                if value > most:
-                    raise ConfigError(f"{name} must be at most {most:g}, not {value}")
 
     @property
     def node_name(self) -> str:
@@ -236,11 +227,6 @@ def _split_address(name: str, text: str) -> tuple[str, int]:
     return host.strip("[]"), int(port)
 
 
-def _one_of(name: str, value: str, *choices: str) -> None:
-    if value not in choices:
-        raise ConfigError(f"{name} must be {' or '.join(choices)}, not {value!r}")
-
-
 def load_config(
     path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> Config:
@@ -251,11 +237,13 @@ def load_config(
         for name, value in _flatten(_read(path)).items():
             if name not in fields:
                 raise ConfigError(f"{path}: unknown setting {name}")
-            values[fields[name].name] = _typed(name, fields[name].type, value)
+            values[fields[name].name] = _convert(fields[name], value)
     for name, field in fields.items():
         text = environment.get(ENVIRONMENT_PREFIX + name.upper().replace(".", "_"))
         if text is not None:
-            values[field.name] = _from_text(name, field.type, text)
+            is_list = get_origin(field.type) is tuple
+            given = [item for item in text.split(",") if item] if is_list else text
+            values[field.name] = _convert(field, given, strict=False)
     values.update({name: value for name, value in flags.items() if value is not None})
     return Config(**values)
 
@@ -279,25 +267,34 @@ def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:
     return flat
 
 
-def _typed(name: str, kind: Any, value: Any) -> Any:
-    if get_origin(kind) is tuple:
-        if isinstance(value, list) and all(isinstance(item, get_args(kind)[0]) for item in value):
-            return tuple(value)
-        raise ConfigError(f"{name} must be a list of strings")
-    if kind is float and type(value) is int:
-        return float(value)
-    if type(value) is not kind:  # True is no number here
-        raise ConfigError(f"{name} must be of type {kind.__name__}, not {value!r}")
-    return value
+def _convert(field: "attrs.Attribute[Any]", value: Any, *, strict: bool = True) -> Any:
+    """Converts a value to the type of a setting, and checks its bounds.
 
-
-def _from_text(name: str, kind: Any, text: str) -> Any:
-    if get_origin(kind) is tuple:
-        return tuple(item for item in text.split(",") if item)
+    Without `strict`, numbers and booleans may be given as text. Raises ConfigError, which names the setting and says
+    what it accepts.
+    """
+    kind: Any = field.type
+    if kind in {int, float}:
+        least, most = kind(field.metadata["least"]), kind(field.metadata["most"])
+        kind = Annotated[kind, msgspec.Meta(ge=least, le=most)]
     try:
-        return {"true": True, "false": False}[text.lower()] if kind is bool else kind(text)
-    except (ValueError, KeyError):
-        raise ConfigError(f"{name} must be of type {kind.__name__}, not {text!r}") from None
+        return msgspec.convert(value, kind, strict=strict)
+    except msgspec.ValidationError:
+        name = field.metadata["name"]
+        raise ConfigError(f"{name} must be {accepted_values(field)}, not {value!r}") from None
+
+
+def accepted_values(field: "attrs.Attribute[Any]") -> str:
+    """Describes the values that a field of Config accepts, such as "a number from 0 to 1"."""
+    kind: Any = field.type
+    if get_origin(kind) is Literal:
+        return " or ".join(get_args(kind))
+    if kind in {int, float}:
+        number = "a whole number" if kind is int else "a number"
+        return f"{number} from {field.metadata['least']:,.10g} to {field.metadata['most']:,.10g}"
+    if kind is bool:
+        return "true or false"
+    return "a string" if kind is str else "a list of strings"
 
 
 def describe_settings() -> list[tuple[str, str, str]]:

@@ -148,6 +148,21 @@ def test_a_bad_setting_is_refused_by_name(tmp_path, text):
         load_config(path, {}, {})
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "message"),
+    [
+        ("S3_MAX_CONNECTIONS", "0", "s3.max_connections must be a whole number from 1 to 1,000,000,000, not '0'"),
+        ("DRIVE_MIN_FREE_RATIO", "half", "drive.min_free_ratio must be a number from 0 to 1, not 'half'"),
+        ("LOG_FORMAT", "xml", "log.format must be human or json, not 'xml'"),
+        ("S3_SIGNATURE_V2", "no", "s3.signature_v2 must be true or false, not 'no'"),
+    ],
+)  # fmt: skip
+def test_the_error_says_what_a_setting_accepts(name, text, message):
+    with pytest.raises(ConfigError) as raised:
+        load_config(None, {f"STORECTL_{name}": text}, {})
+    assert str(raised.value) == message
+
+
 def test_every_setting_says_what_it_means():
     assert all(name and text for name, _, text in describe_settings())
     assert Config().address == ("127.0.0.1", 9000)

@@ -101,7 +101,7 @@ async def open_member(
         address_of=book.address_of, is_member=book.is_member, search=book,
         why_refused=book.why_refused,
         settings=TransportSettings(
-            prefer=config.transport,  # type: ignore[arg-type]
+            prefer=config.transport,
             sockets=Path(config.peer_sockets) if config.peer_sockets else None,
         ),
     ) as transport:  # fmt: skip
