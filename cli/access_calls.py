@@ -7,7 +7,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.running import Node
 from cluster.state.secrets import KeyPair
-from s3.ops.permissions import all_actions
+from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
 

@@ -3,12 +3,13 @@
 Only a request with a verified signature reaches an operation, and only an operation that the table has.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from random import Random
 
 import attrs
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from s3.browsers.cross_origin import Browsers
@@ -17,7 +18,7 @@ from s3.buckets.lookup import BucketLookup
 from s3.errors import S3Error
 from s3.health import HEALTH_PREFIX, Health, answer_health
 from s3.messages import BodyError, Headers, RequestBody, RequestHead, Response, http_date
-from s3.ops import HANDLERS, OperationHandler
+from s3.operations import S3_OPERATIONS, S3Operation
 from s3.ops.authorizing import authorize, refuse_denied
 from s3.ops.body_facts import with_body_facts
 from s3.ops.permissions import reveals_key
@@ -25,13 +26,13 @@ from s3.rate_limits import RateLimits
 from s3.request import ANONYMOUS, Context, Credentials, Identity, S3Request
 from s3.router import (
     HEALTH,
+    NOT_IMPLEMENTED,
     NOWHERE,
     POST_OBJECT,
     PREFLIGHT,
-    SUBRESOURCES,
     Route,
+    S3Router,
     host_bucket,
-    route,
 )
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import with_headers_of_query
@@ -40,7 +41,6 @@ from s3.translate import subject_of, translate
 from s3.xml import DECLARATION, XML_TYPE, element
 
 _SECONDS_FOR_CORS = 5
-_NOT_IN_VERSION_2 = SUBRESOURCES - sigv2.SIGNED_PARAMETERS
 
 
 class Answered(msgspec.Struct, frozen=True, kw_only=True):
@@ -77,7 +77,11 @@ class GatewaySettings:
 
 
 class Gateway:
-    """Implements s3.messages.Handler: answers every request, also after a bug."""
+    """Implements s3.messages.Handler: answers every request, also after a bug.
+
+    `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
+    operation replaces it.
+    """
 
     def __init__(
         self,
@@ -88,7 +92,7 @@ class Gateway:
         health: Health,
         rng: Random,
         emit: Callable[[object], None],
-        operations: Mapping[str, OperationHandler] = HANDLERS,
+        operations: Sequence[S3Operation] = (),
     ) -> None:
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -98,7 +102,9 @@ class Gateway:
         self._health = health
         self._rng = rng
         self._emit = emit
-        self._operations = operations
+        self._operations = {one.name: one for one in (*S3_OPERATIONS, *operations)}
+        self._router = S3Router(self._operations.values())
+        self._not_in_version_2 = self._router.subresources - sigv2.SIGNED_PARAMETERS
 
     def configure(self, settings: GatewaySettings) -> None:
         """Replaces the settings for the requests that follow."""
@@ -198,7 +204,7 @@ class Gateway:
         self._settings.limits.address.check(head.remote, trio.current_time())
         sent, head = head, with_headers_of_query(head)
         trail.headers = head.headers
-        found = route(head, domains)
+        found = self._router.route(head, domains)
         trail.route = found
         if found.operation == PREFLIGHT:
             return await self._browsers.answer_preflight(head, found.bucket)
@@ -221,12 +227,16 @@ class Gateway:
         limits, now = self._settings.limits, trio.current_time()
         if request.identity.access_key:
             limits.access_key.check(request.identity.access_key, now)
+        if request.route.operation == NOT_IMPLEMENTED:
+            raise S3Error("NotImplemented" if request.identity.access_key else "AccessDenied")
+        operation = self._operations[request.route.operation]
+        request = replace(request, needs=operation.needs_of(request.route, request.headers))
         request = await with_body_facts(request)
         request = await authorize(request, self._bucket_lookup, self._context)
         trail.identity = request.identity
         if request.route.bucket is not None:
             limits.bucket.check(request.route.bucket, now)
-        return await self._operations[request.route.operation](self._context, request)
+        return await operation.run(self._context, request)
 
     async def _take_form(
         self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
@@ -263,7 +273,7 @@ class Gateway:
         known = await self._credentials.find(signed.access_key)
         secret = None if known is None else known.secret
         if isinstance(signed, sigv2.SignedV2):
-            _require_version_4(head, found)
+            _require_version_4(head, found, self._not_in_version_2)
             named = host_bucket(head, settings.base_domains)
             verified = sigv2.verify_v2(
                 head, signed, pairs, host_bucket=named, secret=secret, now=now
@@ -274,10 +284,10 @@ class Gateway:
         return verified, known.identity
 
 
-def _require_version_4(head: RequestHead, found: Route) -> None:
+def _require_version_4(head: RequestHead, found: Route, unsigned: frozenset[str]) -> None:
     """Refuses a change whose sub-resource Version 2 does not sign: whoever holds a URL could add it. Raises S3Error."""
     for name, _ in found.query.pairs:
-        if name in _NOT_IN_VERSION_2 and head.method not in {"GET", "HEAD"}:
+        if name in unsigned and head.method not in {"GET", "HEAD"}:
             raise S3Error("AccessDenied", f"{name} needs a request that is signed with Version 4.")
 
 

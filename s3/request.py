@@ -1,6 +1,6 @@
 """The arguments of every operation: the request, authenticated and routed, and the context of the server."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -111,6 +111,13 @@ class Context:
     small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
 
 
+class Need(msgspec.Struct, frozen=True):
+    """An action that must be allowed on a resource; None: on any one, and the operation itself checks each resource."""
+
+    action: str
+    resource: str | None
+
+
 Guard = Callable[["S3Request", Bucket, Context], None]
 
 
@@ -123,6 +130,7 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
     verified: Verified
     identity: Identity
     request_id: str
+    needs: Sequence[Need] = ()
     needs_object_acl: bool = False  # only the ACL of the object to read can allow the request
     allowed_by: tuple[Bucket, ...] = ()  # the buckets whose policies and ACLs were asked
     body_facts: Mapping[str, str] | None = None  # by condition key, for operations that have some
@@ -135,7 +143,7 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         return S3Request(
             head=self.head, route=self.route, raw_body=self.raw_body, verified=self.verified, identity=identity,
             request_id=self.request_id, needs_object_acl=self.needs_object_acl, allowed_by=self.allowed_by,
-            body_facts=self.body_facts, guard=self.guard,
+            body_facts=self.body_facts, guard=self.guard, needs=self.needs,
         )  # fmt: skip
 
     @property

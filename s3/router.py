@@ -1,16 +1,18 @@
-"""Finds by tables the operation that a request names, and decodes its bucket and key, which happens nowhere else.
+"""Finds the operation that a request names, and decodes its bucket and key, which happens nowhere else.
 
 A sub-resource of S3 that is not supported is refused, and never runs the plain operation: `PUT /b?inventory` must not
 create a bucket. Query parameters that S3 does not have (the SDKs' x-id) are ignored.
 """
 
-from collections.abc import Mapping, Sequence
+import enum
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
 from urllib.parse import unquote_to_bytes
 
 import msgspec
 
 from s3.errors import S3Error
-from s3.messages import RequestHead
+from s3.messages import Headers, RequestHead
 from s3.names import check_key
 from s3.signatures.sigv4 import query_pairs
 
@@ -45,143 +47,116 @@ POST_OBJECT = "PostObject"
 NOWHERE = Route(operation="-", bucket=None, key=None, query=QueryString(()))
 HEALTH = Route(operation="Health", bucket=None, key=None, query=QueryString(()))
 
-# Sub-resource -> method -> operation. A method that is missing is NotImplemented.
-_BUCKET_SUBRESOURCES: Mapping[str, Mapping[str, str]] = {
-    "location": {"GET": "GetBucketLocation"},
-    "versions": {"GET": "ListObjectVersions"},
-    "uploads": {"GET": "ListMultipartUploads"},
-    "delete": {"POST": "DeleteObjects"},
-    "versioning": {"GET": "GetBucketVersioning", "PUT": "PutBucketVersioning"},
-    "tagging": {"GET": "GetBucketTagging", "PUT": "PutBucketTagging", "DELETE": "DeleteBucketTagging"},
-    "policy": {"GET": "GetBucketPolicy", "PUT": "PutBucketPolicy", "DELETE": "DeleteBucketPolicy"},
-    "policyStatus": {"GET": "GetBucketPolicyStatus"},
-    "cors": {"GET": "GetBucketCors", "PUT": "PutBucketCors", "DELETE": "DeleteBucketCors"},
-    "lifecycle": {
-        "GET": "GetBucketLifecycle", "PUT": "PutBucketLifecycle", "DELETE": "DeleteBucketLifecycle",
-    },
-    "encryption": {"GET": "GetBucketEncryption", "PUT": "PutBucketEncryption", "DELETE": "DeleteBucketEncryption"},
-    "object-lock": {"GET": "GetObjectLockConfiguration", "PUT": "PutObjectLockConfiguration"},
-    "ownershipControls": {
-        "GET": "GetBucketOwnershipControls", "PUT": "PutBucketOwnershipControls", "DELETE": "DeleteBucketOwnershipControls",
-    },
-    "publicAccessBlock": {
-        "GET": "GetPublicAccessBlock", "PUT": "PutPublicAccessBlock", "DELETE": "DeletePublicAccessBlock",
-    },
-    "replication": {"GET": "ReplicationConfigurationNotFoundError"},
-    "website": {"GET": "NoSuchWebsiteConfiguration"},
-    "acl": {"GET": "GetBucketAcl", "PUT": "PutBucketAcl"},
-    "accelerate": {"GET": "GetBucketAccelerateConfiguration"},
-    "requestPayment": {"GET": "GetBucketRequestPayment"},
-    "logging": {"GET": "GetBucketLogging"},
-    "notification": {"GET": "GetBucketNotificationConfiguration"},
-    "inventory": {"GET": "ListBucketInventoryConfigurations"},
-    "analytics": {"GET": "ListBucketAnalyticsConfigurations"},
-    "metrics": {"GET": "ListBucketMetricsConfigurations"},
-    "intelligent-tiering": {"GET": "ListBucketIntelligentTieringConfigurations"},
-    "abac": {}, "metadataConfiguration": {}, "metadataInventoryTable": {}, "metadataJournalTable": {}, "metadataTable": {},
-    "metadataAnnotationTable": {}, "session": {},
-}  # fmt: skip
-_OBJECT_SUBRESOURCES: Mapping[str, Mapping[str, str]] = {
-    "uploads": {"POST": "CreateMultipartUpload"},
-    "retention": {"GET": "GetObjectRetention", "PUT": "PutObjectRetention"},
-    "legal-hold": {"GET": "GetObjectLegalHold", "PUT": "PutObjectLegalHold"},
-    "uploadId": {
-        "PUT": "UploadPart",
-        "POST": "CompleteMultipartUpload",
-        "DELETE": "AbortMultipartUpload",
-        "GET": "ListParts",
-    },
-    "attributes": {"GET": "GetObjectAttributes"},
-    "tagging": {
-        "GET": "GetObjectTagging",
-        "PUT": "PutObjectTagging",
-        "DELETE": "DeleteObjectTagging",
-    },
-    "acl": {"GET": "GetObjectAcl", "PUT": "PutObjectAcl"},
-    "encryption": {}, "annotation": {}, "torrent": {}, "restore": {}, "select": {}, "renameObject": {},
-}  # fmt: skip
-SUBRESOURCES = frozenset({*_BUCKET_SUBRESOURCES, *_OBJECT_SUBRESOURCES})
-_BUCKET_PLAIN = {
-    "GET": "ListObjects",
-    "PUT": "CreateBucket",
-    "HEAD": "HeadBucket",
-    "DELETE": "DeleteBucket",
-}
-_OBJECT_PLAIN = {
-    "GET": "GetObject",
-    "PUT": "PutObject",
-    "HEAD": "HeadObject",
-    "DELETE": "DeleteObject",
-}
 NOT_IMPLEMENTED = "NotImplemented"
 
 
-def route(head: RequestHead, base_domains: Sequence[str] = ()) -> Route:
-    """Finds the operation that a request names. Raises S3Error if there is none."""
-    query = QueryString(query_pairs(head.query))
-    bucket, key = _address(head, base_domains)
-    if head.method == "OPTIONS":
-        return Route(operation=PREFLIGHT, bucket=bucket, key=key, query=query)
-    if bucket is None:
-        if head.method == "GET":
-            return Route(operation="ListBuckets", bucket=None, key=None, query=query)
+class ResourceType(enum.Enum):
+    """What a URL addresses."""
+
+    SERVICE = enum.auto()
+    BUCKET = enum.auto()
+    OBJECT = enum.auto()
+
+
+# Sub-resources of S3 for which there is no operation here, unless an extension adds one.
+_UNSUPPORTED = {
+    ResourceType.SERVICE: (),
+    ResourceType.BUCKET: (
+        "abac", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable", "metadataJournalTable",
+        "metadataTable", "session",
+    ),
+    ResourceType.OBJECT: ("annotation", "encryption", "renameObject", "restore", "select", "torrent"),
+}  # fmt: skip
+
+
+class Routable(Protocol):
+    """The part of s3.operations.S3Operation that says how an operation is addressed."""
+
+    @property
+    def name(self) -> str: ...  # noqa: D102
+    @property
+    def method(self) -> str: ...  # noqa: D102
+    @property
+    def target(self) -> ResourceType: ...  # noqa: D102
+    @property
+    def query(self) -> str: ...  # noqa: D102
+    @property
+    def when(self) -> Callable[[QueryString, Headers], bool] | None: ...  # noqa: D102
+
+
+class S3Router:
+    """Routes requests to the given operations. Of two with the same address, the later one wins."""
+
+    def __init__(self, operations: Iterable[Routable]) -> None:
+        self._by_address: dict[tuple[ResourceType, str, str], list[Routable]] = {}
+        self._of_target = {target: set(names) for target, names in _UNSUPPORTED.items()}
+        for one in operations:
+            rivals = self._by_address.setdefault((one.target, one.query, one.method), [])
+            rivals.insert(0, one)
+            rivals.sort(key=lambda rival: rival.when is None)
+            if one.query:
+                self._of_target[one.target].add(one.query)
+        self.subresources = frozenset[str]().union(*self._of_target.values())
+
+    def route(self, head: RequestHead, base_domains: Sequence[str] = ()) -> Route:
+        """Finds the operation that a request names, which may be PREFLIGHT, POST_OBJECT or NOT_IMPLEMENTED.
+
+        Raises:
+            S3Error: The key is malformed, the query names two sub-resources, or the method is not allowed.
+        """
+        query = QueryString(query_pairs(head.query))
+        bucket, key = _address(head, base_domains)
+        if key is not None:
+            check_key(key)
+            target = ResourceType.OBJECT
+        else:
+            target = ResourceType.SERVICE if bucket is None else ResourceType.BUCKET
+        operation = PREFLIGHT if head.method == "OPTIONS" else self._choose(head, target, query)
+        return Route(operation=operation, bucket=bucket, key=key, query=query)
+
+    def _choose(self, head: RequestHead, target: ResourceType, query: QueryString) -> str:
+        method, subresource = head.method, self._subresource(target, query)
+        is_plain_change = not subresource and method not in {"GET", "HEAD"}
+        is_service = target is ResourceType.SERVICE
+        if is_plain_change and not is_service and any(map(self._changes_meaning, query.pairs)):
+            return NOT_IMPLEMENTED
+        for one in self._by_address.get((target, subresource, method), ()):
+            if one.when is None or one.when(query, head.headers):
+                return one.name
+        if method == "POST" and target is ResourceType.BUCKET and not query.pairs:
+            return POST_OBJECT
+        if subresource or (method == "POST" and not is_service):
+            return NOT_IMPLEMENTED
+        allowed = ", ".join(m for t, q, m in self._by_address if (t, q) == (target, ""))
         raise S3Error(
             "MethodNotAllowed",
-            headers=((b"Allow", b"GET"),),
-            Method=head.method,
-            ResourceType="SERVICE",
+            headers=((b"Allow", allowed.encode()),),
+            Method=method,
+            ResourceType=target.name,
         )
-    if key is None:
-        operation = _choose(head.method, query, _BUCKET_SUBRESOURCES, _BUCKET_PLAIN, "BUCKET")
-        if head.method == "POST" and operation == NOT_IMPLEMENTED and not query.pairs:
-            operation = POST_OBJECT
-        if operation == "ListObjects" and query.get("list-type") == "2":
-            operation = "ListObjectsV2"
-    else:
-        check_key(key)
-        operation = _choose(head.method, query, _OBJECT_SUBRESOURCES, _OBJECT_PLAIN, "OBJECT")
-        copies = b"x-amz-copy-source" in head.headers
-        if copies:
-            operation = {"PutObject": "CopyObject", "UploadPart": "UploadPartCopy"}.get(
-                operation, operation
-            )
-    return Route(operation=operation, bucket=bucket, key=key, query=query)
 
+    def _subresource(self, target: ResourceType, query: QueryString) -> str:
+        """Returns the sub-resource in the query, or "". Signatures do not cover the order, so two are refused."""
+        if not query.pairs:
+            return ""
+        named = sorted(self._of_target[target].intersection(name for name, _ in query.pairs))
+        if len(named) > 1:
+            raise S3Error(
+                "InvalidArgument", f"Conflicting query string parameters: {', '.join(named)}",
+                ArgumentName="ResourceType", ArgumentValue=named[0],
+            )  # fmt: skip
+        return named[0] if named else ""
 
-def _choose(
-    method: str,
-    query: QueryString,
-    subresources: Mapping[str, Mapping[str, str]],
-    plain: Mapping[str, str],
-    resource: str,
-) -> str:
-    for name, _ in query.pairs:
-        if name in subresources:
-            return subresources[name].get(method, NOT_IMPLEMENTED)
-    if method not in {"GET", "HEAD"} and any(
-        _changes_meaning(name, value) for name, value in query.pairs
-    ):
-        return NOT_IMPLEMENTED
-    operation = plain.get(method)
-    if operation is None:
-        if method == "POST":
-            return NOT_IMPLEMENTED
-        allowed = ", ".join(plain).encode()
-        raise S3Error(
-            "MethodNotAllowed", headers=((b"Allow", allowed),), Method=method, ResourceType=resource
-        )
-    return operation
+    def _changes_meaning(self, parameter: tuple[str, str]) -> bool:
+        """Decides whether a parameter changes a PUT or DELETE, so that the plain operation could destroy data.
 
-
-def _changes_meaning(name: str, value: str) -> bool:
-    """Decides whether a parameter changes a PUT or DELETE, so that the plain operation could destroy data by mistake.
-
-    That is a sub-resource of the other kind (the client's key was empty), a part without an upload, or any parameter
-    without a value: it may be a sub-resource that is newer than the tables.
-    """
-    if name in _BUCKET_SUBRESOURCES or name in _OBJECT_SUBRESOURCES or name == "partNumber":
-        return True
-    return not value and name != "versionId" and not name.lower().startswith("x-")
+        That is a sub-resource of another target (the client's key was empty), a part without an upload, or any
+        parameter without a value, which may be a sub-resource that is newer than the table.
+        """
+        name, value = parameter
+        if name in self.subresources or name == "partNumber":
+            return True
+        return not value and name != "versionId" and not name.lower().startswith("x-")
 
 
 def host_bucket(head: RequestHead, base_domains: Sequence[str]) -> str | None:

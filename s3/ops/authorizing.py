@@ -20,7 +20,7 @@ from s3.object_lock import BYPASS
 from s3.ops.copying import parse_source
 from s3.ops.delete_many import DELETE
 from s3.ops.existing_tags import existing_tags
-from s3.ops.permissions import COPY_OPERATIONS, NEEDS, SOURCE, is_allowed
+from s3.ops.permissions import COPY_OPERATIONS, SOURCE, is_allowed
 from s3.policies.conditions import compile_pattern
 from s3.policies.facts import RequestFacts
 from s3.policies.language import Grants, Statement, Statements, bucket_arn
@@ -55,7 +55,7 @@ async def authorize(request: S3Request, buckets: BucketLookup, context: Context)
         if await _is_at_home(request, buckets, context):
             if request.identity.grants.statements.needs_facts:
                 request = request.by(_with_facts(request, context))
-            if is_allowed(request.identity, found, headers):
+            if is_allowed(request.identity, request.needs):
                 return request
     named = [await buckets.find(name) for name in _named_buckets(request)]
     there = tuple(bucket for bucket in named if bucket is not None)
@@ -67,15 +67,15 @@ async def authorize(request: S3Request, buckets: BucketLookup, context: Context)
             replace(one, grants=attrs.evolve(one.grants, tags=tags)) for one in (own, asked)
         )
     request = replace(request, identity=asked, allowed_by=there)
-    needs = NEEDS[found.operation](found, headers)
-    if is_allowed(request.identity, found, headers) and (needs or own.access_key):
+    needs = request.needs
+    if is_allowed(request.identity, request.needs) and (needs or own.access_key):
         return request  # where there is no such bucket, the operation tells
     grants = request.identity.grants
     may_read = (
         found.operation in {"GetObject", "HeadObject"}
         and bool(there)
         and not any(grants.denies(need.action, need.resource or "") for need in needs)
-        and (not grants.foreign or is_allowed(own, found, headers))
+        and (not grants.foreign or is_allowed(own, request.needs))
     )
     if not may_read:
         raise S3Error("AccessDenied")
@@ -157,7 +157,7 @@ def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:
     """
     if _may_always(request):
         return
-    identity, found = request.identity, request.route
+    identity = request.identity
     seen = None
     if request.allowed_by:
         seen = next((one for one in request.allowed_by if one.name == bucket.name), None)
@@ -171,7 +171,7 @@ def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:
         return
     if not (denying := _denying(bucket.name, bucket.attributes)):
         return
-    needs = NEEDS[found.operation](found, request.headers)
+    needs = request.needs
     if not any(denying.about(need.action) for need in needs):
         return
     if identity.grants.tags is None and denying.ask_tags:  # since the request was let in

@@ -35,6 +35,11 @@ EMPTY_CONFIGURATIONS: Mapping[str, tuple[str, str]] = {
         _END_OF_LIST,
     ),
 }
+# The error codes for the configurations whose absence is an error.
+NOT_CONFIGURED = {
+    "GetBucketReplication": "ReplicationConfigurationNotFoundError",
+    "GetBucketWebsite": "NoSuchWebsiteConfiguration",
+}
 
 
 async def list_buckets(context: Context, request: S3Request) -> Response:
@@ -164,9 +169,4 @@ async def empty_configuration(context: Context, request: S3Request) -> Response:
 async def not_configured(context: Context, request: S3Request) -> Response:
     """Answers an existing bucket's missing configuration by the error code that SDKs expect."""
     await find_bucket(context, request)
-    raise S3Error(request.route.operation, BucketName=request.bucket)
-
-
-async def not_implemented(_context: Context, _request: S3Request) -> Response:
-    """Refuses a sub-resource or method that S3 has and this version has not."""
-    raise S3Error("NotImplemented")
+    raise S3Error(NOT_CONFIGURED[request.route.operation], BucketName=request.bucket)

@@ -12,15 +12,17 @@ import trio
 from cluster.base.errors import ClusterError
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, Response
-from s3.ops import HANDLERS
+from s3.operations import S3_OPERATIONS
 from s3.policies.language import EVERYTHING, Grants
 from s3.request import Context, Identity, KeySource, S3Request
-from s3.router import route
+from s3.router import NOT_IMPLEMENTED, S3Router
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 from s3.translate import subject_of, translate
 from tests.s3.fake_objects import START_MS, FakeObjects
 
 XMLNS = "{http://s3.amazonaws.com/doc/2006-03-01/}"
+BY_NAME = {operation.name: operation for operation in S3_OPERATIONS}
+route = S3Router(S3_OPERATIONS).route
 
 
 @attrs.define
@@ -103,6 +105,8 @@ class Client:
             method=method, path=quote(path).encode(), query=query.encode(), headers=Headers(items), remote="test",
         )  # fmt: skip
         found = route(head, ())
+        if found.operation == NOT_IMPLEMENTED:
+            raise S3Error("NotImplemented")
         verified = Verified(
             access_key="AK", payload=UNSIGNED_PAYLOAD, presigned=False, signature="", region=self.signs_for,
         )  # fmt: skip
@@ -111,7 +115,7 @@ class Client:
             identity=Identity(access_key="AK", owner="root", grants=self.grants), request_id="0",
         )  # fmt: skip
         try:
-            response = await HANDLERS[found.operation](self.context, request)
+            response = await BY_NAME[found.operation].run(self.context, request)
         except ClusterError as error:
             raise translate(error, subject_of(found, head.headers)) from error
         return await _read(response)

@@ -9,9 +9,9 @@ from pathlib import Path
 import botocore.session
 
 from s3.messages import Headers, RequestHead
-from s3.ops import _NOT_CONFIGURED
-from s3.ops.buckets import EMPTY_CONFIGURATIONS
-from s3.router import NOT_IMPLEMENTED, route
+from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
+from s3.router import NOT_IMPLEMENTED
+from tests.s3.client import route
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
 NOTES = {
@@ -58,7 +58,7 @@ def answer_of(model) -> str:
     found = route(head).operation
     if found == NOT_IMPLEMENTED:
         return "no: 501 NotImplemented"
-    if found in _NOT_CONFIGURED or found in EMPTY_CONFIGURATIONS:
+    if found in NOT_CONFIGURED or found in EMPTY_CONFIGURATIONS:
         return "answers that nothing is configured"
     return f"yes; {NOTES[model.name]}" if model.name in NOTES else "yes"
 

@@ -6,6 +6,7 @@ import random
 import urllib.parse
 from functools import partial
 
+import attrs
 import pytest
 import trio
 from msgspec.structs import replace
@@ -22,10 +23,9 @@ from cluster.base.listening import bound_port, open_listeners
 from s3.gateway import Answered, Failure, Gateway, GatewaySettings
 from s3.http.server import HttpServer
 from s3.messages import Headers, RequestHead, Response
-from s3.ops import HANDLERS
+from s3.operations import BUCKET, OBJECT, S3_OPERATIONS, S3Operation
 from s3.policies.language import EVERYTHING, Grants, grants_of
 from s3.request import Context, Credential, Identity
-from s3.router import _BUCKET_SUBRESOURCES, _OBJECT_SUBRESOURCES
 from s3.signatures.sigv2 import SIGNED_PARAMETERS, sign
 from s3.signatures.sigv4 import EMPTY_SHA256, sign_request
 from tests.s3.fake_objects import FakeObjects
@@ -81,7 +81,12 @@ class FixedHealth:
         return self._faults
 
 
-def gateway(objects, events, operations=HANDLERS, grants=EVERYTHING, health=None, **settings):
+def all_run(handler):
+    """All operations, with this handler in place of their own."""
+    return [attrs.evolve(operation, run=handler) for operation in S3_OPERATIONS]
+
+
+def gateway(objects, events, operations=(), grants=EVERYTHING, health=None, **settings):
     identity = Identity(access_key=ACCESS, owner="root", grants=grants)
     return Gateway(
         Context(objects=objects, region="us-east-1", now=lambda: NOW, offload=trio.to_thread.run_sync),
@@ -183,16 +188,35 @@ async def test_version_2_is_held_to_the_same(method, path):
     assert (denied.status, b"<Code>AccessDenied<" in denied.body) == (403, True)
 
 
-@pytest.mark.parametrize("table", [_BUCKET_SUBRESOURCES, _OBJECT_SUBRESOURCES])
-async def test_what_version_2_does_not_sign_can_change_nothing(table):
-    """Whoever holds a URL can add any other parameter to it."""
-    path = "/bucket" if table is _BUCKET_SUBRESOURCES else "/bucket/key"
-    for name, operations in table.items():
-        for method in {*operations} - {"GET"} if name not in SIGNED_PARAMETERS else ():
-            head = request_v2(method, path)
-            head = replace(head, query=head.query + f"&{name}".encode())
+async def test_what_version_2_does_not_sign_can_change_nothing():
+    """The holder of a URL can add any other parameter to it."""
+    for one in S3_OPERATIONS:
+        if one.method != "GET" and one.query and one.query not in SIGNED_PARAMETERS:
+            head = request_v2(one.method, "/bucket" if one.target is BUCKET else "/bucket/key")
+            head = replace(head, query=head.query + f"&{one.query}".encode())
             answer = await gateway(Untouchable(), []).handle(head, Empty())
-            assert (answer.status, b"Version 4" in answer.body) == (403, True), name
+            assert (answer.status, b"Version 4" in answer.body) == (403, True), one.name
+
+
+@pytest.mark.parametrize(
+    ("name", "method", "target", "path"),
+    [
+        ("RestoreObject", "POST", OBJECT, "/bucket/key?restore"),  # otherwise 501
+        ("GetBucketWebsite", "GET", BUCKET, "/bucket?website"),  # otherwise built in
+        ("PutBucketColor", "PUT", BUCKET, "/bucket?color"),  # unknown to S3
+    ],
+)
+async def test_an_added_operation_is_routed_and_authorized(name, method, target, path):
+    async def run(context, asked):
+        return Response(status=202)
+
+    added = S3Operation(name, method, target, query=path.split("?")[1], action="s3:Added", run=run)
+    for action, status in (("s3:Added", 202), ("s3:Other", 403)):
+        allow = {"Effect": "Allow", "Action": action, "Resource": "*"}
+        subject = gateway(
+            FakeObjects(), [], [added], grants_of((json.dumps({"Statement": allow}),))
+        )
+        assert (await subject.handle(request(method, path), Empty())).status == status
 
 
 async def test_version_2_names_a_bucket_and_an_operation_as_headers_do():
@@ -202,7 +226,7 @@ async def test_version_2_names_a_bucket_and_an_operation_as_headers_do():
         reached.append((asked.route.operation, asked.bucket, asked.key, asked.region(context)))
         return Response(status=200)
 
-    subject = gateway(FakeObjects(), [], dict.fromkeys(HANDLERS, operation))
+    subject = gateway(FakeObjects(), [], all_run(operation))
     for head in (
         request_v2("GET", "/k%C3%A9y", bucket="bucket"),
         request_v2("PUT", "/bucket/key", x_amz_copy_source="other/key"),
@@ -221,7 +245,7 @@ async def test_a_copy_by_url_does_not_tell_which_keys_exist():
 
     allow = {"Effect": "Allow", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": "*"}
     grants = grants_of((json.dumps({"Version": "2012-10-17", "Statement": allow}),))
-    subject = gateway(FakeObjects(), [], dict.fromkeys(HANDLERS, operation), grants)
+    subject = gateway(FakeObjects(), [], all_run(operation), grants)
     head = request_v2("PUT", "/bucket/key", x_amz_copy_source="other/key")
     answer = await subject.handle(head, Empty())
     assert (answer.status, b"<Code>AccessDenied<" in answer.body) == (403, True)
@@ -235,7 +259,7 @@ async def test_a_good_signature_is_let_through(method, target):
         reached.append(asked.route.operation)
         return Response(status=200)
 
-    answer = await gateway(FakeObjects(), [], dict.fromkeys(HANDLERS, operation)).handle(
+    answer = await gateway(FakeObjects(), [], all_run(operation)).handle(
         request(method, target), Empty()
     )
     assert answer.status == 200
@@ -247,7 +271,7 @@ async def one(error, method="GET"):
         raise error
 
     events = []
-    answer = await gateway(FakeObjects(), events, dict.fromkeys(HANDLERS, operation)).handle(
+    answer = await gateway(FakeObjects(), events, all_run(operation)).handle(
         request(method, "/bucket/key"), Empty()
     )
     return answer, events
@@ -367,7 +391,7 @@ async def test_errors_name_what_they_are_about(error, facts):
     async def operation(context, asked):
         raise error
 
-    subject = gateway(FakeObjects(), [], dict.fromkeys(HANDLERS, operation))
+    subject = gateway(FakeObjects(), [], all_run(operation))
     answer = await subject.handle(request("POST", "/bucket/key?uploadId=up"), Empty())
     assert all(fact in answer.body for fact in facts), answer.body
 

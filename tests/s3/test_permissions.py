@@ -5,18 +5,17 @@ import json
 import pytest
 
 from cluster.base.errors import UnavailableError
-from s3 import router
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.object_lock import MAY_BYPASS
-from s3.ops import HANDLERS
-from s3.ops.permissions import NEEDS, all_actions, reveals_key
+from s3.operations import all_actions
+from s3.ops.permissions import reveals_key
 from s3.policies.language import EVERYTHING, NO_GRANTS, grants_of
 from s3.request import Credential, Identity
-from s3.router import _BUCKET_SUBRESOURCES, _OBJECT_SUBRESOURCES
+from tests.s3 import client
 from tests.s3.client import Client, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_gateway import ACCESS, SECRET, Empty, Untouchable, gateway, request
+from tests.s3.test_gateway import ACCESS, SECRET, Empty, Untouchable, all_run, gateway, request
 
 SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey"),)
 LOCKED = ((b"x-amz-object-lock-mode", b"GOVERNANCE"), (b"x-amz-object-lock-legal-hold", b"ON"))
@@ -113,7 +112,7 @@ ROUTES = {
     ("PUT", "/bucket/some/key", OLD_SOURCE): ["PutObject", "source GetObjectVersion"],
     ("PUT", "/bucket/some/key?uploadId=x&partNumber=1", SOURCE): ["PutObject", "source GetObject"],
 }  # fmt: skip
-WITHOUT = {"ListBuckets", "DeleteObjects", "NotImplemented"}  # tested below
+WITHOUT = {"ListBuckets", "DeleteObjects"}  # tested below
 
 
 def statement(effect, action, resource):
@@ -144,30 +143,16 @@ async def ask(route, identity_grants):
     objects = FakeObjects()
     await objects.create_bucket("bucket", "root", b"")
     method, target, *more = route
-    subject = gateway(objects, [], dict.fromkeys(HANDLERS, operation), identity_grants)
+    subject = gateway(objects, [], all_run(operation), identity_grants)
     answer = await subject.handle(request(method, target, more=more[0] if more else ()), Empty())
     return answer, reached
-
-
-def test_no_operation_is_without_a_row():
-    assert set(NEEDS) == set(HANDLERS)
 
 
 async def test_the_matrix_has_every_route():
     reached = set()
     for route in ROUTES:
         reached |= set((await ask(route, EVERYTHING))[1])
-    assert reached | WITHOUT == set(HANDLERS)
-    for table, path in (
-        (_BUCKET_SUBRESOURCES, "/bucket?"),
-        (_OBJECT_SUBRESOURCES, "/bucket/some/key?"),
-    ):
-        for name, methods in table.items():
-            for method in methods:
-                assert (
-                    any(r[0] == method and name in r[1].partition("?")[2] for r in ROUTES)
-                    or name == "delete"
-                ), (method, path + name)  # fmt: skip
+    assert reached | WITHOUT == set(client.BY_NAME)
 
 
 @pytest.mark.parametrize(("route", "needs"), ROUTES.items(), ids=str)
@@ -277,7 +262,7 @@ def test_which_errors_are_hidden_from_whom(code, listing, told):
     given = grants(statement("Allow", "ListBucket" if listing else "GetObject", "*"))
     identity = Identity(access_key=ACCESS, owner="root", grants=given)
     head = request("GET", "/bucket/key")
-    assert reveals_key(code, identity, router.route(head), head.headers) is not told
+    assert reveals_key(code, identity, client.route(head), head.headers) is not told
 
 
 async def test_a_star_in_a_key_is_no_pattern():

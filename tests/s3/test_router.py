@@ -11,8 +11,8 @@ from hypothesis import given, strategies as st
 
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
-from s3.ops import HANDLERS
-from s3.router import POST_OBJECT, Route, route
+from s3.router import NOT_IMPLEMENTED, POST_OBJECT, Route
+from tests.s3.client import BY_NAME, route
 
 PLAIN = {
     "ListBuckets", "ListObjects", "CreateBucket", "HeadBucket", "DeleteBucket", "GetObject", "PutObject", "HeadObject",
@@ -59,8 +59,8 @@ def test_no_operation_of_aws_is_taken_for_a_plain_one(name: str) -> None:
             headers.append((b"x-amz-copy-source", b"bkt/k"))
     query += f"&x-id={name}"
     found = route_of(operation["http"]["method"], path, query, *headers).operation
-    assert found in HANDLERS
-    if name in HANDLERS:
+    assert found in {NOT_IMPLEMENTED, *BY_NAME}
+    if name in BY_NAME:
         assert found == name
     elif name != "ListDirectoryBuckets":
         assert found not in PLAIN
@@ -147,6 +147,17 @@ def test_a_bucket_without_a_name_is_no_list_of_buckets(method: str, path: str) -
     assert caught.value.code == "InvalidBucketName"
 
 
+def test_two_sub_resources_are_refused() -> None:
+    with pytest.raises(S3Error, match="acl, tagging"):
+        route_of("PUT", "/bkt/k", "tagging&acl")
+
+
+def test_the_key_of_a_preflight_is_checked() -> None:
+    with pytest.raises(S3Error) as caught:
+        route_of("OPTIONS", "/bkt/%ff")
+    assert caught.value.code == "InvalidURI"
+
+
 def test_keys_have_limits() -> None:
     assert route_of("GET", "/bkt/" + "k" * 1024).key == b"k" * 1024
     for path, code in (("/bkt/" + "k" * 1025, "KeyTooLongError"), ("/bkt/%ff", "InvalidURI")):
@@ -187,5 +198,5 @@ def test_any_request_has_an_operation_or_an_error(
         found = route(head, ("s3.example.com",))
     except S3Error:
         return
-    assert found.operation in {POST_OBJECT, *HANDLERS}
+    assert found.operation in {POST_OBJECT, NOT_IMPLEMENTED, *BY_NAME}
     assert found.key != b""

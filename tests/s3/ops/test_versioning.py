@@ -2,7 +2,6 @@
 
 import pytest
 
-from s3.ops import HANDLERS
 from s3.ops.versioning import parse_versioning
 from tests.s3.client import Answer, Client, md5_header
 from tests.s3.ops.test_multipart import begin, listing, part
@@ -68,7 +67,6 @@ async def test_the_configuration_of_a_bucket() -> None:
     assert parse_versioning(configuration("Enabled", "<MfaDelete>Disabled</MfaDelete>"))
     refused = await client.refused("PUT", "/no-such", "versioning", body=configuration("Enabled"))
     assert refused.code == "NoSuchBucket"
-    assert {"PutBucketVersioning", "GetBucketVersioning"} <= HANDLERS.keys()
 
 
 async def test_every_version_is_named_and_read_by_its_name(client: Client) -> None:

@@ -1,0 +1,222 @@
+"""The table of S3 operations: one record says how each is addressed, what permits it, and what runs it.
+
+Only operations in this table, or given to the gateway by an extension, can run. The actions are those of "Actions,
+resources, and condition keys for Amazon S3" (Service Authorization Reference).
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+
+import attrs
+
+from s3.messages import Headers, Response
+from s3.object_lock import MAY_BYPASS
+from s3.ops import (
+    acl,
+    bucket_policy,
+    buckets,
+    completing,
+    copying,
+    cors,
+    delete_many,
+    encryption,
+    lifecycle,
+    listing,
+    listing_versions,
+    multipart,
+    object_lock,
+    objects,
+    permissions,
+    tagging,
+    versioning,
+)
+from s3.request import Context, Need, S3Request
+from s3.router import QueryString, ResourceType, Route
+
+SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
+
+
+@attrs.frozen
+class S3Operation:
+    """One operation of the S3 API.
+
+    Attributes:
+        name: Its name in AWS's API reference, which also appears in the access log.
+        method: The HTTP method.
+        target: What the URL addresses.
+        query: The sub-resource, a query parameter that selects the operation. Empty for none.
+        when: Distinguishes it from the operation with the same method, target and sub-resource that has no `when`.
+        action: The IAM action that the caller needs on the target.
+        version_action: The action that replaces `action` when the request names a version.
+        needs: Lists all permissions that a request needs, given its action.
+        run: The handler. It raises S3Error or ClusterError to answer with an error.
+    """
+
+    name: str
+    method: str
+    target: ResourceType
+    query: str = attrs.field(default="", kw_only=True)
+    when: Callable[[QueryString, Headers], bool] | None = attrs.field(default=None, kw_only=True)
+    action: str = attrs.field(kw_only=True)
+    version_action: str = attrs.field(default="", kw_only=True)
+    needs: Callable[[str, Route, Headers], Sequence[Need]] = attrs.field(
+        default=permissions.of_target, kw_only=True
+    )
+    run: Callable[[Context, S3Request], Awaitable[Response]] = attrs.field(kw_only=True)
+
+    def needs_of(self, route: Route, headers: Headers) -> Sequence[Need]:
+        """Lists the permissions that a request needs. Raises S3Error for malformed headers."""
+        is_versioned = self.version_action and "versionId" in route.query
+        return self.needs(self.version_action if is_versioned else self.action, route, headers)
+
+
+def _is_copy(_query: QueryString, headers: Headers) -> bool:
+    return b"x-amz-copy-source" in headers
+
+
+def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
+    return query.get("list-type") == "2"
+
+
+S3_OPERATIONS: Sequence[S3Operation] = (
+    S3Operation("ListBuckets", "GET", SERVICE,
+                action="s3:ListAllMyBuckets", needs=permissions.of_service, run=buckets.list_buckets),
+    S3Operation("ListObjects", "GET", BUCKET, action="s3:ListBucket", run=listing.list_objects_v1),
+    S3Operation("ListObjectsV2", "GET", BUCKET, when=_is_list_v2, action="s3:ListBucket", run=listing.list_objects_v2),
+    S3Operation("CreateBucket", "PUT", BUCKET,
+                action="s3:CreateBucket", needs=permissions.of_new_bucket, run=buckets.create_bucket),
+    S3Operation("HeadBucket", "HEAD", BUCKET, action="s3:ListBucket", run=buckets.head_bucket),
+    S3Operation("DeleteBucket", "DELETE", BUCKET, action="s3:DeleteBucket", run=buckets.delete_bucket),
+    S3Operation("GetBucketLocation", "GET", BUCKET, query="location",
+                action="s3:GetBucketLocation", run=buckets.get_bucket_location),
+    S3Operation("ListObjectVersions", "GET", BUCKET, query="versions",
+                action="s3:ListBucketVersions", run=listing_versions.list_object_versions),
+    S3Operation("ListMultipartUploads", "GET", BUCKET, query="uploads",
+                action="s3:ListBucketMultipartUploads", run=multipart.list_multipart_uploads),
+    S3Operation("DeleteObjects", "POST", BUCKET, query="delete",
+                action="s3:DeleteObject", needs=permissions.of_each_key, run=delete_many.delete_objects),
+    S3Operation("GetBucketVersioning", "GET", BUCKET, query="versioning",
+                action="s3:GetBucketVersioning", run=versioning.get_bucket_versioning),
+    S3Operation("PutBucketVersioning", "PUT", BUCKET, query="versioning",
+                action="s3:PutBucketVersioning", run=versioning.put_bucket_versioning),
+    S3Operation("GetBucketTagging", "GET", BUCKET, query="tagging",
+                action="s3:GetBucketTagging", run=tagging.get_bucket_tagging),
+    S3Operation("PutBucketTagging", "PUT", BUCKET, query="tagging",
+                action="s3:PutBucketTagging", run=tagging.put_bucket_tagging),
+    S3Operation("DeleteBucketTagging", "DELETE", BUCKET, query="tagging",
+                action="s3:PutBucketTagging", run=tagging.delete_bucket_tagging),
+    S3Operation("GetBucketPolicy", "GET", BUCKET, query="policy",
+                action="s3:GetBucketPolicy", run=bucket_policy.get_bucket_policy),
+    S3Operation("PutBucketPolicy", "PUT", BUCKET, query="policy",
+                action="s3:PutBucketPolicy", run=bucket_policy.put_bucket_policy),
+    S3Operation("DeleteBucketPolicy", "DELETE", BUCKET, query="policy",
+                action="s3:DeleteBucketPolicy", run=bucket_policy.delete_bucket_policy),
+    S3Operation("GetBucketPolicyStatus", "GET", BUCKET, query="policyStatus",
+                action="s3:GetBucketPolicyStatus", run=bucket_policy.get_bucket_policy_status),
+    S3Operation("GetBucketCors", "GET", BUCKET, query="cors", action="s3:GetBucketCORS", run=cors.get_bucket_cors),
+    S3Operation("PutBucketCors", "PUT", BUCKET, query="cors", action="s3:PutBucketCORS", run=cors.put_bucket_cors),
+    S3Operation("DeleteBucketCors", "DELETE", BUCKET, query="cors",
+                action="s3:PutBucketCORS", run=cors.delete_bucket_cors),
+    S3Operation("GetBucketLifecycle", "GET", BUCKET, query="lifecycle",
+                action="s3:GetLifecycleConfiguration", run=lifecycle.get_bucket_lifecycle),
+    S3Operation("PutBucketLifecycle", "PUT", BUCKET, query="lifecycle",
+                action="s3:PutLifecycleConfiguration", run=lifecycle.put_bucket_lifecycle),
+    S3Operation("DeleteBucketLifecycle", "DELETE", BUCKET, query="lifecycle",
+                action="s3:PutLifecycleConfiguration", run=lifecycle.delete_bucket_lifecycle),
+    S3Operation("GetBucketEncryption", "GET", BUCKET, query="encryption",
+                action="s3:GetEncryptionConfiguration", run=encryption.get_bucket_encryption),
+    S3Operation("PutBucketEncryption", "PUT", BUCKET, query="encryption",
+                action="s3:PutEncryptionConfiguration", run=encryption.put_bucket_encryption),
+    S3Operation("DeleteBucketEncryption", "DELETE", BUCKET, query="encryption",
+                action="s3:PutEncryptionConfiguration", run=encryption.delete_bucket_encryption),
+    S3Operation("GetObjectLockConfiguration", "GET", BUCKET, query="object-lock",
+                action="s3:GetBucketObjectLockConfiguration", run=object_lock.get_object_lock),
+    S3Operation("PutObjectLockConfiguration", "PUT", BUCKET, query="object-lock",
+                action="s3:PutBucketObjectLockConfiguration", run=object_lock.put_object_lock),
+    S3Operation("GetBucketOwnershipControls", "GET", BUCKET, query="ownershipControls",
+                action="s3:GetBucketOwnershipControls", run=acl.get_ownership_controls),
+    S3Operation("PutBucketOwnershipControls", "PUT", BUCKET, query="ownershipControls",
+                action="s3:PutBucketOwnershipControls", run=acl.put_ownership_controls),
+    S3Operation("DeleteBucketOwnershipControls", "DELETE", BUCKET, query="ownershipControls",
+                action="s3:PutBucketOwnershipControls", run=acl.delete_ownership_controls),
+    S3Operation("GetPublicAccessBlock", "GET", BUCKET, query="publicAccessBlock",
+                action="s3:GetBucketPublicAccessBlock", run=bucket_policy.get_public_access_block),
+    S3Operation("PutPublicAccessBlock", "PUT", BUCKET, query="publicAccessBlock",
+                action="s3:PutBucketPublicAccessBlock", run=bucket_policy.put_public_access_block),
+    S3Operation("DeletePublicAccessBlock", "DELETE", BUCKET, query="publicAccessBlock",
+                action="s3:PutBucketPublicAccessBlock", run=bucket_policy.delete_public_access_block),
+    S3Operation("GetBucketReplication", "GET", BUCKET, query="replication",
+                action="s3:GetReplicationConfiguration", run=buckets.not_configured),
+    S3Operation("GetBucketWebsite", "GET", BUCKET, query="website",
+                action="s3:GetBucketWebsite", run=buckets.not_configured),
+    S3Operation("GetBucketAcl", "GET", BUCKET, query="acl", action="s3:GetBucketAcl", run=acl.get_bucket_acl),
+    S3Operation("PutBucketAcl", "PUT", BUCKET, query="acl", action="s3:PutBucketAcl", run=acl.put_bucket_acl),
+    S3Operation("GetBucketAccelerateConfiguration", "GET", BUCKET, query="accelerate",
+                action="s3:GetAccelerateConfiguration", run=buckets.empty_configuration),
+    S3Operation("GetBucketRequestPayment", "GET", BUCKET, query="requestPayment",
+                action="s3:GetBucketRequestPayment", run=buckets.empty_configuration),
+    S3Operation("GetBucketLogging", "GET", BUCKET, query="logging",
+                action="s3:GetBucketLogging", run=buckets.empty_configuration),
+    S3Operation("GetBucketNotificationConfiguration", "GET", BUCKET, query="notification",
+                action="s3:GetBucketNotification", run=buckets.empty_configuration),
+    S3Operation("ListBucketInventoryConfigurations", "GET", BUCKET, query="inventory",
+                action="s3:GetInventoryConfiguration", run=buckets.empty_configuration),
+    S3Operation("ListBucketAnalyticsConfigurations", "GET", BUCKET, query="analytics",
+                action="s3:GetAnalyticsConfiguration", run=buckets.empty_configuration),
+    S3Operation("ListBucketMetricsConfigurations", "GET", BUCKET, query="metrics",
+                action="s3:GetMetricsConfiguration", run=buckets.empty_configuration),
+    S3Operation("ListBucketIntelligentTieringConfigurations", "GET", BUCKET, query="intelligent-tiering",
+                action="s3:GetIntelligentTieringConfiguration", run=buckets.empty_configuration),
+    S3Operation("GetObject", "GET", OBJECT,
+                action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.get_object),
+    S3Operation("PutObject", "PUT", OBJECT,
+                action="s3:PutObject", needs=permissions.of_new_object, run=objects.put_object),
+    S3Operation("CopyObject", "PUT", OBJECT, when=_is_copy,
+                action="s3:PutObject", needs=permissions.of_copy, run=copying.copy_object),
+    S3Operation("HeadObject", "HEAD", OBJECT,
+                action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.head_object),
+    S3Operation("DeleteObject", "DELETE", OBJECT,
+                action="s3:DeleteObject", version_action="s3:DeleteObjectVersion", run=objects.delete_object),
+    S3Operation("CreateMultipartUpload", "POST", OBJECT, query="uploads",
+                action="s3:PutObject", needs=permissions.of_new_object, run=multipart.create_multipart_upload),
+    S3Operation("GetObjectRetention", "GET", OBJECT, query="retention",
+                action="s3:GetObjectRetention", run=object_lock.get_retention),
+    S3Operation("PutObjectRetention", "PUT", OBJECT, query="retention",
+                action="s3:PutObjectRetention", run=object_lock.put_retention),
+    S3Operation("GetObjectLegalHold", "GET", OBJECT, query="legal-hold",
+                action="s3:GetObjectLegalHold", run=object_lock.get_legal_hold),
+    S3Operation("PutObjectLegalHold", "PUT", OBJECT, query="legal-hold",
+                action="s3:PutObjectLegalHold", run=object_lock.put_legal_hold),
+    S3Operation("UploadPart", "PUT", OBJECT, query="uploadId", action="s3:PutObject", run=multipart.upload_part),
+    S3Operation("UploadPartCopy", "PUT", OBJECT, query="uploadId", when=_is_copy,
+                action="s3:PutObject", needs=permissions.of_copy, run=copying.upload_part_copy),
+    S3Operation("CompleteMultipartUpload", "POST", OBJECT, query="uploadId",
+                action="s3:PutObject", run=completing.complete_multipart_upload),
+    S3Operation("AbortMultipartUpload", "DELETE", OBJECT, query="uploadId",
+                action="s3:AbortMultipartUpload", run=multipart.abort_multipart_upload),
+    S3Operation("ListParts", "GET", OBJECT, query="uploadId",
+                action="s3:ListMultipartUploadParts", run=multipart.list_parts),
+    S3Operation("GetObjectAttributes", "GET", OBJECT, query="attributes",
+                action="s3:GetObjectAttributes", version_action="s3:GetObjectVersionAttributes", needs=permissions.of_attributes,
+                run=objects.get_object_attributes),
+    S3Operation("GetObjectTagging", "GET", OBJECT, query="tagging",
+                action="s3:GetObjectTagging", version_action="s3:GetObjectVersionTagging",
+                run=tagging.get_object_tagging),
+    S3Operation("PutObjectTagging", "PUT", OBJECT, query="tagging",
+                action="s3:PutObjectTagging", version_action="s3:PutObjectVersionTagging",
+                run=tagging.put_object_tagging),
+    S3Operation("DeleteObjectTagging", "DELETE", OBJECT, query="tagging",
+                action="s3:DeleteObjectTagging", version_action="s3:DeleteObjectVersionTagging",
+                run=tagging.delete_object_tagging),
+    S3Operation("GetObjectAcl", "GET", OBJECT, query="acl",
+                action="s3:GetObjectAcl", version_action="s3:GetObjectVersionAcl", run=acl.get_object_acl),
+    S3Operation("PutObjectAcl", "PUT", OBJECT, query="acl",
+                action="s3:PutObjectAcl", version_action="s3:PutObjectVersionAcl", run=acl.put_object_acl),
+)  # fmt: skip
+
+
+def all_actions(operations: Sequence[S3Operation] = S3_OPERATIONS) -> Sequence[str]:
+    """Lists all IAM actions that the operations check."""
+    actions = {
+        action for one in operations for action in (one.action, one.version_action) if action
+    }
+    return sorted(actions | {MAY_BYPASS})
