@@ -32,6 +32,7 @@ _NODE_COMMANDS = {
     "remove": ("cli.commands.nodes", "node_remove"),
     "retire": ("cli.commands.nodes", "node_retire"),
     "start": ("cli.commands.start", "node_start"),
+    "temporary": ("cli.commands.start", "node_temporary"),
     "token": ("cli.commands.nodes", "node_token"),
 }
 

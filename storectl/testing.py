@@ -7,13 +7,14 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+
+from storectl.__main__ import STORECTL_COMMAND
 
 _MEMORY = Path("/dev/shm")  # noqa: S108 - the store makes a private folder there
 _NEEDED_BYTES = 256 << 20  # containers often have 64 MiB of it
@@ -69,7 +70,7 @@ def running_store(
     log = folder / "log"
     with log.open("wb") as output:
         process = subprocess.Popen(  # noqa: S603
-            [sys.executable, "-m", "cli.serve.temporary_node", str(folder), listen],
+            [*STORECTL_COMMAND, "node", "temporary", str(folder), listen],
             stdin=subprocess.PIPE, stdout=output, stderr=output, env=_environment(), start_new_session=True,
         )  # fmt: skip
     try:

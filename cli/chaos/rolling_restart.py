@@ -1,12 +1,12 @@
 """The fault "rolling restart": every node is restarted as the operator's guide says, and no request may fail."""
 
 import subprocess
-import sys
 import time
 
 from cli.chaos.cluster import ChaosCluster, ChaosDrive
 from cli.chaos.records import Wrong
 from cli.demo.local_cluster import LocalNode
+from storectl.__main__ import STORECTL_COMMAND
 
 _GATE_SECONDS = 180  # a gate that does not open under load fails the run
 _BALANCER_SECONDS = 2.0  # for the requests that were sent to the node to end
@@ -17,7 +17,7 @@ def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
     """Restart one node after the other, and wait for nothing but `node maintenance on` in between."""
     for node in cluster.nodes:
         gate = subprocess.run(  # noqa: S603
-            [sys.executable, "-m", "cli.main", "node", "maintenance", "on", "--timeout", str(_GATE_SECONDS),
+            [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(_GATE_SECONDS),
              "--state", str(node.state)],
             check=False, capture_output=True, text=True,
         )  # fmt: skip

@@ -1,7 +1,6 @@
 """The faults of a chaos run. Each function injects one fault, waits, and ends it."""
 
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
@@ -12,6 +11,7 @@ from cli.chaos.full_drive import fill_drive
 from cli.chaos.rolling_restart import restart_all_nodes
 from cli.client import change_at_node, read_from_node
 from cli.demo.local_cluster import DRIVES
+from storectl.__main__ import STORECTL_COMMAND
 
 _CLOCK_ERRORS_MS = (10 * 60_000, 2 * 3_600_000, 400 * 86_400_000)
 Inject = Callable[[ChaosCluster, ChaosDrive], None]
@@ -42,7 +42,7 @@ def _wipe_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
     faults.wipe_drive(drive.folder)
     cluster.wait(lambda status: _state_of(status, drive) != "active")
     subprocess.run(  # noqa: S603
-        [sys.executable, "-m", "cli.main", "drive", "replace", drive.name, "--yes", "--force", "--no-wait",
+        [*STORECTL_COMMAND, "drive", "replace", drive.name, "--yes", "--force", "--no-wait",
          "--state", str(drive.node.state)],
         check=False, stdout=subprocess.DEVNULL,
     )  # fmt: skip

@@ -123,6 +123,16 @@ def node_start(
     start_node(config_file, flags, bootstrap=bootstrap, seeds=seeds, token_file=token_file)
 
 
+@click.command("temporary", hidden=True)
+@click.argument("directory", type=click.Path(path_type=Path))
+@click.argument("listen")
+def node_temporary(directory: Path, listen: str) -> None:
+    """Run the node of `storectl.testing` until standard input is closed, and then remove DIRECTORY."""
+    from cli.serve.temporary_node import run_temporary_node  # noqa: PLC0415 - slow to load
+
+    run_temporary_node(directory, listen)
+
+
 def _run_in_memory(listen: str) -> None:
     """Runs a store for tests until it is stopped. It is gone at the end."""
     from storectl.testing import StoreError, running_store  # noqa: PLC0415 - other nodes need neither

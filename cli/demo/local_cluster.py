@@ -4,7 +4,6 @@ import http.client
 import os
 import shlex
 import subprocess
-import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -14,6 +13,7 @@ import attrs
 
 from cluster.state.directory import ENDPOINT_FILE, NODE_FILE
 from cluster.state.secrets import write_private
+from storectl.__main__ import STORECTL_COMMAND
 
 DRIVES, CODE = 2, "4+2"  # for three nodes
 _START_SECONDS = 120.0
@@ -63,7 +63,7 @@ class LocalNode:
         """Start the process."""
         self.folder.mkdir(mode=0o700, exist_ok=True)
         (self.state / ENDPOINT_FILE).unlink(missing_ok=True)
-        command = [sys.executable, "-m", "cli.main", *shlex.split(self.command)[1:], *arguments]
+        command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(  # noqa: S603
                 command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=os.environ | self.settings
@@ -113,7 +113,7 @@ def start_cluster(nodes: Sequence[LocalNode]) -> None:
 
 
 def _make_token(first: LocalNode, uses: int, deadline: float) -> bytes:
-    command = [sys.executable, "-m", "cli.main", "node", "token", "--state", str(first.state)]
+    command = [*STORECTL_COMMAND, "node", "token", "--state", str(first.state)]
     while True:
         answer = subprocess.run(  # noqa: S603
             [*command, "--uses", str(uses)], check=False, capture_output=True

@@ -4,17 +4,16 @@ Events contain text that strangers choose, such as the key of an unsigned reques
 line or look like another field.
 """
 
-import json
 import sys
 import threading
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from enum import Enum
 from typing import Any
 
 import msgspec
+from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
 from cli.output.escaping import escaped
 from cli.serve.line_writer import LineWriter
@@ -22,6 +21,8 @@ from cluster.base.supervision import TaskFailed
 from s3.gateway import Answered, Failure
 
 _STDERR = 2
+_TIMESTAMP = TimeStamper(fmt="iso", key="time")
+_LOGFMT = LogfmtRenderer(bool_as_flag=False)
 _CLOSE_SECONDS = 2.0  # longest wait for a reader that stalls while the node stops
 
 
@@ -72,12 +73,12 @@ class Log:
 
     def _text(self, what: str, facts: dict[str, Any]) -> str:
         facts = facts | self._common
-        now = datetime.now(UTC).isoformat(timespec="milliseconds")
+        entry = _TIMESTAMP(None, "", {"time": None, "event": what, **facts})
         if self._json:
-            return json.dumps({"time": now, "event": what, **facts}, default=_plain) + "\n"
-        trace = facts.pop("trace", "")
-        shown = [f"{name}={_quoted(value)}" for name, value in facts.items() if value is not None]
-        lines = [" ".join([now, _quoted(what), *shown])]
+            return f"{_JSON(None, '', entry)!s}\n"
+        time, event, trace = entry.pop("time"), entry.pop("event"), entry.pop("trace", "")
+        shown = {name: _printable(value) for name, value in entry.items() if value is not None}
+        lines = [f"{time} {escaped(event)} {_LOGFMT(None, '', shown)}".rstrip()]
         lines += [f"    | {escaped(line)}" for line in trace.splitlines()]
         return "\n".join(lines) + "\n"
 
@@ -102,9 +103,8 @@ def _plain(value: object) -> Any:
     return value.value if isinstance(value, Enum) else str(value)
 
 
-def _quoted(value: object) -> str:
-    """Writes a value, in quotes if it has spaces, quotes or unprintable characters, so that its end is clear."""
-    text = str(round(value, 6) if isinstance(value, float) else _plain(value))
-    if text and text.isprintable() and " " not in text and '"' not in text:
-        return text
-    return '"' + escaped(text.replace("\\", "\\\\").replace('"', '\\"')) + '"'
+def _printable(value: object) -> str:
+    return escaped(str(round(value, 6) if isinstance(value, float) else _plain(value)))
+
+
+_JSON = JSONRenderer(default=_plain)

@@ -26,7 +26,7 @@ def test_the_start_of_a_node_loads_no_other_command():
 
 
 def test_a_node_loads_no_command_line():
-    loaded = modules_with("cli.serve.temporary_node")
+    loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
     assert not loaded & {"click", "qh3", "aioquic", "cli.output.render"}
 

@@ -1,0 +1,44 @@
+"""Delivers the events of one process to their consumers: the log, and extensions such as metrics or an audit log.
+
+An event is a frozen `msgspec.Struct`, defined in the module where it happens. Events are not stored. A consumer that
+must not miss a change in a crash needs something durable instead.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from cluster.base.supervision import TaskFailed
+
+_E = TypeVar("_E")
+
+
+class EventBus:
+    """Calls all consumers of an event in the order of their subscription. Call the bus itself to publish an event."""
+
+    def __init__(self) -> None:
+        self._subscriptions: list[tuple[type, Callable[[Any], None]]] = []
+        self._consumers: dict[type, tuple[Callable[[Any], None], ...]] = {}
+
+    def subscribe(self, kind: type[_E], consumer: Callable[[_E], None]) -> None:
+        """Has `consumer` called with each later event of the class `kind`, or of a subclass. `object` means all events.
+
+        The consumer runs inside the code that publishes the event, so it must not block. It should hand slow work to a
+        task through a bounded queue.
+        """
+        self._subscriptions.append((kind, consumer))
+        self._consumers = {}
+
+    def __call__(self, event: object) -> None:
+        """Publishes an event. Never raises: the error of a consumer is published as TaskFailed, and the others go on."""
+        for consumer in self._find_consumers(type(event)):
+            try:
+                consumer(event)
+            except Exception as error:  # noqa: BLE001 - a bug in a consumer must not fail a request
+                if not isinstance(event, TaskFailed):
+                    self(TaskFailed(task=f"a consumer of {type(event).__name__}", error=error))
+
+    def _find_consumers(self, kind: type) -> tuple[Callable[[Any], None], ...]:
+        if (found := self._consumers.get(kind)) is None:
+            found = tuple(each for wanted, each in self._subscriptions if issubclass(kind, wanted))
+            self._consumers[kind] = found
+        return found

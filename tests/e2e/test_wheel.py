@@ -1,0 +1,59 @@
+"""The wheel installs one top-level name, and works beside foreign modules that are named like the server's packages."""
+
+import os
+import subprocess
+import sys
+import sysconfig
+import venv
+import zipfile
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.e2e
+ROOT = Path(__file__).parents[2]
+SERVER_PACKAGES = ("cli", "cluster", "s3", "ext")
+USERS_TEST = f"""
+import importlib, urllib.request
+from storectl.pytest import s3_store
+
+def test_the_store_runs(s3_store):
+    assert urllib.request.urlopen(s3_store.endpoint + "/-/ready").status == 200
+
+def test_the_modules_are_mine():
+    assert all(importlib.import_module(name).IS_MINE for name in {SERVER_PACKAGES})
+"""
+
+
+def run(*command, cwd, **environment):
+    done = subprocess.run(
+        command, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def test_the_wheel_works_beside_foreign_modules(tmp_path):
+    run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path, cwd=ROOT)
+    (wheel,) = tmp_path.glob("*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        top_level = {name.split("/")[0] for name in archive.namelist()}
+    assert {name for name in top_level if not name.endswith(".dist-info")} == {"storectl"}
+
+    venv.create(tmp_path / "venv", symlinks=True)
+    python = tmp_path / "venv/bin/python"
+    pip = [sys.executable, "-m", "pip", "--python", python]
+    run(*pip, "install", "--no-deps", "--no-index", "--no-compile", wheel, cwd=tmp_path)
+    # The dependencies are borrowed. Python ignores the .pth files there, so this checkout is not found.
+    (packages,) = tmp_path.glob("venv/lib/*/site-packages")
+    (packages / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
+    project = tmp_path / "project"
+    project.mkdir()
+    for name in SERVER_PACKAGES:
+        (packages / f"{name}.py").write_text("raise ImportError('another project from PyPI')")
+        (project / f"{name}.py").write_text("IS_MINE = True")
+    (project / "test_mine.py").write_text(USERS_TEST)
+
+    alone = {"PYTHONPATH": str(project), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    assert "2 passed" in run(python, "-m", "pytest", cwd=project, **alone)
+    assert "Usage: storectl" in run(python.with_name("storectl"), "--help", cwd=project, **alone)
