@@ -50,14 +50,16 @@ $(STAMP): requirements-dev.txt .venv/.runtime
 
 clients: $(CLIENT_STAMPS)
 
+# The only step that needs root. Where it cannot get that, the tests that need these programs are skipped by name.
 debian-packages:
 	@for package in $(DEBIAN_PACKAGES); do \
-	  command -v $$package >/dev/null || missing="$$missing $$package"; \
+	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || missing="$$missing $$package"; \
 	done; \
-	if [ -n "$$missing" ]; then \
-	  echo "installing Debian packages:$$missing"; \
-	  (apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes $$missing) >/dev/null; \
-	fi
+	[ -n "$$missing" ] || exit 0; \
+	[ "$$(id -u)" = 0 ] || sudo="sudo --non-interactive"; \
+	echo "installing Debian packages:$$missing"; \
+	$$sudo sh -c "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes $$missing" >/dev/null \
+	  || echo "could not install them; to run all tests, do that as root: apt-get install$$missing"
 
 # Many containers forbid Python to keep compiled modules. The tests start hundreds of processes, and each would compile
 # all its modules again.

@@ -3,11 +3,15 @@
 import gc
 import os
 import signal
+import subprocess
+import sys
 from contextlib import suppress
 from itertools import islice
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests.programs import in_mount_namespace
 
 # A busy machine is no fault of the code. Continuous integration tries the same examples each time.
 settings.register_profile(
@@ -64,6 +68,19 @@ def pytest_collection_modifyitems(items):
         size = (len(items) - len(ordered)) // (workers - number)
         ordered += [*part, *islice(rest, max(0, size - len(part)))]
     items[:] = [*ordered, *rest]
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    """Lets users other than root run the tests that mount file systems, each in a namespace of its own."""
+    if os.geteuid() == 0 or not pyfuncitem.get_closest_marker("mounts"):
+        return None
+    directory = pyfuncitem.funcargs["tmp_path"] / "namespace"
+    command = [sys.executable, "-m", "pytest", "-q", f"--basetemp={directory}", pyfuncitem.nodeid]
+    subprocess.run(
+        in_mount_namespace('exec "$@"', *command), cwd=pyfuncitem.config.rootpath, check=True
+    )
+    return True
 
 
 def pytest_collection_finish():

@@ -4,7 +4,6 @@ import contextlib
 import hashlib
 import http.client
 import json
-import os
 import random
 import signal
 import subprocess
@@ -206,7 +205,7 @@ def test_a_start_with_too_few_drives_answers_503_and_recovers(tmp_path):
         client.close()
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting takes root")
+@pytest.mark.mounts
 def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_path):
     """At a start: with files open for writing the kernel refuses to make a file system read-only."""
 
@@ -302,7 +301,7 @@ def fill_small_drives(node, client, size):
             time.sleep(0.5)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs takes root")
+@pytest.mark.mounts
 def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", settings={})
     with contextlib.ExitStack() as stack:

@@ -5,7 +5,6 @@ A missing client fails the run and names the package: it is never skipped.
 
 import json
 import os
-import shutil
 import subprocess
 import urllib.error
 import urllib.parse
@@ -19,6 +18,7 @@ from botocore.credentials import Credentials
 
 from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess, running_node
+from tests.programs import require
 
 pytestmark = pytest.mark.e2e
 HERE = Path(__file__).parent / "clients"
@@ -43,14 +43,6 @@ def in_environment(name: str, program: str) -> str:
         f"{name} is not installed: `make clients` installs tests/e2e/clients/{name}.txt"
     )
     return str(path)
-
-
-def debian(program: str) -> str:
-    path = shutil.which(program)
-    assert path, (
-        f"{program} is not installed: `make debian-packages` (or apt-get install {program})"
-    )
-    return path
 
 
 def run(*command: str, env: dict[str, str] | None = None, stdin: bytes | None = None) -> str:
@@ -207,7 +199,7 @@ def test_rclone(node, tmp_path):
         "RCLONE_CONFIG_STORE_CHUNK_SIZE": "5M",
         "RCLONE_CONFIG_STORE_UPLOAD_CUTOFF": "5M",
     }
-    program = debian("rclone")
+    program = require("rclone")
     tree = tmp_path / "tree"
     (tree / "sub").mkdir(parents=True)
     (tree / "empty").write_bytes(b"")
@@ -223,7 +215,7 @@ def test_rclone(node, tmp_path):
 def test_curl(node, tmp_path):
     signed = ["--silent", "--show-error", "--fail-with-body", "--aws-sigv4", "aws:amz:us-east-1:s3",
               "--user", f"{node.access_key}:{node.secret_key}", "--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]  # fmt: skip
-    program = debian("curl")
+    program = require("curl")
     body = tmp_path / "body"
     body.write_bytes(b"by curl")
     run(program, *signed, "--request", "PUT", f"{node.endpoint}/by-curl")

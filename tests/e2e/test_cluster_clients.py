@@ -9,7 +9,8 @@ import pytest
 
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess
-from tests.e2e.test_clients import HERE, debian, in_environment, run
+from tests.e2e.test_clients import HERE, in_environment, run
+from tests.programs import require
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -76,7 +77,7 @@ def use_rclone(turn, folder):
             "RCLONE_CONFIG_STORE_ENV_AUTH": "true",
             "RCLONE_CONFIG_STORE_ENDPOINT": endpoint,
         }
-        run(debian("rclone"), *arguments, env=turn.keys | remote)
+        run(require("rclone"), *arguments, env=turn.keys | remote)
 
     written, read = turn.ends
     bucket = f"store:by-rclone-{turn.name}"
@@ -88,7 +89,7 @@ def use_restic(turn, folder):
     def restic(endpoint, *arguments):
         repository = f"s3:{endpoint}/by-restic-{turn.name}"
         settings = {"RESTIC_PASSWORD": "of a test", "RESTIC_REPOSITORY": repository}
-        run(debian("restic"), "--no-cache", *arguments, env=turn.keys | settings)
+        run(require("restic"), "--no-cache", *arguments, env=turn.keys | settings)
 
     written, read = turn.ends
     restic(written, "init")

@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import re
 import subprocess
 import time
@@ -115,7 +114,7 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
         check(node)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs takes root")
+@pytest.mark.mounts
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_full_store_heals(tmp_path, workers):
     node = NodeProcess(

@@ -20,6 +20,7 @@ from cluster.drives.local.format import inspect_folder, store_fault
 from tests.e2e.client import Client
 from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess, running_node
+from tests.programs import in_mount_namespace
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -220,13 +221,11 @@ def test_less_than_a_read_quorum_is_never_called_complete(store, tmp_path):
 
 
 def test_drives_on_a_read_only_mount_are_read(store, tmp_path):
-    if subprocess.run(["unshare", "-rm", "true"], check=False, capture_output=True).returncode:
-        pytest.skip("this user cannot make a mount namespace")
     root = store.node.root
     script = f'mount --bind {root} {root} && mount -o remount,bind,ro {root} && exec "$@"'
     command = ["salvage", f"--drives={root}/drive{{1...6}}", f"--to={tmp_path}/out"]
     said = subprocess.check_output(
-        ["unshare", "-rm", "sh", "-c", script, "-", sys.executable, "-m", "cli.main", *command],
+        in_mount_namespace(script, sys.executable, "-m", "cli.main", *command),
         text=True, timeout=120,
     )  # fmt: skip
     assert f": {len(store.bodies)} (" in " ".join(said.split())

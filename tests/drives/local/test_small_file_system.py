@@ -16,6 +16,7 @@ from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS, Index
 from cluster.drives.local.directory import DriveFolder
 from cluster.drives.local.file_ops import FileOps
+from tests.programs import in_mount_namespace
 
 
 def open_drive(root):
@@ -82,11 +83,9 @@ def a_drive_opens_although_its_log_has_taken_the_last_byte(root):
     ids=lambda case: case.__name__,
 )
 def test_on_a_small_file_system(tmp_path, case):
-    if subprocess.run(["unshare", "-rm", "true"], check=False, capture_output=True).returncode:
-        pytest.skip("this user cannot make a mount namespace")
     script = 'mount -t tmpfs -o size=24m tmpfs "$1" && exec "$2" "$3" "$4" "$1"'
     arguments = [tmp_path, sys.executable, __file__, case.__name__]
-    subprocess.run(["unshare", "-rm", "sh", "-c", script, "-", *arguments], check=True)
+    subprocess.run(in_mount_namespace(script, *arguments), check=True)
 
 
 if __name__ == "__main__":
