@@ -73,10 +73,7 @@ async def _plan_replacement(node: Node, arguments: Arguments) -> Any:
     planned, refused = await plan_replacements(node)
     return {
         "planned": [_describe_plan(node, one) for one in planned],
-        "refused": [
-            {"drive": drive.hex(), "reason": reason, "is_own": drive in node.slots.by_id}
-            for drive, reason in refused.items()
-        ],
+        "refused": [{"drive": drive.hex(), "reason": reason} for drive, reason in refused.items()],
     }
 
 
@@ -85,7 +82,6 @@ def _describe_plan(node: Node, planned: Replacement) -> Any:
         "old": _describe(node, planned.old),
         "new": _describe(node, planned.spare) if planned.spare is not None else None,
         "folder": str(planned.folder) if planned.folder is not None else None,
-        "is_local": planned.old.ref.node == node.core.me,
         "renews_index": planned.renews_index,
         "tolerates_drives": planned.tolerates,
         "tolerates_drives_then": planned.tolerates_then,

@@ -49,13 +49,13 @@ async def _list(node: Node, _: Arguments) -> Any:
 
 
 async def _find(node: Node, arguments: Arguments) -> Any:
-    """The workers of the node that the operator names."""
+    """The node that the operator names, or all nodes of a machine."""
     found = {entry.node for entry in find_node(node.layout, arguments.get("node", ""))}
     return [row for row in describe_nodes(node) if row["node"] in found]
 
 
 async def _check_removal(node: Node, arguments: Arguments) -> Any:
-    """The workers of the named node, after a check that each of them can be removed."""
+    """The named nodes, after a check that each of them can be removed."""
     rows = await _find(node, arguments)
     if any(row["is_asked"] for row in rows):
         raise ConfigError("a node does not remove itself: ask another one")
@@ -66,11 +66,10 @@ async def _check_removal(node: Node, arguments: Arguments) -> Any:
 
 async def _remove(node: Node, arguments: Arguments) -> Any:
     core, done = node.core, []
-    # The first worker goes last, so that the node keeps its name if the command is interrupted.
-    for row in reversed(await _check_removal(node, arguments)):
+    for row in await _check_removal(node, arguments):
         layout = await core.agreement.propose(core.table, partial(remove_node, node=row["node"]))
         done.append({"node": row["node"], "name": row["name"], "epoch": layout.epoch})
-    return done[::-1]
+    return done
 
 
 async def _show_retirement(node: Node, arguments: Arguments) -> Any:
@@ -96,11 +95,11 @@ async def _maintain(node: Node, arguments: Arguments) -> Any:
     else:
         await maintenance.leave()
     state = {"maintenance": "on" if maintenance.is_on else "off"}
-    return _describe_stop(node, maintenance.workers, obstacle) | state
+    return _describe_stop(node, [node.core.me], obstacle) | state
 
 
 async def _check_stop(node: Node, arguments: Arguments) -> Any:
-    name, nodes = arguments.get("node"), node.core.maintenance.workers
+    name, nodes = arguments.get("node"), [node.core.me]
     if name:
         nodes = [entry.node for entry in find_node(node.layout, name)]
     return _describe_stop(node, nodes, await node.core.stop_gate.check(nodes))

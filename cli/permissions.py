@@ -9,7 +9,7 @@ import os
 import pwd
 import shlex
 import stat
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -19,7 +19,6 @@ from cluster.base.errors import ConfigError
 from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import make_private
 from cluster.drives.local.format import COPIES
-from cluster.state.config import WORKER_PREFIX
 from cluster.state.directory import NODE_FILE, SECRET_FILES
 from cluster.state.secrets import describe_exposure, write_private
 
@@ -74,7 +73,7 @@ def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:
     `given` names secret files that the operator manages. Their modes are never changed, and neither is the mode of a
     file that a symbolic link in the state directory leads to.
     """
-    own = [path for path in _secret_files(state) if path.is_file()]
+    own = [path for path in (state / name for name in SECRET_FILES) if path.is_file()]
     for path in own:
         if not path.is_symlink():
             make_private(path)
@@ -82,11 +81,6 @@ def protect_secrets(state: Path, given: Iterable[Path]) -> list[SecretExposed]:
     reachable = [path.resolve() for path in own if path.is_symlink() or not is_closed]
     warnings = (describe_exposure(path) for path in dict.fromkeys((*reachable, *given)))
     return [SecretExposed(warning) for warning in warnings if warning]
-
-
-def _secret_files(state: Path) -> Iterator[Path]:
-    for directory in (state, *state.glob(f"{WORKER_PREFIX}[0-9]*")):
-        yield from (directory / name for name in SECRET_FILES)
 
 
 def _find_owner(state: Path, drives: Sequence[Path]) -> int:

@@ -14,7 +14,7 @@ from cluster.drives.drive import DriveStatus
 from cluster.healing.repair.undecodable import Survey, Undecodable
 from cluster.healing.settings import span_of
 from cluster.layout.document import SYSTEM, Layout
-from cluster.layout.names import group_workers, node_names
+from cluster.layout.names import node_names
 from cluster.layout.votes import voters_of
 from cluster.node.recovery_advice import list_remaining_steps
 from cluster.node.running import Node
@@ -52,12 +52,12 @@ def _describe(node: Node, planned: ForcedRecovery, statuses: Mapping[DriveId, Dr
     return {
         "lost_nodes": [
             {
-                "name": names[first.node],
-                "workers": [entry.node for entry in (first, *others)],
-                "reason": node.core.peers.node(first.node).reason,
+                "name": names[entry.node],
+                "node": entry.node,
+                "reason": node.core.peers.node(entry.node).reason,
             }
-            for first, *others in group_workers(layout.nodes)
-            if first.node in layout.members and first.node not in survivors.nodes
+            for entry in layout.nodes
+            if entry.node in layout.members and entry.node not in survivors.nodes
         ],
         "lost_drives": [row for drive, row in drives.items() if drive not in survivors.drives],
         "rolled_back_drives": [row for d, row in drives.items() if d in survivors.rolled_back],

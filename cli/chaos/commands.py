@@ -17,7 +17,6 @@ from cli import exits
 from cli.asking import ask, show
 from cli.chaos import faults
 from cli.client import AdminError
-from cli.disks import name_disk, workers_of
 from cli.exits import fail
 from cli.options import JSON, STATE
 from cluster.state.directory import ENDPOINT_FILE
@@ -115,31 +114,27 @@ def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
 
 
 class _Drive(NamedTuple):
-    """A drive, with the state folder of its worker."""
+    """A drive, with the state folder of its node."""
 
     state: Path
     drive_id: str
     folder: Path
 
 
-def _find_disk(state: Path, name: str) -> list[_Drive]:
-    """The drives of all workers on a disk: by its folder, or the beginning of an id. Ends the command without one."""
-    workers, drives = workers_of(state), ask(state, "/cluster/status")["drives"]
-    disk, found = name_disk(name, workers), []
-    for worker in workers:
-        path = worker.part_of(str(Path(disk).absolute()))
-        rows = [row for row in drives if row["drive"].startswith(disk) or row["path"] == path]
-        if len(rows) != 1:
-            fail(
-                f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
-                exits.NOT_FOUND,
-            )
-        found.append(_Drive(worker.state or state, rows[0]["drive"], Path(rows[0]["path"])))
-    return found
+def _find_drive(state: Path, name: str) -> _Drive:
+    """Finds a drive by its directory, or the beginning of its id. Ends the command unless there is exactly one."""
+    drives, path = ask(state, "/cluster/status")["drives"], str(Path(name).absolute())
+    rows = [row for row in drives if row["drive"].startswith(name) or row["path"] == path]
+    if len(rows) != 1:
+        fail(
+            f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
+            exits.NOT_FOUND,
+        )
+    return _Drive(state, rows[0]["drive"], Path(rows[0]["path"]))
 
 
-def _drive_command(name: str, help_text: str, work: Callable[[list[_Drive]], None]) -> None:
-    """Add a command. `work` gets the drives on the disk; the folder of the first holds the others."""
+def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) -> None:
+    """Add a command. `work` gets the drive that the operator names."""
 
     @chaos_drive.command(name, help=help_text)
     @click.argument("drive")
@@ -147,26 +142,25 @@ def _drive_command(name: str, help_text: str, work: Callable[[list[_Drive]], Non
     @STATE
     def command(*, drive: str, i_may_lose_data: bool, state: Path | None) -> None:
         folder = _find_store(state, i_may_lose_data=i_may_lose_data)
-        drives = _find_disk(folder, drive)
+        found = _find_drive(folder, drive)
         try:
-            work(drives)
+            work(found)
         except (OSError, AdminError) as error:
-            fail(f"{drives[0].folder}: {error}", exits.FAILED)
+            fail(f"{found.folder}: {error}", exits.FAILED)
 
 
-def _on_folder(work: Callable[[Path], None]) -> Callable[[list[_Drive]], None]:
-    return lambda drives: work(drives[0].folder)
+def _on_folder(work: Callable[[Path], None]) -> Callable[[_Drive], None]:
+    return lambda drive: work(drive.folder)
 
 
-def _corrupt(drives: list[_Drive]) -> None:
-    damaged = sum(faults.corrupt_drive(one.folder, random.Random()) for one in drives)  # noqa: S311 - no secret
+def _corrupt(drive: _Drive) -> None:
+    damaged = faults.corrupt_drive(drive.folder, random.Random())  # noqa: S311 - no secret
     print(f"{damaged} shard files were damaged")
 
 
-def _pretend(fault: str) -> Callable[[list[_Drive]], None]:
-    def work(drives: list[_Drive]) -> None:
-        for one in drives:
-            faults.pretend(one.state, one.drive_id, fault)
+def _pretend(fault: str) -> Callable[[_Drive], None]:
+    def work(drive: _Drive) -> None:
+        faults.pretend(drive.state, drive.drive_id, fault)
 
     return work
 
@@ -209,8 +203,7 @@ def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
         folder = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
-            for worker in workers_of(folder):
-                faults.cut_off(worker.state or folder, is_cut_off=is_cut_off)
+            faults.cut_off(folder, is_cut_off=is_cut_off)
         except (OSError, AdminError) as error:
             fail(str(error), exits.FAILED)
 

@@ -1,6 +1,5 @@
 """Commands about drives: see them, replace a dead one, add new ones, and empty one that shall go."""
 
-from operator import itemgetter
 from pathlib import Path
 
 import click
@@ -9,7 +8,6 @@ from cli import exits
 from cli.asking import ask, show, tell
 from cli.commands.drive_progress import follow_filling
 from cli.commands.readmit import drive_readmit
-from cli.disks import name_disk, workers_of
 from cli.exits import fail
 from cli.options import JSON, STATE
 from cli.output import drives as render_drives
@@ -74,49 +72,17 @@ def drive_replace(
     """
     options = {"force": "yes"} if force else {}
     options |= {"accept_data_loss": "yes"} if accept_data_loss else {}
-    workers = workers_of(state)
-    old, new = name_disk(old, workers), name_disk(new, workers)
-    found = [
-        ask(
-            worker.state,
-            "/drive/replace",
-            old=worker.part_of(old),
-            new=worker.part_of(new),
-            **options,
-        )
-        for worker in workers
-    ]
-    plans = [
-        (worker, one)
-        for worker, answer in zip(workers, found, strict=True)
-        for one in answer["planned"]
-    ]
-    # Every worker has a plan for a drive that a spare can replace. That of the drive's own worker counts, if it is
-    # here.
-    plans.sort(key=lambda plan: plan[1]["is_local"])
-    planned = list({one["old"]["drive"]: (worker, one) for worker, one in plans}.values())
-    possible = {one["old"]["drive"] for _, one in planned}
-    # The drive's own worker knows the real reason, so its answer comes last.
-    refusals = sorted(
-        (row for answer in found for row in answer["refused"]), key=itemgetter("is_own")
-    )
-    refused = {row["drive"]: row for row in refusals if row["drive"] not in possible}
+    new = _absolute(new)
+    found = ask(state, "/drive/replace", old=_absolute(old), new=new, **options)
+    planned, refused = found["planned"], found["refused"]
     if not as_json:
-        render_drives.replacements(
-            [one for _, one in planned], list(refused.values()), may_lose_data=accept_data_loss
-        )
+        render_drives.replacements(planned, refused, may_lose_data=accept_data_loss)
     if not planned:
         fail("no dead drive can be replaced", exits.FAILED if refused else exits.NOT_FOUND)
     confirm(yes=yes)
     begun = [
-        tell(
-            worker.state,
-            "/drive/replace",
-            old=one["old"]["drive"],
-            new=worker.part_of(new),
-            **options,
-        )
-        for worker, one in planned
+        tell(state, "/drive/replace", old=one["old"]["drive"], new=new, **options)
+        for one in planned
     ]
     for one in begun:
         if not as_json:
@@ -141,17 +107,12 @@ def drive_add(
 
     As soon as free drives make a whole set, they form one. Until then they wait as spares, for `drive replace`.
     """
-    options, workers = {"force": "yes"} if force else {}, workers_of(state)
-    named = [
-        (worker, worker.part_of(name_disk(folder, workers)))
-        for folder in folders
-        for worker in workers
-    ]
-    checked = [ask(worker.state, "/drive/add", folder=part, **options) for worker, part in named]
+    options, named = {"force": "yes"} if force else {}, [_absolute(folder) for folder in folders]
+    checked = [ask(state, "/drive/add", folder=part, **options) for part in named]
     if not as_json:
         render_drives.adding(checked)
     confirm(yes=yes)
-    added = [tell(worker.state, "/drive/add", folder=part, **options) for worker, part in named]
+    added = [tell(state, "/drive/add", folder=part, **options) for part in named]
     show({"added": added, "plan": ask(state, "/layout/plan")}, render_drives.added, as_json=as_json)
 
 
@@ -169,17 +130,16 @@ def drive_retire(
 
     The old drive serves its data until the new one has all of it.
     """
-    workers = workers_of(state)
-    disk = name_disk(name, workers)
+    disk = _absolute(name)
     if stop:
-        kept = [tell(worker.state, "/drive/keep", drive=worker.part_of(disk)) for worker in workers]
+        kept = [tell(state, "/drive/keep", drive=disk)]
         show(kept, render_drives.kept, as_json=as_json)
         return
-    planned = [ask(worker.state, "/drive/retire", drive=worker.part_of(disk)) for worker in workers]
+    planned = [ask(state, "/drive/retire", drive=disk)]
     if not as_json:
         render_drives.retirement(planned)
     confirm(yes=yes)
-    begun = [tell(worker.state, "/drive/retire", drive=worker.part_of(disk)) for worker in workers]
+    begun = [tell(state, "/drive/retire", drive=disk)]
     done = []
     for one in begun:
         is_over = one["drive"] is None
@@ -187,6 +147,11 @@ def drive_retire(
             is_over = follow_filling(state, one["drive"], quiet=as_json)
         done.append(one | {"is_over": is_over})
     show(done, render_drives.retired, as_json=as_json)
+
+
+def _absolute(text: str) -> str:
+    """Makes the path of a directory absolute. The id of a drive stays as it is."""
+    return str(Path(text).absolute()) if "/" in text or (text and Path(text).is_dir()) else text
 
 
 def confirm(*, yes: bool) -> None:

@@ -9,7 +9,6 @@ from cli import exits
 from cli.asking import ask, show, tell
 from cli.commands.drive_progress import follow
 from cli.commands.drives import NO_WAIT, YES, confirm
-from cli.disks import workers_of
 from cli.exits import fail
 from cli.options import JSON, STATE
 from cli.output import topology as render_topology
@@ -51,10 +50,10 @@ def node_accept_clock(*, state: Path | None, as_json: bool) -> None:
 
     The node then expires objects and uploads again, and ends retention periods, by the new time.
     """
-    done = [tell(one.state, "/node/accept-clock") for one in workers_of(state)]
-    if doubt := next((one["doubt"] for one in done if one["doubt"]), ""):
+    done = tell(state, "/node/accept-clock")
+    if doubt := done["doubt"]:
         fail(doubt, exits.CONFIG)
-    show(done[0], render_topology.accepted_clock, as_json=as_json)
+    show(done, render_topology.accepted_clock, as_json=as_json)
 
 
 @click.command("remove")
@@ -63,7 +62,7 @@ def node_accept_clock(*, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> None:
-    """Take a node out of the cluster for good, with all its workers. Refused while its drives are in sets.
+    """Take a node out of the cluster for good. Refused while its drives are in sets.
 
     NODE is a name from `node list`, a peer address, or an id.
     """
@@ -87,25 +86,25 @@ def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> N
 def node_retire(
     *, name: str, yes: bool, no_wait: bool, stop: bool, state: Path | None, as_json: bool
 ) -> None:
-    """Empty a node, with all its workers: the places of its drives move to free drives of others, one after the other.
+    """Empty a node: the places of its drives move to free drives of others, one after the other.
 
     Clients go on. A node that is dead is replaced in the same way. Then `node remove` takes it out. NODE is a name
     from `node list`, a peer address, or an id.
     """
-    workers = [str(row["node"]) for row in ask(state, "/node", node=name)]
+    nodes = [str(row["node"]) for row in ask(state, "/node", node=name)]
     if stop:
-        left = [tell(state, "/node/keep", node=one) for one in workers]
+        left = [tell(state, "/node/keep", node=one) for one in nodes]
         show(left, lambda _: print(f"node {name} keeps what it has"), as_json=as_json)
         return
-    planned = [ask(state, "/node/retire", node=one) for one in workers]
+    planned = [ask(state, "/node/retire", node=one) for one in nodes]
     if not as_json:
         leaving(name, planned)
     confirm(yes=yes)
-    left = [tell(state, "/node/retire", node=one) for one in workers]
+    left = [tell(state, "/node/retire", node=one) for one in nodes]
 
     def look() -> str | None:
         nonlocal left
-        left = [ask(state, "/node/retire", node=one) for one in workers]
+        left = [ask(state, "/node/retire", node=one) for one in nodes]
         return next((node_retirement(one) for one in left if not one["is_empty"]), None)
 
     if not no_wait:

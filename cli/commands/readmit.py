@@ -11,7 +11,6 @@ import msgspec
 from cli import exits
 from cli.asking import show
 from cli.client import AdminError, change_at_node
-from cli.disks import DiskWorker, workers_of
 from cli.exits import fail
 from cli.options import JSON, STATE
 from cli.output.drives import name
@@ -48,13 +47,9 @@ def drive_readmit(
         fail("name the node by --state DIR or STORECTL_STATE", exits.USAGE)
     if not (state / NODE_FILE).exists():
         fail(f"no node has been started with the state directory {state}", exits.CONFIG)
-    workers = workers_of(state)
     try:
-        disks = [_find_disk(text, workers) for text in names]
-        if _is_running(state):
-            rows = [row for worker in workers for row in _ask_worker(worker, disks)]
-        else:
-            rows = [row for worker in workers for row in _verify_stopped(worker, disks)]
+        drives = _select(state, names)
+        rows = _ask_node(state, drives) if _is_running(state) else _verify_stopped(state, drives)
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     except OSError as error:
@@ -64,32 +59,25 @@ def drive_readmit(
         fail(f"{out} of {len(rows)} drives are still out of service", exits.FAILED)
 
 
-def _drives_of(worker: DiskWorker) -> dict[str, Path]:
-    """The ids and paths of a worker's drives, as its state directory has them."""
-    assert worker.state is not None
-    record = StateFolder(worker.state).read_record()
-    return {} if record is None else {drive.hex(): path for drive, path in record.drives.items()}
-
-
-def _find_disk(text: str, workers: Sequence[DiskWorker]) -> str:
-    """The path of the disk that holds a drive. Ends the command unless the name fits exactly one."""
-    wanted, disks = Path(text).absolute(), set()
-    for worker in workers:
-        for drive, path in _drives_of(worker).items():
-            if path == wanted or (len(text) >= _SHORTEST_ID and drive.startswith(text.lower())):
-                disks.add(path.parent if worker.number else path)
-    if len(disks) != 1:
-        fail(
-            f"{len(disks)} drives of this node are called {text}: run the command on the drive's node",
-            exits.NOT_FOUND,
-        )
-    return str(disks.pop())
-
-
-def _select(worker: DiskWorker, disks: Sequence[str]) -> list[str]:
-    """The ids of the worker's drives on these disks; without any, on all."""
-    parts = {worker.part_of(disk) for disk in disks}
-    return [drive for drive, path in _drives_of(worker).items() if not disks or str(path) in parts]
+def _select(state: Path, names: Sequence[str]) -> list[str]:
+    """Returns the ids of the named drives, or of all. Ends the command unless each name fits exactly one."""
+    record = StateFolder(state).read_record()
+    known = {} if record is None else {drive.hex(): path for drive, path in record.drives.items()}
+    selected = []
+    for text in names:
+        found = [
+            drive
+            for drive, path in known.items()
+            if path == Path(text).absolute()
+            or (len(text) >= _SHORTEST_ID and drive.startswith(text.lower()))
+        ]
+        if len({known[drive] for drive in found}) != 1:
+            fail(
+                f"{len(found)} drives of this node are called {text}: run the command on the drive's node",
+                exits.NOT_FOUND,
+            )
+        selected += found
+    return list(dict.fromkeys(selected or known))
 
 
 def _is_running(state: Path) -> bool:
@@ -101,11 +89,9 @@ def _is_running(state: Path) -> bool:
     return False
 
 
-def _ask_worker(worker: DiskWorker, disks: Sequence[str]) -> Any:
-    assert worker.state is not None
-    drives = ",".join(_select(worker, disks))
+def _ask_node(state: Path, drives: Sequence[str]) -> Any:
     try:
-        return change_at_node(worker.state, "/drive/readmit", drives=drives)
+        return change_at_node(state, "/drive/readmit", drives=",".join(drives))
     except AdminError as error:
         fail(str(error), exits.FAILED)
     except (OSError, ValueError):
@@ -116,20 +102,19 @@ def _ask_worker(worker: DiskWorker, disks: Sequence[str]) -> Any:
         )
 
 
-def _verify_stopped(worker: DiskWorker, disks: Sequence[str]) -> Any:
+def _verify_stopped(state: Path, drives: Sequence[str]) -> Any:
     import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
 
     from cluster.drives.slots.readmission import readmit_stopped  # noqa: PLC0415
 
-    assert worker.state is not None
-    if (owner := worker.state.stat().st_uid) != os.geteuid():
+    if (owner := state.stat().st_uid) != os.geteuid():
         raise ConfigError(
-            f"{worker.state} belongs to user {owner}, who could not use the files that this command writes: run it as "
+            f"{state} belongs to user {owner}, who could not use the files that this command writes: run it as "
             "that user"
         )
     os.umask(0o077)
-    drives, problems = _select(worker, disks), list[Any]()
-    results = trio.run(readmit_stopped, StateFolder(worker.state), drives, problems.append)
+    problems: list[Any] = []
+    results = trio.run(readmit_stopped, StateFolder(state), drives, problems.append)
     if problems:
         raise ConfigError(f"{problems[0].path} cannot be written: {problems[0].reason}")
     return msgspec.to_builtins(results)

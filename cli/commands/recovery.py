@@ -106,7 +106,7 @@ def _confirm() -> None:
 def _show_plan(plan: dict[str, Any], undecodable: Iterator[dict[str, Any]]) -> None:
     for row in plan["lost_nodes"]:
         paragraph(f"Node {row['name']} and its drives are given up for good: {row['reason']}")
-    excluded = {worker for row in plan["lost_nodes"] for worker in row["workers"]}
+    excluded = {row["node"] for row in plan["lost_nodes"]}
     for row in plan["lost_drives"]:
         if row["node"] not in excluded:
             paragraph(f"{_name_drive(row)} is given up for good: {row['reason']}")

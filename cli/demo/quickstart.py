@@ -9,13 +9,11 @@ import sys
 import time
 from pathlib import Path
 
-from cli.serve.capacity import usable_cores
 from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
 from cluster.state.secrets import write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 _FOLDER = Path("storectl-data")
-_FEW_CORES = 2  # on so many, a second worker gains nothing: the clients run here, too
 _START_SECONDS = 60.0
 
 
@@ -26,8 +24,6 @@ def main() -> int:
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     root.mkdir(mode=0o700, exist_ok=True)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen]
-    if not state.exists() and usable_cores() <= _FEW_CORES:
-        os.environ.setdefault("STORECTL_NODE_WORKERS", "1")
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     for number in (signal.SIGTERM, signal.SIGHUP):  # the node itself outlives its terminal
         signal.signal(number, lambda *_: node.terminate())

@@ -160,7 +160,7 @@ def kept(rows: list[dict[str, Any]]) -> None:
 
 
 def leaving(node: str, planned: list[dict[str, Any]]) -> None:
-    """What `storectl node retire` is about to do. `planned` has an entry for each worker of the node."""
+    """What `storectl node retire` is about to do. `planned` has an entry for each node that the name stands for."""
     places = sum(one["places"] for one in planned)
     paragraph(
         f"{places} places of node {node} move to free drives of other nodes, one after the other."

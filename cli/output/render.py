@@ -125,8 +125,7 @@ def show_cluster_status(status: dict[str, Any]) -> None:
     names = ("set", "drives up", "reads", "writes", "drive losses tolerated")
     table(names, sets, colours=_COLOURS)
     print()
-    # Nodes without an address are the workers of one node: operators see one, and a line for each disk.
-    has_nodes = len(status["nodes"]) > 1 and any(row["address"] for row in status["nodes"])
+    has_nodes = len(status["nodes"]) > 1
     drives = [
         (
             short_id(row["drive"]),
@@ -139,7 +138,7 @@ def show_cluster_status(status: dict[str, Any]) -> None:
             _count(row["heal_debt"]),
             row["path"],
         )
-        for row in (status["drives"] if has_nodes else _by_disk(status["drives"]))
+        for row in status["drives"]
     ]
     node, used = (["node"], []) if has_nodes else ([], ["used"])  # both do not fit 80 columns
     columns = ("drive", *node, "set", "pos", "state", *used, "free", "to repair", "path")
@@ -152,25 +151,6 @@ def show_cluster_status(status: dict[str, Any]) -> None:
     paragraph(render_upkeep.oldest_check(status["scrub"]))
     for warning in status["warnings"]:
         paragraph(warning, mark="warning: ", colour="yellow")
-
-
-def _by_disk(drives: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Makes one row of the drives that workers have on one disk: the state of the worst, and the debts of all."""
-    disks: dict[str, list[dict[str, Any]]] = {}
-    for row in drives:
-        disks.setdefault(row["disk"], []).append(row)
-    return [rows[0] if len(rows) == 1 else _merge(disk, rows) for disk, rows in disks.items()]
-
-
-def _merge(disk: str, rows: list[dict[str, Any]]) -> dict[str, Any]:
-    worst = next((row for row in rows if row["state"] != "active"), rows[0])
-    sets, debts = sorted({row["set"] for row in rows}), [row["heal_debt"] for row in rows]
-    return worst | {
-        "set": f"{sets[0]}-{sets[-1]}" if len(sets) > 1 else sets[0],
-        "position": rows[0]["position"] if len({row["position"] for row in rows}) == 1 else None,
-        "heal_debt": None if None in debts else sum(debts),
-        "path": disk,
-    }
 
 
 def show_object(found: dict[str, Any]) -> None:

@@ -30,7 +30,7 @@ def nodes(rows: list[dict[str, Any]]) -> None:
 
 
 def names_machines(rows: list[dict[str, Any]]) -> bool:
-    """Whether an operator has named a machine. By default a machine is called by the id of its first worker."""
+    """Whether an operator has named a machine. By default a machine is called by the id of its node."""
     ids = {str(row["node"]) for row in rows}
     return any(row["machine"] and row["machine"].split()[-1] not in ids for row in rows)
 

@@ -4,10 +4,8 @@ import ctypes
 import gc
 import io
 import os
-import platform
 import random
 import resource
-import struct
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -27,9 +25,6 @@ _MOST_IO_THREADS = 64  # with those that were abandoned on disks that hang
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
-_SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}  # glibc has no function for it before 2.41
-_SCHED_ATTR, _SCHED_FLAG_RESET_ON_FORK = struct.Struct("IIQiIQQQ"), 1  # <linux/sched/types.h>
-_SLICE_NS = 20_000_000
 _FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
@@ -55,22 +50,6 @@ def wake_threads_gently() -> None:
     with suppress(OSError):  # a sandbox may forbid it
         if os.sched_getscheduler(0) == os.SCHED_OTHER:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
-
-
-def lengthen_time_slice() -> None:
-    """Lets this thread keep its core until it waits, or for 20 ms. Has an effect from Linux 6.12 on.
-
-    For workers that share cores: one that is interrupted by another finds the processor's caches cold afterwards. Its
-    share of the processors stays the same, and the threads that it starts keep the usual short slices.
-    """
-    wake_threads_gently()
-    number = _SCHED_SETATTR.get(platform.machine())
-    with suppress(OSError):  # a sandbox may forbid it
-        # With the flag below, new threads would lose a raised priority.
-        nice = os.getpriority(os.PRIO_PROCESS, 0)
-        if number is not None and nice >= 0 and os.sched_getscheduler(0) == os.SCHED_BATCH:
-            wanted = (os.SCHED_BATCH, _SCHED_FLAG_RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0)
-            ctypes.CDLL(None).syscall(number, 0, _SCHED_ATTR.pack(_SCHED_ATTR.size, *wanted), 0)
 
 
 def allow_many_files() -> None:
@@ -139,19 +118,6 @@ def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
         frames = [(frame.f_code.co_name, line) for frame, line in task.iter_await_frames()]
         found = [" > ".join(f"{name}:{line}" for name, line in frames[-_CALLS_SHOWN:])]
     return found
-
-
-class MonotonicClock(trio.abc.Clock):
-    """The system's clock for Trio, which would add a random offset: without one, all workers wake together."""
-
-    current_time = staticmethod(time.monotonic)
-
-    def start_clock(self) -> None:
-        """See trio.abc.Clock."""
-
-    def deadline_to_sleep_time(self, deadline: float) -> float:
-        """See trio.abc.Clock."""
-        return deadline - time.monotonic()
 
 
 class BufferedRandom(random.SystemRandom):

@@ -14,7 +14,6 @@ import attrs
 import trio
 
 from cli.serve import admin_socket
-from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.machine import (
@@ -26,12 +25,11 @@ from cli.serve.machine import (
     waiting_tasks,
     wake_threads_gently,
 )
-from cli.serve.only_process import OnlyProcess
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.systemd import ServiceManager
 from cluster.access.resolve import Holder
 from cluster.admin.index_renewal import IndexRenewal
-from cluster.base.listening import bound_port
+from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
@@ -56,28 +54,25 @@ _OPERATORS = 16  # connections to the admin socket at a time
 _DRIVES_SECONDS = 20.0  # to close the drives, once the requests are through
 
 
-async def serve(
-    settings: LiveConfig, options: StartOptions | None = None, process: OnlyProcess | None = None
-) -> None:
+async def serve(settings: LiveConfig, options: StartOptions | None = None) -> None:
     """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
 
-    `process`: this one among the workers of the node; None: it has no others.
     Raises ConfigError, QuorumError, OSError (the address is taken).
     """
     os.umask(0o077)  # small objects lie in the index in the clear
     wake_threads_gently()
     allow_many_files()
     options = options if options is not None else StartOptions()
-    config, process = settings.current, process or OnlyProcess()
+    config = settings.current
     as_json = config.log_format == "json"
-    with open_log(as_json=as_json, requests=config.log_requests, worker=process.number) as log:
+    with open_log(as_json=as_json, requests=config.log_requests) as log:
         with (
             trio.open_signal_receiver(*_STOP_SIGNALS) as signals,
             receiving_sighup() as sighups,
             ExitStack() as stopping,
         ):
             async with trio.open_nursery() as nursery:
-                running = _Running(process.configure(config), log, stopping, process)
+                running = _Running(config, log, stopping)
                 nursery.start_soon(running.stop_at, signals)
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "reloads": functools.partial(running.reload_at, sighups, settings),
@@ -100,17 +95,17 @@ class _FrontEnd:
 class _Running:
     """The running node. While it starts, and perhaps waits for other nodes, a signal stops it at once."""
 
-    def __init__(self, config: Config, log: Log, stopping: ExitStack, process: OnlyProcess) -> None:
-        self._config, self._log, self._stopping, self._process = config, log, stopping, process
+    def __init__(self, config: Config, log: Log, stopping: ExitStack) -> None:
+        self._config, self._log, self._stopping = config, log, stopping
         self._machine = Machine(log)
         self._state = find_state_folder(config, expand_drives(config.drives))
-        self._starting, self._adding = trio.CancelScope(), trio.CancelScope()
+        self._starting = trio.CancelScope()
         self._servers: list[HttpServer] = []
         self._is_stopping = trio.Event()
         self._certificate: Certificate | None = None
         self._front_end: _FrontEnd | None = None
         self._most_connections = config.max_connections  # that the limit of open files allows
-        self._systemd = ServiceManager(os.environ if process.speaks else {})
+        self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # while the node accepts no clients; empty otherwise
 
     async def report_to_systemd(self) -> None:
@@ -126,20 +121,19 @@ class _Running:
         """Reloads the settings and the certificate at each signal."""
         async for _ in sighups:
             outcome = await trio.to_thread.run_sync(settings.reload, abandon_on_cancel=True)
-            config = self._config = self._process.configure(settings.current)
+            config = self._config = settings.current
             self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
             if self._front_end is not None:
                 self._front_end.gateway.configure(_gateway_settings(config))
                 self._front_end.server.configure(self._server_settings())
             if self._certificate is not None:
                 await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
-            if self._process.speaks:
-                self._log(outcome)
+            self._log(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
         """Stops the node at the first signal, after it has answered the requests in flight."""
         async for number in signals:
-            self._say("stopping", signal=signal.Signals(number).name)
+            self._log.line("stopping", signal=signal.Signals(number).name)
             self._stage = "stopping"
             self._systemd.report_stopping()
             root = trio.lowlevel.current_root_task()
@@ -147,7 +141,6 @@ class _Running:
             give_up = functools.partial(_give_up, self._log, root)
             seconds = self._config.stop_seconds + _DRIVES_SECONDS
             self._stopping.enter_context(deadline(seconds, give_up))
-            self._adding.cancel()
             self._is_stopping.set()
             if not self._servers:
                 self._starting.cancel()
@@ -157,15 +150,15 @@ class _Running:
 
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
-        config, machine, log, process = self._config, self._machine, self._log, self._process
+        config, machine, log = self._config, self._machine, self._log
         if config.tls_certificate:
             self._certificate = Certificate(
                 Path(config.tls_certificate), Path(config.tls_key), log, machine.now
             )
         options = attrs.evolve(options, lobby=self._open_lobby)
         with self._starting:
-            async with open_node(config, machine, os.environ, options, process.writes) as node:
-                listeners = await process.listen(config.address)
+            async with open_node(config, machine, os.environ, options) as node:
+                listeners = await _open_port(config.address)
                 admin = self._admin_server(admin_socket.AdminHandler(node, log))
                 self._front_end = self._open_front_end(node)
                 s3_server = self._front_end.server
@@ -184,15 +177,10 @@ class _Running:
                     async with trio.open_nursery() as nursery:
                         nursery.start_soon(self._drain, node)
                         await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
-                        await process.admit_others(node.core, machine, may_add=False)
-                        await process.wait_until_ready(node)
                         await nursery.start(s3_server.serve, listeners)
                         self._announce(node, listeners)
                         calm_collector()
-                        with self._adding:
-                            await process.admit_others(node.core, machine, may_add=True)
                     upkeep.cancel_scope.cancel()
-                await process.wait_for_others()
         for name in (ENDPOINT_FILE, SOCKET):
             (self._state / name).unlink(missing_ok=True)
 
@@ -206,7 +194,6 @@ class _Running:
         gateway = _gateway(self._config, node, self._machine, self._log)
         server = HttpServer(
             gateway, self._server_settings(), emit=self._log, certificate=self._certificate,
-            handover=self._process.open_handover(node.store.find_hosts),
         )  # fmt: skip
         return _FrontEnd(node=node, gateway=gateway, server=server)
 
@@ -224,36 +211,12 @@ class _Running:
         )
 
     def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:
-        """Tells operators and the node's first process that this one serves clients."""
-        process = self._process
-        endpoint = _write_endpoint(self._config, self._state, listeners, process.node_process)
-        process.note_start()
+        """Tells operators that the node serves clients."""
+        endpoint = _write_endpoint(self._config, self._state, listeners, os.getpid())
         self._stage = ""
-        self._say(
-            "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives), workers=process.workers
+        self._log.line(
+            "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives)
         )  # fmt: skip
-        self._advise_on_workers(node)
-
-    def _advise_on_workers(self, node: Node) -> None:
-        cores, own = usable_cores(), self._process.workers or 1
-        fitting = fitting_workers(cores, memory_bytes())
-        most = 1 + max(entry.worker for entry in node.layout.nodes)
-        if own < most:
-            advice = (
-                f"only some sets can move to this node's drives: start it with --workers {most}"
-            )
-            self._say("few_workers", workers=own, other_nodes=most, advice=advice)
-        elif node.plan.is_new and not self._config.workers and fitting > 1:
-            advice = (
-                f"one worker uses one or two of them: start all nodes with --workers {fitting}. "
-                "The number of workers can never be lowered again"
-            )
-            self._say("idle_cores", cores=cores, advice=advice)
-
-    def _say(self, what: str, **facts: object) -> None:
-        """Logs what concerns the whole node, once for all its workers."""
-        if self._process.speaks:
-            self._log.line(what, **facts)
 
     @asynccontextmanager
     async def _open_lobby(self, desk: "JoinDesk") -> AsyncIterator[None]:
@@ -269,6 +232,18 @@ class _Running:
 
     def _admin_server(self, handler: Handler) -> HttpServer:
         return HttpServer(handler, ServerSettings(max_connections=_OPERATORS), emit=self._log)
+
+
+async def _open_port(address: tuple[str, int]) -> Sequence[trio.SocketListener]:
+    """Opens the S3 port. Raises OSError."""
+    host, port = address
+    try:
+        return await open_listeners(host, port)
+    except OSError as error:
+        why = error.strerror or str(error)
+        raise OSError(
+            f"cannot listen at {host or 'all addresses'}, port {port} (node.listen): {why}"
+        ) from error
 
 
 def _give_up(log: Log, root: trio.lowlevel.Task) -> None:

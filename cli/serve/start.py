@@ -1,33 +1,27 @@
 """`storectl node start`: reads the operator's settings, runs the node, and ends with the exit status of its error."""
 
 import os
-import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-import attrs
 import trio
 
 from cli.failures import exit_on_error
 from cli.permissions import check_user, protect_secrets
-from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
 from cli.serve.log import open_log
-from cli.serve.machine import MonotonicClock, hold_standard_streams, share_heaps, system_ms
+from cli.serve.machine import hold_standard_streams, share_heaps, system_ms
 from cli.serve.node import serve
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
 from cluster.node.join.admission import Invitation, StartOptions
-from cluster.node.join.worker_folders import count_workers, is_new_store, undo_failed_first_start
-from cluster.node.preparation import open_state_folder
+from cluster.node.preparation import open_state_folder, refuse_worker_store
 from cluster.node.running import NodeWaits, find_state_folder
 from cluster.state.config import Config, expand_drives, load_config
 from cluster.state.directory import StateFolder
 from cluster.state.secrets import root_key_files
-
-_WORKER_BYTES = 256 << 20  # of memory, under load
 
 
 def start_node(
@@ -50,17 +44,12 @@ def start_node(
         state = find_state_folder(config, drives)
         _wait_for_disks(config, drives)
         check_user(state, drives, allow_root=config.allow_root)
+        refuse_worker_store(state, drives)
         open_state_folder(state).lock()
         _warn_of_exposed_secrets(config, state, token_file)
-        undo_failed_first_start(config, state)
         if options.invitation is not None:
-            config = _rejoin_if_wanted(config, state, options.invitation)
-        workers = _choose_workers(config, options, state)
-        if workers > 1:
-            from cli.serve.workers import run_workers  # noqa: PLC0415 - see cluster.node.join.optional
-
-            sys.exit(run_workers(settings, options, state, workers))
-        trio.run(serve, settings, options, clock=MonotonicClock())
+            _rejoin_if_wanted(config, state, options.invitation)
+        trio.run(serve, settings, options)
 
 
 def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:
@@ -70,17 +59,16 @@ def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | Non
             log(event)
 
 
-def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> Config:
-    """Lets a member with new disks start as a new node, with as many workers as it had. Raises ConfigError."""
+def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> None:
+    """Lets a member with new disks start as a new node. Raises ConfigError."""
     from cluster.node.join.rejoining import prepare_rejoin  # noqa: PLC0415 - see cluster.node.join.optional
 
     now_ms = system_ms()
     rejoins = prepare_rejoin(config, StateFolder(state), invitation.token, now_ms)
     if rejoins is None:
-        return config
+        return
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         log(rejoins)
-    return attrs.evolve(config, workers=config.workers or rejoins.workers)
 
 
 def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
@@ -95,30 +83,6 @@ def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
             is_reported = True
             with open_log(as_json=config.log_format == "json", requests="none") as log:
                 log(NodeWaits("its drives", f"the disks of {', '.join(hung)} do not answer"))
-
-
-def _choose_workers(config: Config, options: StartOptions, state: Path) -> int:
-    """Decides how many workers run the node. Raises ConfigError for a number that it cannot have."""
-    is_new = is_new_store(config, state, bootstrap=bool(options.bootstrap))
-    present, wanted = 1 if is_new else count_workers(config, state), config.workers
-    # The nodes of a cluster need the same number, and a port for each worker: that is for the operator to choose.
-    is_alone = not (config.peer_listen or config.peer_sockets or options.wants_peers)
-    if not wanted and is_alone and is_new:
-        return fitting_workers(usable_cores(), memory_bytes())
-    if not wanted or wanted == present:
-        return present
-    if wanted < present:
-        raise ConfigError(
-            f"node.workers: the store has {present} workers, and each has data: their number can only grow. "
-            "Leave --workers out"
-        )
-    fitting = memory_bytes() // _WORKER_BYTES
-    if wanted > fitting:
-        raise ConfigError(
-            f"node.workers: {wanted} workers need {wanted * _WORKER_BYTES >> 20} MiB of memory, and here is enough for "
-            f"{fitting}"
-        )
-    return wanted
 
 
 def _options(

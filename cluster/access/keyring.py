@@ -160,10 +160,6 @@ class ClusterKeys:
                     await self._runtime.offload(partial(self.folder.write_key, key))
                     self._runtime.emit(SealingKeyRecovered(str(self.folder.key_path)))
                     return key, pair
-            if self._shares is None and self.folder.key_path.is_symlink():
-                raise SealedError(
-                    "this worker shares the key of the node's first worker, which recovers it or logs what to do"
-                ) from error
             raise SealedError(
                 f"{error}. Without the key that was made at the first start no access key can be checked. Is there "
                 "another state folder? Name it by --state. Is there a backup? storectl cluster restore FILE "

@@ -84,8 +84,6 @@ async def _choose(
         where = "`storectl drive add FOLDER`"
         if len(node.layout.nodes) > 1:
             where += " on other nodes, or let another node join"
-            if last := max(entry.worker for entry in node.layout.nodes):
-                where += f", with --workers {last + 1}"
             most = node.layout.code_of(found.lacking[0].set_id).m
             where += f"; at most {most} drives of a set may be on one machine"
         raise ConfigError(f"there is no free drive for {places}: add {more} by {where}")

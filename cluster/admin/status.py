@@ -25,7 +25,6 @@ from cluster.layout.names import name_of, node_names
 from cluster.layout.placement import home_set
 from cluster.layout.quorum import data_shards
 from cluster.metadata.table import RegisterRef
-from cluster.node.join.worker_folders import disk_of
 from cluster.node.recovery_advice import list_recovery_warnings
 from cluster.node.running import Node
 from cluster.node.space_warnings import list_space_warnings
@@ -199,7 +198,6 @@ def _describe_drive(node: Node, status: DriveStatus, place: NodeId | None) -> di
         "node": node.core.me if is_free else place,
         "node_name": name_of(node.layout, node.core.me if place is None else place),
         "path": status.path,
-        "disk": disk_of(status.path),
         "set": None if is_free else status.set_id,
         "position": None if is_free else status.position,
         "state": "free"

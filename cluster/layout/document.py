@@ -7,8 +7,8 @@ decode_layout refuses bytes that encode_layout would not write.
 """
 
 from bisect import bisect_left
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable
 from operator import attrgetter
 from typing import Literal
 
@@ -146,9 +146,6 @@ class NodeEntry(_Document, frozen=True):
     fingerprint: bytes = b""  # SHA-256 of the certificate's public key; empty: no certificate yet
     state: Literal["active", "draining"] = "active"
     machine: str = ""  # nodes of one machine are lost together; empty: a machine of its own
-    worker: int = (
-        0  # its number among the workers of its machine, each of which has a drive on every disk
-    )
     name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
 
 
@@ -244,14 +241,6 @@ class Layout(_Document, frozen=True):
     def machines(self) -> Machines:
         """Which nodes are lost together. Made anew at every call."""
         return machines_of(self.nodes)
-
-    @property
-    def workers(self) -> Mapping[NodeId, int]:
-        """The number of each node among the workers of its machine. A set has drives of one number alone.
-
-        So no two of them are on one disk. A node that is no member has 0. Made anew at every call.
-        """
-        return defaultdict(int, {node.node: node.worker for node in self.nodes})
 
     def erasure_set(self, set_id: int) -> ErasureSet:
         """The set with that id. Raises KeyError for an unknown one."""
@@ -371,7 +360,6 @@ def _check_nodes(layout: Layout) -> None:
         _check(len(node.address) <= _MAX_TEXT, f"the address of node {node.node}")
         _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
         _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
-        _check(0 <= node.worker < MAX_NODES, f"the number of worker {node.node}")
         _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
     if ids:
         for ref in layout.all_drives():

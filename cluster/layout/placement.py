@@ -53,17 +53,6 @@ def choose_set(free: Mapping[int, int], roll: float) -> int:
     return list(free)[min(bisect_right(ends, roll * ends[-1]), len(ends) - 1)]
 
 
-def sibling_sets(layout: Layout, home: int) -> frozenset[int]:
-    """The sets over which the bodies of a home set are spread, including itself.
-
-    Sets of workers with another number lie on the same disks, and so add no space.
-    """
-    workers = layout.workers
-    worker = workers[layout.erasure_set(home).positions[0].node]
-    own = {one.set_id for one in layout.sets if workers[one.positions[0].node] == worker}
-    return equally_safe_sets(layout, home) & own
-
-
 def equally_safe_sets(layout: Layout, home: int) -> frozenset[int]:
     """The sets that survive the loss of a machine if the home set does, including itself."""
     machines = layout.machines

@@ -3,7 +3,7 @@
 Lifecycle rules, the expiry of uploads and the end of retention periods depend on the date. They ask `doubt` first.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.timers import sleep_at_most
 from cluster.layout.document import Layout
-from cluster.layout.names import group_workers, name_of
+from cluster.layout.names import name_of
 from cluster.state.secrets import write_private
 
 _POLL_SECONDS = 2.0
@@ -84,8 +84,8 @@ class ClockWatch:
         return problem and self._explain(self._me, problem)
 
     def problems(self) -> Mapping[NodeId, str]:
-        """The same for each node whose clock is in doubt, as far as this one knows; by the node's first worker."""
-        clocks = self._read_nodes(self._workers())
+        """The same for each node whose clock is in doubt, as far as this one knows."""
+        clocks = {self._me: self.own()} | self._read_peers()
         found = {node: describe_problem(clock, clocks.values()) for node, clock in clocks.items()}
         return {node: self._explain(node, problem) for node, problem in found.items() if problem}
 
@@ -104,7 +104,7 @@ class ClockWatch:
         told = ""
         while True:
             await sleep_at_most(_POLL_SECONDS)
-            own, nodes = self.own(), len(self._workers())
+            own, nodes = self.own(), len(self._layout().nodes)
             if own.jumped_ms and is_confirmed(own, self._others(), nodes):
                 self._detector.accept(own.offset_ms, self._runtime.steady_ms())
             await self._store()
@@ -115,25 +115,13 @@ class ClockWatch:
     def _offset_ms(self) -> int:
         return self._runtime.wall_ms() - self._runtime.steady_ms()
 
-    def _workers(self) -> list[list[NodeId]]:
-        """The workers of each node."""
-        return [[entry.node for entry in group] for group in group_workers(self._layout().nodes)]
-
     def _others(self) -> list[ClockReading]:
-        others = (workers for workers in self._workers() if self._me not in workers)
-        return list(self._read_nodes(others).values())
+        return list(self._read_peers().values())
 
-    def _read_nodes(self, nodes: Iterable[Sequence[NodeId]]) -> dict[NodeId, ClockReading]:
-        """One reading for each node that is heard. Its workers share a clock, but each judges the jumps that it saw."""
-        clocks = {}
-        for workers in nodes:
-            heard = [self.own()] if self._me in workers else []
-            readings = (self._peer_clock(worker) for worker in workers if worker != self._me)
-            heard += [reading for reading in readings if reading is not None]
-            if heard:
-                jumped_ms = max((reading.jumped_ms for reading in heard), key=abs)
-                clocks[workers[0]] = ClockReading(heard[0].offset_ms, jumped_ms)
-        return clocks
+    def _read_peers(self) -> dict[NodeId, ClockReading]:
+        """Returns the last reading of each peer that answers."""
+        peers = (entry.node for entry in self._layout().nodes if entry.node != self._me)
+        return {peer: clock for peer in peers if (clock := self._peer_clock(peer)) is not None}
 
     def _explain(self, node: NodeId, problem: str) -> str:
         return (

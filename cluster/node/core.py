@@ -111,7 +111,7 @@ class Core:
         def make_peer(node: NodeId) -> RemoteNode:
             return RemoteNode(
                 transport, node, me=identity, clock=self.clock, runtime=runtime, numbers=numbers,
-                settings=settings.peers, count_changes=lambda: writes.changes_of(node) if writes else None,
+                settings=settings.peers,
             )  # fmt: skip
 
         self.peers = Peers(me, lambda: self.layout, make_peer)

@@ -44,7 +44,7 @@ class NodeHealth:
         async with self._asking:
             begun = trio.current_time()
             if begun >= self._known_until:
-                self._can_stop = await core.stop_gate.check(core.maintenance.workers) is None
+                self._can_stop = await core.stop_gate.check([core.me]) is None
                 now = trio.current_time()
                 # Strangers must not be able to keep the search of long repair queues running.
                 pause = max(_NO_SECONDS, _PAUSE_FACTOR * (now - begun))

@@ -12,7 +12,6 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.drives.remote.messages import StopIntent
-from cluster.layout.names import group_workers
 from cluster.node.stop_gate import Obstacle, Outlooks, StopGate
 from cluster.objects.context import StoreContext
 from cluster.objects.stop_notices import NOTICE_SECONDS
@@ -42,22 +41,13 @@ class Maintenance:
         notices, me = self._context.stop_notices, self._context.node_id
         return notices.is_in_maintenance(me, trio.current_time())
 
-    @property
-    def workers(self) -> list[NodeId]:
-        """This node of the layout, and the other workers that stop with it."""
-        me = self._context.node_id
-        groups = (
-            [one.node for one in group] for group in group_workers(self._context.layout().nodes)
-        )
-        return next((group for group in groups if me in group), [me])
-
     async def enter(self, *, force: bool = False) -> Obstacle | None:
-        """Makes one attempt to begin maintenance for all workers. Call it again within seconds after an obstacle.
+        """Makes one attempt to begin maintenance. Call it again within seconds after an obstacle.
 
         It takes up to a minute. A node that is in maintenance stays so, whatever is found.
         """
         async with self._attempt:
-            nodes, self._kept_until = self.workers, math.inf
+            nodes, self._kept_until = [self._context.node_id], math.inf
             try:
                 obstacle = None if force else await self._find_obstacle(nodes)
                 if obstacle is None:
@@ -90,18 +80,18 @@ class Maintenance:
     async def leave(self) -> None:
         """Ends maintenance, or the preparation for it."""
         async with self._attempt:
-            await self._announce(self.workers, StopIntent.WITHDRAW)
+            await self._announce([self._context.node_id], StopIntent.WITHDRAW)
 
     async def drain(self, seconds: float) -> None:
-        """Prepares the stop of this worker, for at most `seconds`. It cannot be refused.
+        """Prepares the stop of this node, for at most `seconds`. It cannot be refused.
 
         Waits for the uploads of all nodes that may use its drives, and briefly for repairs that need them.
         """
-        if len(self.workers) == len(self._context.layout().nodes):
+        if len(self._context.layout().nodes) == 1:
             return  # there is no other node that could serve on
         with trio.move_on_after(seconds):
             async with self._attempt:
-                self._kept_until, nodes = math.inf, self._nodes or [self._context.node_id]
+                self._kept_until, nodes = math.inf, [self._context.node_id]
                 intent = StopIntent.MAINTAIN if self.is_on else StopIntent.PREPARE
                 outlooks = await self._announce(nodes, intent)
                 while any(one.uploads for one in outlooks.values()):

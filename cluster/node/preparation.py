@@ -27,7 +27,7 @@ from cluster.drives.slots.start_plan import (
     plan_drives,
     refuse_used_folders,
 )
-from cluster.state.config import WORKER_PREFIX, Config, expand_drives
+from cluster.state.config import Config, expand_drives
 from cluster.state.directory import SOCKETS, NodeRecord, StateFolder
 from cluster.topology.formation import assign_positions
 
@@ -45,10 +45,27 @@ def open_state_folder(path: Path) -> StateFolder:
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
     # A folder that holds other folders may have other users: its rights stay.
-    others = (entry for entry in entries if not entry.name.startswith((WORKER_PREFIX, SOCKETS)))
+    others = (entry for entry in entries if entry.name != SOCKETS)
     if not any(entry.is_dir() for entry in others):
         make_private(path)
     return StateFolder(path)
+
+
+def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
+    """Raises ConfigError for a store in which each worker process had drives of its own (ADR 13). Blocking."""
+    found = call_for_folders(lambda path: os.access(path / "worker1", os.F_OK), [state, *drives])
+    if path := next((path for path, has_workers in found.items() if has_workers), None):
+        raise ConfigError(
+            f"this store was made with several workers by a development version of storectl ({path}/worker1), and "
+            "this version cannot open it. Nothing was changed. Start it with the version that made it, and copy its "
+            "objects into a new store with an S3 client"
+        )
+
+
+def are_drives_unused(paths: Sequence[Path]) -> bool:
+    """Whether all these directories are empty or absent. Blocking."""
+    unused = {FolderContent.EMPTY, FolderContent.ABSENT}
+    return all(found.content in unused for found in inspect_folders(paths))
 
 
 def find_clusters(config: Config, state: StateFolder, bootstrap: int) -> frozenset[ClusterId]:

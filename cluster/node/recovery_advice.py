@@ -3,7 +3,7 @@
 import msgspec
 
 from cluster.layout.document import Layout
-from cluster.layout.names import group_workers, node_names
+from cluster.layout.names import node_names
 from cluster.topology.tolerance import tolerates
 
 LAST_RESORT = (
@@ -47,10 +47,10 @@ def list_remaining_steps(layout: Layout) -> list[str]:
             f"{count} {'position has' if count == 1 else 'positions have'} no drive since a forced recovery: put in "
             "empty disks, and run `storectl drive replace` on their nodes"
         )
-    for workers in group_workers([entry for entry in layout.nodes if entry.node in excluded]):
-        name = names[workers[0].node]
+    for node in (entry.node for entry in layout.nodes if entry.node in excluded):
+        name = names[node]
         todo = f"run `storectl node remove {name}`"
-        if any(entry.node in used for entry in workers):
+        if node in used:
             todo = f"let a new node join, run `storectl node retire {name}`, and then {todo}"
         steps.append(f"node {name} was excluded by a forced recovery: {todo}")
     if layout.is_gc_paused:

@@ -24,8 +24,7 @@ from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.remote.node import PeerSettings
-from cluster.drives.rows.write_counts import WriteCounts, count_writes
+from cluster.drives.rows.write_counts import WriteCounts
 from cluster.drives.slots.slots import DriveSlots, open_slots
 from cluster.drives.slots.start_plan import Plan, mark_formed
 from cluster.erasure.codec import CODEC, codec_for
@@ -133,12 +132,8 @@ class Node:
         if all(entry.node != self.plan.node for entry in self.layout.nodes):
             return True
         peers = self.core.peers.known()
-        if not any(NOT_A_MEMBER in peer.reason for peer in peers):
-            return False
-        workers = self.core.maintenance.workers
-        others = [peer for peer in peers if peer.peer not in workers]
-        refusals = sum(NOT_A_MEMBER in peer.reason for peer in others)
-        return 2 * refusals > len(others) and not any(peer.is_up for peer in others)
+        refusals = sum(NOT_A_MEMBER in peer.reason for peer in peers)
+        return 2 * refusals > len(peers) and not any(peer.is_up for peer in peers)
 
     def looks_after(self, number: int) -> bool:
         """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""
@@ -219,11 +214,9 @@ async def open_node(
     runtime: Runtime,
     environment: Mapping[str, str],
     options: StartOptions | None = None,
-    writes: WriteCounts | None = None,
 ) -> AsyncIterator[Node]:
     """Run the node while the block runs. Raises ConfigError for mistakes of the operator, QuorumError at a first start.
 
-    `writes`: the counts of writes that this process shares with others of its machine; None: it has its own.
     At a later start the node waits for its sealing key, and for enough drives to read the other keys. `ready` tells
     that it waits.
     """
@@ -241,7 +234,7 @@ async def open_node(
     profile = parse_profile(plan.code)
     codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
-        upkeep, counted = UpkeepSwitch(), writes or count_writes([plan.node])
+        upkeep, counted = UpkeepSwitch(), WriteCounts(plan.node)
         settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep, counted))
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
@@ -258,9 +251,7 @@ async def open_node(
         )  # fmt: skip
         await _open_core(core, state)
         nursery.start_soon(core.run)
-        shares = None  # of workers that share a sealing key, the first one looks after it
-        if not state.key_path.is_symlink():
-            shares = KeyShares(slots.find_open_roots, profile.k, runtime.rng)
+        shares = KeyShares(slots.find_open_roots, profile.k, runtime.rng)
         keyring = ClusterKeys(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret,
@@ -324,7 +315,7 @@ class _Start(msgspec.Struct, frozen=True):
             node.core.clock.advance_past(drive.fenced)
         is_first = node.layout.nodes[0].node == node.plan.node
         await _agree_on_layout(node.core, node.plan, is_first=is_first)
-        has_peers = sum(not entry.worker for entry in node.layout.nodes) > 1
+        has_peers = len(node.layout.nodes) > 1
         await node.keyring.open(may_make=is_first, has_peers=has_peers)
         if self.admission is not None and self.admission.uses:
             # Join tokens that were used before the cluster could store that.
@@ -364,10 +355,8 @@ def _drive_settings(
     config: Config, plan: Plan, upkeep: UpkeepSwitch, writes: WriteCounts
 ) -> DriveSettings:
     """The settings of all drives. Blocking: reads the state of the file systems."""
-    workers = max(1, config.workers)  # each has its share of the keys, and an index on each disk
     return DriveSettings(
-        cache_bytes=(config.row_cache_mib << 20) // workers,
-        workers=workers,
+        cache_bytes=config.row_cache_mib << 20,
         read_grace_ms=int(config.read_grace_seconds * 1000),
         min_free_bytes=config.min_free_mib << 20,
         min_free_ratio=config.min_free_ratio,
@@ -376,14 +365,11 @@ def _drive_settings(
         scrub_seconds=config.scrub_days * 86400,
         upkeep=upkeep,
         on_write=writes.add,
-        on_change=writes.add_change,
     )
 
 
 def _core_settings(config: Config, plan: Plan) -> CoreSettings:
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
-    # Peers on this machine may be as busy as it is. Those elsewhere are missed sooner: their connections fall silent.
-    of_worker = PeerSettings(ping_timeout_seconds=10.0, pings_together=not config.peer_listen)
     return CoreSettings(
         is_restart=not plan.is_new,
         objects=ObjectSettings(
@@ -393,7 +379,6 @@ def _core_settings(config: Config, plan: Plan) -> CoreSettings:
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),
-        peers=of_worker if config.peer_sockets else PeerSettings(),
     )
 
 

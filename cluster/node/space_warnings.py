@@ -10,7 +10,6 @@ from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, FULL, DriveStatus
 from cluster.layout.document import ErasureSet, Layout
 from cluster.node.core import Core, ask_status
-from cluster.node.join.worker_folders import disk_of
 
 _EQUAL_ENOUGH = 0.9  # disks that are sold as one size, and their file systems, differ by less
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 1.0, 600.0  # while a drive does not report its size
@@ -23,7 +22,7 @@ class UnequalDrives(msgspec.Struct, frozen=True):
 
 
 def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
-    """The warnings for `cluster status`. Those of several workers about one disk are equal. Pure."""
+    """The warnings for `cluster status`. Pure."""
     by_id = {drive.drive: drive for drive in drives}
     for erasure_set in layout.sets:
         members = [by_id[p.drive] for p in erasure_set.positions if p.drive in by_id]
@@ -37,16 +36,14 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
         for drive in members:
             if drive.state in FULL and drive.heal_debt:
                 yield (
-                    f"{disk_of(drive.path)} has no space for the shards that it lacks. Objects that were written while "
+                    f"{drive.path} has no space for the shards that it lacks. Objects that were written while "
                     "it was full have all their parity on other drives; others may have less until it has space"
                 )
 
 
 def describe_unequal(drives: Sequence[DriveStatus]) -> str:
     """Describes how the drives of one set differ in size; empty: they do not, as far as they report one. Pure."""
-    sizes = sorted(
-        (one.usage.total, disk_of(one.path)) for one in drives if one.usage and one.usage.total
-    )
+    sizes = sorted((one.usage.total, one.path) for one in drives if one.usage and one.usage.total)
     if not sizes or sizes[0][0] >= sizes[-1][0] * _EQUAL_ENOUGH:
         return ""
     (least, small), (most, large) = sizes[0], sizes[-1]

@@ -9,7 +9,7 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Background
 from cluster.drives.drive import FULL, STAGING, Drive, DriveError, DriveState
 from cluster.layout.document import Layout
-from cluster.layout.placement import sibling_sets
+from cluster.layout.placement import equally_safe_sets
 
 MEASURED_SECONDS = 5.0  # between two measurements of a set, which only requests for its value start
 REFUSAL_SECONDS = (
@@ -60,11 +60,11 @@ class FreeSpaceMeter:
         return refusing
 
     def siblings(self, layout: Layout, home: int) -> frozenset[int]:
-        """See sibling_sets. Computed once for each layout."""
+        """See equally_safe_sets. Computed once for each layout."""
         if layout is not self._layout:
             self._layout, self._siblings = layout, {}
         if home not in self._siblings:
-            self._siblings[home] = sibling_sets(layout, home)
+            self._siblings[home] = equally_safe_sets(layout, home)
         return self._siblings[home]
 
     def least(self, set_id: int, drives: Sequence[Drive], nursery: Background) -> int | None:

@@ -26,7 +26,7 @@ class _Notice:
 
 
 class StopNotices:
-    """The notices in force at one node, by sender. A sender names itself, and perhaps the other workers of its node."""
+    """The notices in force at one node, by sender."""
 
     def __init__(self) -> None:
         self._notices: dict[NodeId, _Notice] = {}

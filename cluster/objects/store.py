@@ -43,7 +43,6 @@ from cluster.objects.quotas.recount import recount
 from cluster.objects.read.get import find_object
 from cluster.objects.recent_reads import RecentReads
 from cluster.objects.settings import ObjectSettings
-from cluster.objects.shown_reads import ShownReads
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.write.attributes import change_attributes
 from cluster.objects.write.delete import delete_key
@@ -69,13 +68,12 @@ class ObjectStore:
         settings = settings if settings is not None else ObjectSettings()
         use_sets = use_sets or partial(find_used_sets, layout)
 
-        def system_writes() -> bytes | None:
+        def system_writes() -> int | None:
             return None if writes is None else writes.read_system(layout())
 
         def stamp_of(ref: RegisterRef) -> Stamp | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
-        shown = ShownReads(writes) if writes is not None and writes.boards else None
         self._buckets = Buckets(table, runtime, layout, use_sets, system_writes)
         self.requests = 0  # of clients, so far: each finds its bucket first
         self.context = StoreContext(
@@ -85,7 +83,7 @@ class ObjectStore:
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             free_space=FreeSpaceMeter(), use_sets=use_sets,
-            recent=RecentReads(settings.recent_bytes, stamp_of, shown),
+            recent=RecentReads(settings.recent_bytes, stamp_of),
             quotas=Quotas(table, nursery), stop_notices=StopNotices(),
         )  # fmt: skip
 
@@ -115,20 +113,6 @@ class ObjectStore:
         return await self._buckets.retry_after_fence(
             bucket, lambda current: operation(self.context, current, *args, **kwargs)
         )
-
-    def find_hosts(self, bucket: str, key: bytes, *, is_read: bool) -> frozenset[NodeId]:
-        """Finds the nodes that serve requests for a key best, because they have drives of the key's home set.
-
-        Empty: this node has some, too, or the hot key's record in memory, or it does not know the bucket.
-        """
-        known = self._buckets.find_known(bucket)
-        if known is None:
-            return frozenset()
-        ref = self.context.key_ref(known, key)
-        hosts = {p.node for p in self.context.layout().erasure_set(ref.set_id).positions}
-        if self.context.node_id in hosts or (is_read and self.context.recent.serves(ref)):
-            return frozenset()
-        return frozenset(hosts)
 
     # -- buckets
 

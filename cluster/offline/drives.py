@@ -1,9 +1,9 @@
-"""Finds and opens the drives in the directories that an operator names, of any nodes and workers. Blocking."""
+"""Finds and opens the drives in the directories that an operator names, of any nodes. Blocking."""
 
 import fcntl
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import attrs
@@ -15,7 +15,6 @@ from cluster.drives.local.format import FolderContent
 from cluster.drives.slots.start_plan import inspect_folders
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
-from cluster.state.config import WORKER_PREFIX
 from cluster.topology.agreement import read_copy
 
 
@@ -46,12 +45,12 @@ class OfflineDrives:
 
 @contextmanager
 def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
-    """Opens the drives in these directories, and those of further workers below them, without writing to any.
+    """Opens the drives in these directories without writing to any.
 
     No node can open them while the block runs. Raises ConfigError if there is no drive, if a node has one open, or if
     they belong to several clusters.
     """
-    founds = inspect_folders(list(dict.fromkeys(part for path in paths for part in _parts(path))))
+    founds = inspect_folders(list(dict.fromkeys(paths)))
     clusters = {found.format.cluster: found.path for found in founds if found.format is not None}
     problems = [
         f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
@@ -81,13 +80,6 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
                 OfflineDrive(path=found.path, drive=drive, index=index, is_marked=drive in marked)
             )
         yield OfflineDrives(cluster=next(iter(clusters)), drives=drives, problems=problems)
-
-
-def _parts(path: Path) -> list[Path]:
-    """Returns the directory, and those of further workers in it."""
-    with suppress(OSError):  # the inspection of the directory reports it
-        return [path, *sorted(path.glob(f"{WORKER_PREFIX}[0-9]*"))]
-    return [path]
 
 
 def _lock(root: Path, stack: ExitStack) -> None:

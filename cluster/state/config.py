@@ -16,8 +16,6 @@ import msgspec
 from cluster.base.errors import ConfigError
 
 ENVIRONMENT_PREFIX = "STORECTL_"
-# Of the subfolders in drives and in the state folder that belong to a node's further worker processes.
-WORKER_PREFIX = "worker"
 BUFFERS_MIB = 64  # of a worker, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
 # The beginnings of the names of the settings that a running node takes over at SIGHUP.

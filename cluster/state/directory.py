@@ -17,7 +17,6 @@ import msgspec
 
 from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.state.config import WORKER_PREFIX
 from cluster.state.secrets import KeyPair, read_private, write_private
 
 NODE_FILE = "node.json"
@@ -26,7 +25,7 @@ CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
 SOCKET = "admin.sock"
-SOCKETS = "sockets"  # the folder of the workers' unix sockets
+SOCKETS = "sockets"  # the directory of the node's unix sockets
 ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
 # Of a node with peers; see cluster.node.join.
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
@@ -34,7 +33,6 @@ CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
 ADMISSION_FILE = "admission"
 LAST_TOKEN_FILE = "last-token"  # noqa: S105 - holds the SHA-256 of the last join token
-FORMING_FILE = "forming"  # the first start of workers without peers is not finished
 SECRET_FILES = (KEY_FILE, CREDENTIALS_FILE, AUTHORITY_FILE, CERTIFICATE_KEY_FILE)
 _LOCK_TRIES, _LOCK_PAUSE_SECONDS = 40, 0.05
 _CERTIFICATE_END = b"-----END CERTIFICATE-----\n"
@@ -61,7 +59,7 @@ class StateFolder(msgspec.Struct, frozen=True):
     def lock(self) -> None:
         """Keep other nodes out until this process and those that it forks have ended. Raises ConfigError.
 
-        It waits a moment for the lock: the workers of a node that was killed end a little later than the node.
+        It waits a moment for the lock: the gateways of a node that was killed end a little later than the node.
         """
         fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         for _ in range(_LOCK_TRIES):
@@ -159,13 +157,12 @@ class StateFolder(msgspec.Struct, frozen=True):
         authority = self.read_authority()
         return None if authority is None else derive_members_secret(authority[1])
 
-    def archive_former_store(self, subfolder: str = "former") -> None:
+    def archive_former_store(self) -> None:
         """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""
         files = [self.path / name for name in _FILES_OF_A_STORE]
         present = [path for path in files if path.exists()]
-        present += self.path.glob(f"{WORKER_PREFIX}[0-9]*")
         if present:
-            aside = _unused(self.path / subfolder)
+            aside = _unused(self.path / "former")
             aside.mkdir(mode=0o700)
             for path in present:
                 path.rename(aside / path.name)

@@ -65,19 +65,6 @@ def _by_machine(refs: Sequence[DriveRef], machines: Machines) -> dict[str, list[
     return found
 
 
-def divide_by_worker(
-    drives_of: Mapping[NodeId, Sequence[DriveId]], workers: Mapping[NodeId, int]
-) -> list[Mapping[NodeId, Sequence[DriveId]]]:
-    """Divides drives by the numbers of the workers that have them, lowest first.
-
-    Two workers of a machine have drives on the same disks, so no set may have drives of both.
-    """
-    groups: dict[int, dict[NodeId, Sequence[DriveId]]] = {}
-    for node, drives in drives_of.items():
-        groups.setdefault(workers[node], {})[node] = drives
-    return [groups[number] for number in sorted(groups)]
-
-
 def form_pool(
     drives_of: Mapping[NodeId, Sequence[DriveId]],
     profile: Profile,

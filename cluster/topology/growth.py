@@ -15,7 +15,7 @@ from cluster.topology.changes.members import add_pool
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import NotInLayoutError
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.formation import divide_by_worker, interleave
+from cluster.topology.formation import interleave
 from cluster.topology.tolerance import Threshold, machines_to_lose
 
 _SYSTEM_SIZES = (3, 5)  # to which the system set grows; more drives would slow down all its changes
@@ -41,18 +41,6 @@ def plan_growth(layout: Layout, free: FreeDrives, profile: Profile | None = None
     `profile`: their code; None: that of the first pool.
     """
     profile = profile or Profile(layout.k, layout.m)
-    groups = divide_by_worker(free, layout.workers) or [{}]
-    plans = [_plan_sets(layout, profile, group) for group in groups]
-    nearest = min(plans, key=lambda plan: plan.shortage)
-    return Growth(
-        sets=sum(plan.sets for plan in plans), profile=profile,
-        drives_of={node: drives for plan in plans for node, drives in plan.drives_of.items()},
-        spare=sum(plan.spare for plan in plans), shortage=nearest.shortage, lacking=nearest.lacking,
-    )  # fmt: skip
-
-
-def _plan_sets(layout: Layout, profile: Profile, free: FreeDrives) -> Growth:
-    """Forms sets of drives that may all be in one set."""
     machines, most = layout.machines, _most_on_a_machine(layout, profile)
     order = interleave(free, machines)
     on_machine = Counter(machines[ref.node] for ref in order)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
-from cluster.topology.changes.positions import PositionRef, find_place, is_crowded, position_at
+from cluster.topology.changes.positions import PositionRef, find_place, is_crowded
 
 
 class Successors(msgspec.Struct, frozen=True):
@@ -23,21 +23,15 @@ def choose_successors(
 ) -> Successors:
     """Chooses a free drive for each position of the leaving drives.
 
-    The best one is on the same node, then on the same machine, then where the set has the fewest drives. Drives of
-    workers with another number may lie on a disk that has a drive of the set already.
+    The best one is on the same node, then on the same machine, then where the set has the fewest drives.
     """
-    workers = layout.workers
     chosen: dict[PositionRef, DriveRef] = {}
     lacking = []
     left = [DriveRef(drive, node) for node, drives in free.items() for drive in drives]
     found = [place for drive in leaving if (place := find_place(layout, drive)) is not None]
     places = sorted(found, key=lambda place: (place.set_id, place.position))
     for place in places:
-        worker = workers[position_at(layout, place).node]
-        fitting = [
-            ref for ref in left
-            if workers[ref.node] == worker and not is_crowded(layout, place, ref.node)
-        ]  # fmt: skip
+        fitting = [ref for ref in left if not is_crowded(layout, place, ref.node)]
         if not fitting:
             lacking.append(place)
             continue

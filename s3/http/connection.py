@@ -19,7 +19,6 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
 from s3.http.guard import MAX_HEAD_BYTES, HeadError, check_head
-from s3.http.handover import Handover
 from s3.http.lingering import linger
 from s3.http.progress import ClientProgress
 from s3.messages import BodyError, Handler, Headers, RequestHead, Response
@@ -53,19 +52,13 @@ class Connection:
         handler: Handler,
         remote: str,
         emit: Callable[[object], None],
-        *,
-        received: bytes = b"",
-        handover: Handover | None = None,
     ) -> None:
-        """`received`: what another worker has received from the client, when it handed the connection on."""
         self._sock, self._handler, self._remote, self._emit = sock, handler, remote, emit
-        self._handover = handover
         self.tls = ""  # see RequestHead
-        self._is_for_us = bool(received)  # the next request: it is served in any case
-        self._pending = bytearray(received)  # not consumed yet
+        self._pending = bytearray()  # not consumed yet
         self.scope = trio.CancelScope()
         self.requests = 0
-        self.busy = self._is_for_us  # a request is being read or answered
+        self.busy = False  # a request is being read or answered
         self.closing = False  # the connection ends after the current request
         self.progress = ClientProgress(sock)
         self.since = trio.current_time()  # when the current phase began
@@ -78,7 +71,7 @@ class Connection:
         """
         with self.scope, suppress(BodyError):  # a fault of the client
             try:
-                while (self._is_for_us or not self.closing) and self.requests < max_requests:
+                while not self.closing and self.requests < max_requests:
                     if not await self._serve_one():
                         return
             except HeadError as error:
@@ -88,8 +81,6 @@ class Connection:
         """Answers one request; False: the connection cannot be used again."""
         raw = await self._receive_head()
         if raw is None:
-            return False
-        if self._hand_on(raw):
             return False
         self.requests += 1
         head, parser = parse_head(raw, self._remote, self.tls)
@@ -117,21 +108,14 @@ class Connection:
             await self._linger()
         return keep
 
-    def _hand_on(self, head: bytes) -> bool:
-        """Hands the client on to another worker, if that has the key; no request is handed on twice."""
-        is_for_us, self._is_for_us = self._is_for_us, False
-        if self._handover is None or is_for_us or self.closing:
-            return False
-        return self._handover.hand_on(self._sock, head, self._pending)
-
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         self.busy, self.reading_head = busy, False
         self.since = trio.current_time()
         self.progress.restart(math.inf if handling else self.since)
 
     async def _receive_head(self) -> bytes | None:
-        # A client may send many requests at once: others have their turn. One that was handed on has just waited.
-        if self._pending and not self._is_for_us:
+        # A client may send many requests at once: others have their turn.
+        if self._pending:
             await trio.lowlevel.checkpoint()
         searched = 0
         while True:

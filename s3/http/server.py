@@ -15,7 +15,6 @@ import trio
 
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.connection import Connection
-from s3.http.handover import Handover
 from s3.http.tls import Certificate, carry, plain_pair
 from s3.messages import Handler
 
@@ -54,11 +53,9 @@ class HttpServer:
         *,
         emit: Callable[[object], None],
         certificate: Certificate | None = None,
-        handover: Handover | None = None,
     ) -> None:
-        """`certificate`: serves HTTPS with it. `handover`: the way to the other workers of this node."""
+        """`certificate`: serves HTTPS with it."""
         self._handler, self._emit, self._certificate = handler, emit, certificate
-        self._handover = handover
         self._settings = settings if settings is not None else ServerSettings()
         self._connections: set[Connection] = set()
         self._addresses: Counter[str] = Counter()
@@ -84,16 +81,10 @@ class HttpServer:
                             for listener in listeners:
                                 accept = partial(self._accept, listener, connections)
                                 accepting.start_soon(self._keep, accept)
-                            if self._handover is not None:
-                                take = partial(self._take_over, self._handover, connections)
-                                accepting.start_soon(self._keep, take)
                             task_status.started()
                 finally:
                     for listener in listeners:
                         listener.socket.close()
-                if self._handover is not None:
-                    for client, received in self._handover.take_last():
-                        self._admit(trio.socket.from_stdlib_socket(client), received, connections)
                 connections.cancel_scope.deadline = (
                     trio.current_time() + self._settings.stop_seconds
                 )
@@ -136,25 +127,10 @@ class HttpServer:
                     sock = trio.SocketStream(
                         trio.socket.from_stdlib_socket(client)
                     ).socket  # sets TCP_NODELAY
-                    if self._handover is not None and self._handover.deal_out(sock):
-                        sock.close()
-                    elif not self._admit(sock, b"", connections):
+                    if not self._admit(sock, connections):
                         break
 
-    async def _take_over(self, handover: Handover, connections: trio.Nursery) -> None:
-        """Takes the clients that other workers hand on."""
-        while True:
-            await handover.wait()
-            for _ in range(_ACCEPTED_AT_ONCE):
-                taken = handover.take()
-                if taken is None:
-                    break
-                client, received = taken
-                self._admit(trio.socket.from_stdlib_socket(client), received, connections)
-
-    def _admit(
-        self, sock: trio.socket.SocketType, received: bytes, connections: trio.Nursery
-    ) -> bool:
+    def _admit(self, sock: trio.socket.SocketType, connections: trio.Nursery) -> bool:
         """Serves a client or refuses it. False: all places are taken until other tasks have run."""
         self._no_clients.unpark_all()
         remote = _peer(sock)
@@ -167,9 +143,8 @@ class HttpServer:
             self._refused += 1
             sock.close()
             return not is_full
-        run, handover = self._run, self._handover
+        run = self._run
         if self._certificate is not None:
-            handover = None  # what TLS has agreed on with the client cannot be handed on
             try:
                 ours, theirs = plain_pair()
             except OSError:  # out of file descriptors
@@ -177,9 +152,7 @@ class HttpServer:
                 return False
             run = partial(self._run_behind_tls, trio.SocketStream(sock), theirs)
             sock = ours
-        connection = Connection(
-            sock, self._handler, remote, self._emit, received=received, handover=handover
-        )
+        connection = Connection(sock, self._handler, remote, self._emit)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
         self._addresses[remote] += 1

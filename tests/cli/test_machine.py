@@ -1,7 +1,6 @@
 """What this machine tells of a process."""
 
 import os
-import platform
 import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -9,7 +8,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
-from cli.serve.machine import BufferedRandom, lengthen_time_slice, waiting_tasks
+from cli.serve.machine import BufferedRandom, waiting_tasks, wake_threads_gently
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
@@ -43,23 +42,10 @@ def has_long_slice():
     return shown.exists() and bool(re.search(r"se\.slice *: *20000000", shown.read_text()))
 
 
-def test_a_long_time_slice_is_for_one_thread_and_keeps_its_priority():
-    def work():
-        nice = os.nice(1)
-        lengthen_time_slice()
-        assert (os.nice(0), in_new_thread(lambda: os.nice(0))) == (nice, nice)
-        assert in_new_thread(lambda: os.sched_getscheduler(0)) == os.SCHED_BATCH
-        assert not in_new_thread(has_long_slice)
-        return has_long_slice()
-
-    kernel = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
-    assert in_new_thread(work) or kernel < (6, 15)  # earlier ones may not show it
-
-
 def test_a_policy_that_the_operator_has_chosen_stays():
     def work():
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        lengthen_time_slice()
+        wake_threads_gently()
         return os.sched_getscheduler(0)
 
     assert in_new_thread(work) == os.SCHED_IDLE

@@ -95,7 +95,7 @@ def test_a_secret_of_a_foreign_group_is_exposed(tmp_path):
 
 def test_only_the_nodes_own_secrets_are_made_private(tmp_path):
     state, token, mounted = tmp_path / "state", tmp_path / "token", tmp_path / "mounted"
-    own = [state / "authority.pem", state / "worker1" / "node-key.pem"]
+    own = [state / "authority.pem", state / "node-key.pem"]
     own[1].parent.mkdir(parents=True)
     for path in (*own, token, mounted):
         path.touch()

@@ -17,30 +17,26 @@ from tests.e2e.client import Client
 from tests.e2e.node import NodeProcess
 
 READY_SECONDS = 120.0
-_PORTS_OF_A_NODE = 16
 
 
 def _share_of_ports() -> Iterator[int]:
-    """First ports of nodes, of which other processes of this test run get none: a port is not bound at once."""
+    """Ports of nodes, of which other processes of this test run get none: a port is not bound at once."""
     process = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
     processes = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-    own = range(12_000, 32_000, _PORTS_OF_A_NODE)[process::processes]
+    own = range(12_000, 32_000)[process::processes]
     return itertools.cycle(random.sample(own, len(own)))
 
 
 _ports = _share_of_ports()
 
 
-def free_port(count: int = 1) -> int:
-    """A port that is free for UDP and TCP now, and so are the next `count` - 1.
+def free_port() -> int:
+    """A port that is free for UDP and TCP now.
 
     It lies below those that the system gives to clients: a node that is stopped finds its port free when it starts
     again.
     """
-    while True:
-        first = next(_ports)
-        if all(_is_free(first + number) for number in range(count)):
-            return first
+    return next(port for port in _ports if _is_free(port))
 
 
 def _is_free(port: int) -> bool:
@@ -123,7 +119,7 @@ class ClusterOfProcesses:
 
     def join(self, root: Path, drives: int, token: str, *seeds: int) -> NodeProcess:
         """Start one more node, which asks the nodes of these numbers."""
-        first, port = self.nodes[0], free_port(self.workers)
+        first, port = self.nodes[0], free_port()
         file = root.parent / f"{root.name}.token"
         file.write_text(token)
         file.chmod(0o600)
@@ -157,7 +153,7 @@ def running_cluster(
 ) -> Iterator[ClusterOfProcesses]:
     """A cluster that serves; what still runs is killed at the end."""
     port, keys = (
-        free_port(workers),
+        free_port(),
         ("AK" + secrets.token_hex(9).upper(), secrets.token_urlsafe(30)),
     )
     first = place_of(0).node(

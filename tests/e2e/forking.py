@@ -115,7 +115,6 @@ def become(
 if __name__ == "__main__":
     import cli.main
     import cli.serve.start
-    import cli.serve.workers
 
     dict(cli.main.main.commands)  # loads them
 

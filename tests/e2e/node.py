@@ -74,9 +74,8 @@ class NodeProcess:
             "STORECTL_ROOT_ACCESS_KEY": self.access_key,
             "STORECTL_ROOT_SECRET_KEY": self.secret_key,
         }
-        # Tests are the same on all machines: a new store has one worker, unless they ask for another number.
-        has_workers = any(self.root.glob("*/worker1"))
-        workers = {} if has_workers else {"STORECTL_NODE_WORKERS": "1"}
+        # Tests are the same on all machines: a node has one worker, unless they ask for another number.
+        workers = {"STORECTL_NODE_WORKERS": "1"}
         environment = os.environ | workers | (given if self.gives_keys else {}) | self.settings
         pattern = f"{self.root}/drive{{1...{self.drives}}}"
         command = ("node", "start", "--drives", pattern, "--listen", f"{self.host}:0", "--state", str(self.state),

@@ -117,7 +117,7 @@ class Runbook:
             if match[1].startswith("10.0.0.") and int(match[2]) <= len(self.cluster.peer_ports):
                 return f"127.0.0.1:{self.cluster.peer_ports[int(match[2]) - 1]}"
             if match[1] not in self._ports:
-                self._ports[match[1]] = free_port(self.cluster.workers)
+                self._ports[match[1]] = free_port()
             return f"127.0.0.1:{self._ports[match[1]]}"
 
         words = {

@@ -46,9 +46,8 @@ def status_of(node: NodeProcess):
     return json.loads(node.storectl("cluster", "status", "--json").stdout)
 
 
-@pytest.mark.parametrize("workers", ["1", "2"])
-def test_unmounted_drives_do_not_become_a_new_store(tmp_path, workers):
-    with running_node(tmp_path, arguments=("--workers", workers)) as node:
+def test_unmounted_drives_do_not_become_a_new_store(tmp_path):
+    with running_node(tmp_path) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"value")
         node.stop()

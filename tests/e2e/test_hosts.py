@@ -105,7 +105,7 @@ def wait_for(condition):
         time.sleep(0.02)
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("workers", [1])
 def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, workers):
     file = tmp_path / "storectl.toml"
 
@@ -151,7 +151,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
         assert node.stop() == 0
 
 
-@pytest.mark.parametrize("workers", [1, 2])
+@pytest.mark.parametrize("workers", [1])
 def test_systemd_hears_of_the_start_when_the_node_is_ready(tmp_path, workers):
     name = f"storectl-test-{secrets.token_hex(8)}"
     settings = NO_RESERVE | {"NOTIFY_SOCKET": f"@{name}"}

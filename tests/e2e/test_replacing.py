@@ -57,9 +57,8 @@ def replace(node, *named):
     assert "the new drive has all its data" in answer.stdout
 
 
-@pytest.mark.parametrize("workers", [1, 2])
-def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path, workers):
-    with running_node(tmp_path, arguments=("--workers", str(workers))) as node:
+def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path):
+    with running_node(tmp_path) as node:
         write(node)
         status, why = refused(node, "drive", "replace", str(node.drive(1)), "--yes")
         assert (status, "drive retire" in why) == (exits.CONFIG, True)
@@ -72,7 +71,7 @@ def test_two_drives_of_one_node_are_replaced_and_two_others_may_be_lost(tmp_path
         check(node)
         rows = said(node, "drive", "list")
         assert [(row["set"], row["state"], row["is_complete"]) for row in rows] == [
-            (set_id, "active", True) for set_id in range(workers) for _ in range(6)
+            (0, "active", True) for _ in range(6)
         ]
         assert node.stop() == 0
         assert " bug " not in node.log.read_text()
@@ -115,11 +114,8 @@ def test_a_replacement_and_a_move_outlive_kills_at_any_moment(tmp_path):
 
 
 @pytest.mark.mounts
-@pytest.mark.parametrize("workers", [1, 2])
-def test_a_full_store_heals(tmp_path, workers):
-    node = NodeProcess(
-        tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", (f"--workers={workers}",), {}
-    )
+def test_a_full_store_heals(tmp_path):
+    node = NodeProcess(tmp_path, 6, "AKFULL", "a-secret-for-the-full-drives", (), {})
     with contextlib.ExitStack() as stack:
 
         def mount(number):
@@ -163,18 +159,6 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         with client_of(node) as client:
             assert client.ask("DELETE", "/bucket/lost")[0] == 204
         wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
-
-
-def test_a_disk_is_replaced_for_all_workers_of_a_node(tmp_path):
-    with running_node(tmp_path, drives=3, arguments=("--workers", "2")) as node:
-        write(node)
-        pull(node, 1, put_in=True)
-        replace(node)
-        rows = said(node, "drive", "list")
-        assert len(rows) == 6
-        assert all(row["is_complete"] for row in rows)
-        pull(node, 2, put_in=False)
-        check(node)
 
 
 def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):

@@ -7,7 +7,6 @@ import pytest
 from cli import exits
 from cli.chaos.faults import pretend
 from cli.client import read_from_node
-from cli.disks import workers_of
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for
 from tests.e2e.test_replacing import client_of
@@ -33,11 +32,10 @@ def states(node):
 
 
 def break_disks(node, fault, *numbers):
-    """Pretend a fault on the drives of all workers on these disks."""
+    """Pretend a fault on the drives with these numbers."""
     for row in read_from_node(node.state, "/drives"):
-        for worker in workers_of(node.state):
-            if row["path"] in {worker.part_of(str(node.drive(number))) for number in numbers}:
-                pretend(worker.state, row["drive"], fault)
+        if row["path"] in {str(node.drive(number)) for number in numbers}:
+            pretend(node.state, row["drive"], fault)
 
 
 def fail_disks(node, *numbers):

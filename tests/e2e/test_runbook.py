@@ -149,9 +149,8 @@ def test_a_stopped_node_readmits_all_its_drives(tmp_path):
 
 
 @entry(NEW_DISKS)
-@pytest.mark.parametrize("workers", [1, pytest.param(2, marks=pytest.mark.long)])
-def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path, workers):
-    with running_cluster(tmp_path, workers=workers) as cluster:
+def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
+    with running_cluster(tmp_path) as cluster:
         fill(cluster)
         third = cluster.nodes[2]
         former = json.loads((third.state / "node.json").read_text())["node"]
@@ -172,11 +171,11 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path, workers):
             runbook.run_command(command)
         cluster.wait_ready(2)
         deadline = time.monotonic() + READY_SECONDS
-        while [row["state"] for row in ask(third, "drive", "list")].count("free") < 2 * workers:
+        while [row["state"] for row in ask(third, "drive", "list")].count("free") < 2:
             assert time.monotonic() < deadline
             time.sleep(0.1)
         spares = re.findall(r"The free drive (\w+)", runbook.run_command(replace))
-        assert len(spares) == len(set(spares)) == 2 * workers
+        assert len(spares) == len(set(spares)) == 2
         runbook.run_command(remove)
         assert f"storectl node remove {former}" in third.log.read_text()
         cluster.nodes[1].kill()  # from now on every read needs the new disks

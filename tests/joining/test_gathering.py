@@ -28,7 +28,7 @@ def applicant(number, count=2, *, uses=9):
 
 
 def gathering(wanted=3, code=None, own=2):
-    return Gathering(CLUSTER, [Founder(entry(1), drives(1, own))], wanted, code)
+    return Gathering(CLUSTER, Founder(entry(1), drives(1, own)), wanted, code)
 
 
 def test_three_nodes_of_two_drives_survive_the_loss_of_one():
@@ -89,24 +89,7 @@ def test_nodes_of_one_machine_count_as_one_and_may_be_all_there_are():
     with pytest.raises(ConfigError, match="4 of its 6 drives on machine a"):
         gathered("a", "a").layout()
     alone = Founder(replace(entry(1), machine="a"), drives(1, 2))
-    founders = Gathering(CLUSTER, [alone], 2, "3+1")
+    founders = Gathering(CLUSTER, alone, 2, "3+1")
     there = applicant(2)
     founders.add(replace(there, entry=replace(there.entry, machine="a")))
     assert tolerates(founders.layout()).write_nodes == 0
-
-
-def worker(node, number):
-    there = replace(entry(10 * number + node), machine=f"m{node}", worker=number)
-    return Founder(there, drives(10 * number + node, 2))
-
-
-def test_each_set_has_drives_of_workers_with_one_number():
-    gathered = Gathering(CLUSTER, [worker(1, number) for number in range(3)], 3, "4+2")
-    for node in (2, 3):
-        first, *others = (worker(node, number) for number in range(2 if node == 3 else 3))
-        there = replace(applicant(node), entry=first.entry, drives=first.drives)
-        gathered.add(replace(there, workers=tuple(others)))
-    layout = gathered.layout()  # two of the third workers have no partner yet
-    numbers = [{layout.workers[p.node] for p in one.positions} for one in layout.sets]
-    assert numbers == [{0}, {1}]
-    assert len(layout.nodes) == 8

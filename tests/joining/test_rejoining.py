@@ -39,15 +39,13 @@ def state(tmp_path, config):
     return state
 
 
-def test_only_a_new_token_lets_it_rejoin_with_as_many_workers(config, state):
-    (state.path / "worker1").mkdir()
-    (state.path / "worker1/node-key.pem").touch()
+def test_only_a_new_token_lets_it_rejoin(config, state):
     assert prepare_rejoin(config, state, "", NOW_MS) is None
     assert prepare_rejoin(config, state, token(0), NOW_MS) is None
     assert prepare_rejoin(attrs.evolve(config, peer_listen=""), state, token(1), NOW_MS) is None
     assert state.read_record() is not None
     rejoins = prepare_rejoin(config, state, token(1), NOW_MS)
-    assert (rejoins.former, rejoins.workers) == (7, 2)
+    assert rejoins.former == 7
     assert state.read_record() is None
     assert StateFolder(state.path / "former").read_key() == KEY
 

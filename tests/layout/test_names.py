@@ -13,8 +13,6 @@ NODES = (
     NodeEntry(NodeId(1), "10.0.0.1:7000", name="alone"),
     NodeEntry(NodeId(2), "10.0.0.2:7000", name="twin", machine="rack"),
     NodeEntry(NodeId(3), "10.0.0.2:7100", name="twin", machine="rack"),
-    NodeEntry(NodeId(4), "10.0.0.2:7101", name="twin", machine="rack", worker=1),
-    NodeEntry(NodeId(5), "10.0.0.2:7001", name="twin", machine="rack", worker=1),
     NodeEntry(NodeId(6), "[fd00::6]:7000", name="localhost"),
     NodeEntry(NodeId(7), "[fd00::7]:7000", name="localhost"),
     NodeEntry(NodeId(8), ""),
@@ -25,7 +23,7 @@ LAYOUT = Layout(1, bytes(16), NODES, (), 0, 1, 0, "codec")  # type: ignore[arg-t
 def test_nodes_that_share_a_name_are_told_apart() -> None:
     names = node_names(NODES)
     assert [names[entry.node] for entry in NODES] == [
-        "alone", "twin:7000", "twin:7100", "twin:7100/worker1", "twin:7000/worker1", "localhost#6",
+        "alone", "twin:7000", "twin:7100", "localhost#6",
         "localhost#7", "8",
     ]  # fmt: skip
 
@@ -34,10 +32,10 @@ def test_nodes_that_share_a_name_are_told_apart() -> None:
     ("text", "nodes"),
     [
         ("alone", [1]), ("1", [1]), ("10.0.0.1:7000", [1]), ("10.0.0.1", [1]), ("fd00::7", [7]),
-        ("twin:7000", [2, 5]), ("3", [3, 4]), ("twin:7100/worker1", [4]), ("rack", [2, 3, 4, 5]),
+        ("twin:7000", [2]), ("3", [3]), ("rack", [2, 3]),
     ],
 )  # fmt: skip
-def test_a_node_is_found_with_its_workers(text: str, nodes: list[int]) -> None:
+def test_a_node_is_found_by_any_of_its_names(text: str, nodes: list[int]) -> None:
     assert [entry.node for entry in find_node(LAYOUT, text)] == nodes
 
 
@@ -58,7 +56,6 @@ _ENTRIES = st.builds(
     node=st.integers(1, 20),
     address=st.sampled_from(["", "x:1", "x:2", "y:1"]),
     machine=st.sampled_from(["", "m", "n"]),
-    worker=st.integers(0, 2),
     name=st.sampled_from(["", "a", "b"]),
 )
 

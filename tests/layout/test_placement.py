@@ -5,11 +5,10 @@ from itertools import combinations
 
 import pytest
 from hypothesis import given, strategies as st
-from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.layout.document import ErasureSet, Layout, NodeEntry, Position
-from cluster.layout.placement import choose_set, sibling_sets, spread_body
+from cluster.layout.placement import choose_set, equally_safe_sets, spread_body
 from cluster.layout.quorum import data_shards, fewest_shards, needed_shards
 
 TB = 10**12
@@ -40,11 +39,11 @@ def test_no_body_leaves_its_home_where_sets_are_alike_or_nothing_is_known(free):
 
 
 def layout_on(*sets):
-    """A layout of 2+1 with these nodes for the positions of each set. Node 10 w + n is worker w of machine n."""
+    """A layout of 2+1 with these nodes for the positions of each set."""
     nodes = sorted({node for one in sets for node in one})
     return Layout(
         epoch=1, cluster=ClusterId(bytes(16)), system_set=0, k=2, m=1, codec="any",
-        nodes=tuple(replace(NodeEntry(NodeId(n), ""), machine=str(n % 10), worker=n // 10) for n in nodes),
+        nodes=tuple(NodeEntry(NodeId(n), "") for n in nodes),
         sets=tuple(
             ErasureSet(set_id, tuple(Position(DriveId(bytes(16)), NodeId(node)) for node in one))
             for set_id, one in enumerate(sets)
@@ -52,14 +51,9 @@ def layout_on(*sets):
     )  # fmt: skip
 
 
-def test_sets_of_other_workers_are_no_growth():
-    layout = layout_on([1] * 3, [11] * 3, [1] * 3, [11] * 3)
-    assert [sibling_sets(layout, home) for home in (0, 1)] == [{0, 2}, {1, 3}]
-
-
 def test_no_body_is_spread_from_several_machines_to_a_single_one():
     layout = layout_on([1, 1, 1], [1, 2, 3])
-    assert [sibling_sets(layout, home) for home in (0, 1)] == [{0, 1}, {1}]
+    assert [equally_safe_sets(layout, home) for home in (0, 1)] == [{0, 1}, {1}]
 
 
 @pytest.mark.parametrize(("k", "m"), [(1, 0), (1, 1), (2, 1), (2, 2), (3, 3), (4, 2), (5, 3)])

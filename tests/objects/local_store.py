@@ -20,7 +20,7 @@ from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.rows.write_counts import count_writes
+from cluster.drives.rows.write_counts import WriteCounts
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
 from cluster.layout.document import ErasureSet, Layout, Position
@@ -98,7 +98,7 @@ async def open_store(
     wrap: Callable[[int, Drive], Drive] = lambda _, drive: drive,
 ) -> AsyncIterator[LocalStore]:
     """Six folders below root, formatted where they are new; `wrap` puts something between store and drive."""
-    runtime, writes = ThreadRuntime(), count_writes([NodeId(1)])
+    runtime, writes = ThreadRuntime(), WriteCounts(NodeId(1))
     paths = [root / f"d{index}" for index in range(DRIVES)]
     plan = plan_drives(
         [inspect_folder(path) for path in paths],

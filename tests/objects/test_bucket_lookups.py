@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import NodeId
-from cluster.drives.rows.write_counts import count_writes
+from cluster.drives.rows.write_counts import WriteCounts
 from cluster.objects.model import Versioning
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import Query
@@ -83,7 +83,7 @@ def test_counts_say_nothing_where_other_nodes_have_the_drives(tmp_path):
             elsewhere = replace(here, node=NodeId(2))
             spread = replace(layout, sets=(replace(layout.sets[0], positions=(elsewhere, *rest)),))
             system, row = system_row(b"bucket/b"), object_row(bytes(range(16)), b"key")
-            writes = count_writes([NodeId(1)])
+            writes = WriteCounts(NodeId(1))
             before = writes.read_system(layout)
             writes.add(system)
             assert writes.read_system(layout) not in {None, before}
@@ -91,10 +91,5 @@ def test_counts_say_nothing_where_other_nodes_have_the_drives(tmp_path):
             writes.add(row)
             assert writes.read(layout, 0, row) not in {None, before}
             assert writes.read_system(spread) is writes.read(spread, 0, row) is None
-            both = count_writes([NodeId(1), NodeId(2)])
-            before = both.read_system(spread)
-            both.of(1).add(system)
-            assert both.read_system(spread) not in {None, before}
-            assert both.read(spread, 0, row) is None  # no node has the whole set
 
     trio.run(main)

@@ -1,26 +1,18 @@
 """The records of hot keys are read from memory, and never after somebody has written to them."""
 
-from functools import partial
-
 import pytest
 import trio
-from msgspec.structs import replace
 
-from cluster.base.clock import BALLOT_ZERO, Ballot
-from cluster.base.ids import NodeId, RowKey
-from cluster.drives.rows.write_counts import count_writes
-from cluster.layout.document import ErasureSet, Position
+from cluster.base.clock import BALLOT_ZERO
+from cluster.base.ids import RowKey
 from cluster.metadata.table import Reading, RegisterRef
 from cluster.objects.recent_reads import RecentReads
-from cluster.objects.shown_reads import SLOT_BYTES, ShownReads
-from cluster.register.records import BOTTOM, BodyId, BodyRef, KeyState
-from tests.contracts.benches import inline, version
+from cluster.register.records import BOTTOM, BodyId
 from tests.objects.local_store import open_store, put_request, read_all
 from tests.objects.test_bucket_lookups import Counting
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.topology.layouts import drive, make_layout
 
 HOT = 4  # reads after which no drive is asked
 
@@ -52,7 +44,7 @@ class Memory:
 
     def __init__(self, budget):
         self.count = 0
-        self.reads = RecentReads(budget, lambda _: (b"", self.count))
+        self.reads = RecentReads(budget, lambda _: (0, self.count))
 
     def read(self, name, size=4000):
         """Reads as a store does. Whether it had to ask."""
@@ -98,90 +90,6 @@ def test_the_budget_holds():
     ]
     nothing = Memory(0)
     assert all(nothing.read(b"key") for _ in range(10))
-
-
-class Processes:
-    """Two processes of one machine. The first has the drives of set 0, the second those of set 1."""
-
-    def __init__(self):
-        nodes = NodeId(1), NodeId(2)
-        sets = tuple(
-            ErasureSet(set_id, tuple(Position(drive(10 * node + i), node) for i in range(6)))
-            for set_id, node in enumerate(nodes)
-        )
-        layout = replace(make_layout(2, 6, 4, 2, sets=2), sets=sets)
-        first = count_writes(nodes, board_bytes=100 * SLOT_BYTES)
-        self.writes = [first, first.of(1)]
-        self.reads = [
-            RecentReads(1 << 20, partial(self.stamp, layout, writes), ShownReads(writes))
-            for writes in self.writes
-        ]
-
-    def stamp(self, layout, writes, ref):
-        return writes.read(layout, ref.set_id, ref.row)
-
-    def read(self, ref, state, bodies=None):
-        """As the process does that has the drives."""
-        reads = self.reads[ref.set_id]
-        reads.keep(ref, reads.stamp_of(ref), Reading(BALLOT, state, bodies or {}))
-
-
-BALLOT = Ballot(5, 0, 1)
-HERE = RegisterRef(RowKey(b"key"), 0)
-SMALL = inline(BALLOT, BodyId(b"b" * 16), b"data")
-BODIES = {BodyId(b"b" * 16): b"data"}
-
-
-def test_a_process_serves_small_objects_that_another_has_read_until_somebody_writes():
-    processes = Processes()
-    first, second = processes.reads
-    assert not second.serves(HERE)
-    processes.read(HERE, SMALL, BODIES)
-    assert second.serves(HERE)
-    assert second.find(HERE, second.stamp_of(HERE)) == Reading(BALLOT, SMALL, BODIES)
-    processes.writes[0].add(HERE.row)
-    assert not second.serves(HERE)
-    assert first.find(HERE, first.stamp_of(HERE)) is None
-
-
-def test_a_process_that_forgets_its_readings_shows_them_no_more_until_it_reads_again():
-    processes = Processes()
-    first, second = processes.reads
-    processes.read(HERE, SMALL, BODIES)
-    first.clear()
-    assert not first.serves(HERE)
-    assert not second.serves(HERE)
-    processes.read(HERE, SMALL, BODIES)
-    assert second.serves(HERE)
-
-
-def test_large_objects_are_left_to_the_process_that_has_their_drives():
-    processes = Processes()
-    part_list = BodyRef(id=BodyId(b"p" * 16), size=100, digest=bytes(16), count=2)
-    processes.read(HERE, KeyState(versions=(version(BALLOT, body=part_list),)))
-    assert not processes.reads[1].serves(HERE)
-    processes.read(HERE, SMALL, {BodyId(b"b" * 16): bytes(SLOT_BYTES)})  # no slot has the room
-    assert not processes.reads[1].serves(HERE)
-
-
-def test_a_reading_that_was_half_written_is_not_taken():
-    processes = Processes()
-    processes.read(HERE, SMALL, BODIES)
-    board = processes.writes[0].boards[0]
-    at = bytes(board).index(b"data")
-    board[at : at + 1] = b"D"
-    assert not processes.reads[1].serves(HERE)
-
-
-def test_a_hot_key_is_shown_again_after_another_took_its_slot():
-    processes = Processes()
-    processes.read(HERE, SMALL, BODIES)
-    for number in range(1000):
-        processes.read(RegisterRef(RowKey(b"key %d" % number), 0), SMALL, BODIES)
-    first, second = processes.reads
-    assert not second.serves(HERE)
-    assert first.find(HERE, first.stamp_of(HERE)) is not None
-    assert second.serves(HERE)
 
 
 def test_where_other_nodes_write_only_the_bytes_of_hot_keys_are_kept():

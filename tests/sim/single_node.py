@@ -7,13 +7,12 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.supervision import Background
-from cluster.drives.rows.write_counts import count_writes
+from cluster.drives.rows.write_counts import WriteCounts
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
-from cluster.objects.shown_reads import SLOT_BYTES
 from cluster.objects.store import ObjectStore
 from cluster.topology.formation import form_sets
 from tests.drives.memory.drive import MemoryDrive
@@ -39,8 +38,8 @@ class SingleNode(World):
         # The atlas: never more than m shards of a set, nor a drive that the accept quorum needs, at once.
         self.budget = min(profile.m, profile.n - Quorum(profile.n).accept)
         self.nasty = Nasty.draw(rng, round_seconds=0.5, hedge_seconds=0.02, grace_ms=1_000)
-        # All coordinators know when a register is written, as the worker processes of a machine do.
-        self.writes = count_writes([NodeId(1)], board_bytes=8 * SLOT_BYTES)
+        # All coordinators know when a register is written, as the gateways of a node do.
+        self.writes = WriteCounts(NodeId(1))
         self.drives = [
             MemoryDrive(
                 DriveId(bytes([i]) * 16),

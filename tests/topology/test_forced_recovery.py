@@ -4,7 +4,6 @@ from itertools import combinations
 
 import pytest
 from hypothesis import given, strategies as st
-from msgspec.structs import replace
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import SYSTEM, NodeEntry, decode_layout, encode_layout
@@ -50,9 +49,6 @@ def half(set_id):
 
 
 ONE, TWO_SETS = make_layout(3, 2, 4, 2), make_layout(6, 2, 4, 2, sets=2, system=3)
-WORKERS = replace(
-    ONE, nodes=tuple(replace(e, machine="m", worker=i) for i, e in enumerate(ONE.nodes))
-)
 
 
 @pytest.mark.parametrize(
@@ -62,7 +58,6 @@ WORKERS = replace(
         (ONE, {"nodes": [3]}, "every set has its write quorum"),
         (TWO_SETS, {"drives": half(1)}, "without force"),
         (TWO_SETS, {"drives": half(0)}, "no drive of the system set is left.*salvage"),
-        (WORKERS, {"nodes": [2, 3]}, "other workers of its node do"),
     ],
 )
 def test_a_recovery_that_is_needless_or_impossible_is_refused(layout, losses, why):

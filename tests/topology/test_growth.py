@@ -64,17 +64,6 @@ def test_no_more_sets_could_be_had_and_each_survives_a_machine(counts, k, m):
             assert max(map(nodes.count, nodes)) <= m
 
 
-def test_no_set_has_two_drives_of_a_disk():
-    """Two workers of a machine have drives on the same disks."""
-    layout = grown_from_one(5, 2, 1, {2: "a", 3: "a", 4: "b", 5: "b"}.items())
-    entries = [replace(entry, worker=entry.node % 2) for entry in layout.nodes]  # 2 and 4; 3 and 5
-    layout = replace(layout, nodes=tuple(entries))
-    growth = plan_growth(layout, free(n2=1, n3=1, n4=1, n5=1))
-    assert (growth.sets, growth.spare, growth.shortage) == (0, 4, 1)
-    grown = grow(layout, plan_growth(layout, free(n1=2, n2=1, n3=1, n4=1, n5=1)))
-    assert [{p.node for p in one.positions} for one in grown.sets[1:]] == [{1, 3, 5}]
-
-
 def test_pools_get_names_of_their_own():
     layout = grown_from_one(3, 1, 1)
     for number, expected in ((50, "pool-2"), (60, "pool-3")):

@@ -129,12 +129,3 @@ def test_two_positions_do_not_take_one_drive_nor_crowd_a_machine_together():
     assert (len(found.chosen), len(found.lacking)) == (1, 1)  # node 4 has one of the set already
     found = choose_successors(layout, leaving, free(drive_ref(3, 7), *others))
     assert {ref.node for ref in found.chosen.values()} == {3, 4}
-
-
-def test_a_drive_of_a_worker_with_another_number_may_lie_on_a_disk_of_the_set():
-    layout = make_layout(3, 2, 4, 2)
-    other = replace(layout.nodes[0], node=NodeId(9), worker=1)
-    layout = replace(layout, nodes=(*layout.nodes, other))
-    leaving = [position_at(layout, PLACE).drive]
-    found = choose_successors(layout, leaving, free(drive_ref(9, 7)))
-    assert list(found.lacking) == [PLACE]

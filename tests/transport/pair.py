@@ -90,7 +90,6 @@ def open_pair(rng, nursery, ahead_ms, links, settings, bounds):
     nursery.start_soon(network.transport(THERE).serve, server.handle)
     node = RemoteNode(
         network.transport(HERE), THERE, clock=here_clock, runtime=here, numbers=count(), settings=settings,
-        count_changes=lambda: peer.changes,
         me=CallerIdentity(
             cluster=CLUSTER, node=HERE, epoch=lambda: epochs[HERE], start=1, on_newer=peer.newer[HERE].add
         ),
@@ -120,7 +119,6 @@ class Peer:
     newer: dict[NodeId, set[NodeId]] = attrs.field(factory=lambda: {HERE: set(), THERE: set()})
     heard: list[tuple[NodeId, bytes]] = attrs.field(factory=list)
     pings: list[NodeId] = attrs.field(factory=list)
-    changes: int | None = None  # of its drives, where the asking node can count them
 
     async def gossip(self, sender, data):
         self.heard.append((sender, data))

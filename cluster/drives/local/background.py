@@ -24,8 +24,6 @@ from cluster.drives.rows.shards import ShardRows
 
 Chore: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
-# Workers divide `checkpoint_bytes` by at most this number: a shorter log is not worth the syncs of a checkpoint.
-_MOST_LOG_SHARES = 4
 
 
 class Upkeep:
@@ -151,9 +149,8 @@ class Upkeep:
         if self._space.usage is None:
             return
         # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
-        file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE // self._settings.workers
-        shares = min(self._settings.workers, _MOST_LOG_SHARES)
-        limit = min(self._settings.checkpoint_bytes // shares, file_limit // 2)
+        file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE
+        limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
             limit = 0  # every page of the log counts now
         durable = self._commits.durable

@@ -80,8 +80,7 @@ class LocalDrive:
     ) -> None:
         self.folder, self.root, self.drive_id = folder, folder.root, member.drive
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
-        self.health = DriveHealth(member.drive, folder.root, runtime.emit, settings.on_change)
-        self._on_change = settings.on_change
+        self.health = DriveHealth(member.drive, folder.root, runtime.emit)
         self._forgiven: Collection[DataId] = ()
         self.write_error = ""  # of a commit, even one that ended after the drive had left service
         self._closed: trio.Event | None = None  # once a thread is closing the drive
@@ -121,7 +120,7 @@ class LocalDrive:
             bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,
         )  # fmt: skip
         self._space = FreeSpace(
-            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio, workers=settings.workers
+            min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
         )  # fmt: skip
         # Shards that have a writer, or are being removed again:
         self._writing: set[ShardKey] = set()
@@ -170,7 +169,6 @@ class LocalDrive:
 
     def _end_commit(self, landed: OnCommitted, batch: Batch, error: str) -> None:
         self.write_error = self.write_error or error
-        self._on_change()
         self._run_callback(landed, batch, error)
 
     def _report_bug(self, error: Exception) -> None:

@@ -15,7 +15,6 @@ from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.local.directory_calls import call_for_folders
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.os_errors import is_shortage
-from cluster.state.config import WORKER_PREFIX
 
 _VERSION = 1
 COPIES = ("format.json", "format.json.1", "format.json.2")
@@ -159,7 +158,7 @@ def inspect_folder(path: Path) -> FoundFolder:
     Raises OSError if the folder cannot be read, or the process lacks files or memory.
     """
     try:
-        mode = path.stat().st_mode  # asked once: another worker may make the folder at any time
+        mode = path.stat().st_mode
     except (FileNotFoundError, NotADirectoryError):
         return FoundFolder(path=path, content=FolderContent.ABSENT, detail="does not exist")
     if not stat.S_ISDIR(mode):
@@ -183,11 +182,7 @@ def inspect_folder(path: Path) -> FoundFolder:
         return describe_unreadable(path, io_errors[0])
     if problems:
         return FoundFolder(path=path, content=FolderContent.DAMAGED, detail="; ".join(problems))
-    strangers = sorted(
-        entry.name
-        for entry in path.iterdir()
-        if entry.name not in _IGNORED and not entry.name.startswith(WORKER_PREFIX)
-    )
+    strangers = sorted(entry.name for entry in path.iterdir() if entry.name not in _IGNORED)
     if strangers:
         return FoundFolder(
             path=path, content=FolderContent.FOREIGN, detail=f"holds {strangers[0]!r}"

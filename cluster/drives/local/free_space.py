@@ -17,9 +17,7 @@ class FreeSpace:
     system that reports no size (ramfs, some FUSE mounts) is full only at the moment when a write fails with ENOSPC.
     """
 
-    def __init__(self, *, min_free_bytes: int, min_free_ratio: float, workers: int = 1) -> None:
-        """`workers`: processes that fill the disk. Between two measurements each may take its share of the room."""
-        self._workers = workers
+    def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
         self._reserved_bytes = 0  # for stages, since the last measurement
         self._spare_bytes = 0
@@ -50,7 +48,7 @@ class FreeSpace:
         kept = self._reserve(self.usage.total)
         if is_owed:
             kept //= 4
-        if self._reserved_bytes * self._workers + size > free - kept:
+        if self._reserved_bytes + size > free - kept:
             return False
         # An owed shard also reserves room for its commit: else the index's log could fill the disk.
         self._reserved_bytes += size + is_owed * _COMMIT_BYTES

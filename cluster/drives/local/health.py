@@ -39,10 +39,7 @@ class DriveSpaceChanged(msgspec.Struct, frozen=True):
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
-    def __init__(
-        self, drive: DriveId, root: Path, emit: Emit, on_change: Callable[[], None] = lambda: None
-    ) -> None:
-        self._on_change = on_change
+    def __init__(self, drive: DriveId, root: Path, emit: Emit) -> None:
         self._drive, self._root, self._emit = drive, root, emit
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state, self.reason = DriveState.ACTIVE, ""
@@ -53,9 +50,8 @@ class DriveHealth:
         self._when_out = calls
 
     def set_state(self, state: DriveState, reason: str) -> None:
-        """Set what the drive can do, and call `on_change`."""
+        """Set what the drive can do."""
         self.state, self.reason = state, reason
-        self._on_change()
 
     def take_out(self, state: DriveState, reason: str) -> None:
         """End the drive's service: the drive acknowledges nothing after this, and all waiting callers get an error."""

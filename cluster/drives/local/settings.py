@@ -24,10 +24,9 @@ class DriveSettings:
         1.0  # between two measurements of the free space, and two checks of the log
     )
     hung_seconds: float = 30.0  # a commit or a system call that takes longer hangs
-    # Of the logs of all workers on this disk; less on a small file system. A short log stays in the page cache, and is
+    # Of the write-ahead log of the index; less on a small file system. A short log stays in the page cache, and is
     # soon written over: that costs half as much as growing it.
     checkpoint_bytes: int = 4 << 20
-    workers: int = 1  # each has a drive on this disk
     ballast_bytes: int = 8 << 20  # of the file ballast.py keeps; at most 1 % of a file system
     min_free_bytes: int = 1 << 30  # at most a tenth of a small file system
     min_free_ratio: float = 0.02
@@ -36,4 +35,3 @@ class DriveSettings:
     limits: Limits = attrs.field(factory=Limits)
     upkeep: UpkeepSwitch = attrs.field(factory=lambda: UpkeepSwitch(UpkeepOrders()))
     on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.drives.rows.write_counts
-    on_change: Callable[[], None] = lambda: None  # the same

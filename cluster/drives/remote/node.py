@@ -20,7 +20,6 @@ from cluster.drives.drive import DriveState
 from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
-from cluster.drives.remote.ping_pace import PingPace
 from cluster.layout.document import EXCLUDED
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
 from cluster.transport.base import (
@@ -79,8 +78,6 @@ class PeerSettings:
     call_seconds: float = 30.0
     ping_seconds: float = 1.0
     ping_timeout_seconds: float = 3.0
-    # All pings at the same moment of the clock. They share wake-ups then, but their round trips tell no distances.
-    pings_together: bool = False
     max_waiting: int = 4096  # register operations that are queued or unanswered
 
 
@@ -97,15 +94,11 @@ class RemoteNode:
         runtime: Runtime,
         numbers: "count[int]",
         settings: PeerSettings | None = None,
-        count_changes: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`numbers`: of the calls of this process, to all peers together. `count_changes`: see PingPace."""
+        """`numbers`: of the calls of this process, to all peers together."""
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
-        self._pace = PingPace(
-            self.settings.ping_seconds, count_changes, is_aligned=self.settings.pings_together
-        )
         self._operations = OpenOperations(self.set_state)
         self._submitted = Waiter()
         self._exchanging = trio.CancelScope()
@@ -231,8 +224,6 @@ class RemoteNode:
         return call
 
     def _encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
-        if not isinstance(request, (rpc.Ping, rpc.Gossip)):
-            self._pace.note_use()
         message = rpc.REQUESTS.encode(rpc.RequestMessage(self._header(seconds), request))
         if len(message) > MAX_MESSAGE:
             raise TooLargeError(f"a request of {len(message)} bytes")
@@ -395,8 +386,6 @@ class RemoteNode:
                 # The peer looked at its clock about half way between.
                 offset_ms = reply.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
                 self.wall_clock = ClockReading(offset_ms, reply.jumped_ms)
-                if reply.jumped_ms:
-                    self._pace.note_use()  # the status shows the end of the jump at once
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
                 self._merge_watermarks(reply)
                 self._set_reachable(is_up=True, reason="")
@@ -408,14 +397,5 @@ class RemoteNode:
             self._operations.forget(trio.current_time() - settings.call_seconds)
             if self._operations.is_idle():  # its connection may not be needed any more
                 self._exchanging.cancel()
-            await self._wait_for_next_ping()
-
-    async def _wait_for_next_ping(self) -> None:
-        pace = self._pace
-        while True:
-            with trio.move_on_after(pace.seconds_left(trio.current_time())):
+            with trio.move_on_after(settings.ping_seconds):
                 await self._called.wait()
-            if not self.is_up or set(self._states.values()) != {DriveState.ACTIVE}:
-                pace.note_use()
-            if self._called.is_set() or pace.end_period(trio.current_time()):
-                return

@@ -27,7 +27,6 @@ from cluster.drives.local.format import (
     write_format,
 )
 from cluster.drives.slots.start_plan import Plan, Slot, inspect_folders
-from cluster.state.config import WORKER_PREFIX
 
 
 def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) -> DriveId | None:
@@ -42,8 +41,6 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
                 f"{path} and the drive {slot.path} lie in each other: name a folder apart"
             )
     (found,) = inspect_folders([path])
-    if found.content is FolderContent.ABSENT and _is_worker_part(path):
-        return None
     form = found.format
     if (
         form is not None
@@ -54,11 +51,6 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
     if found.content is not FolderContent.EMPTY:
         raise ConfigError(f"{path} {_describe_use(plan, found)}")
     return None
-
-
-def _is_worker_part(path: Path) -> bool:
-    """Whether the folder is what a further worker has of a disk that is there: it is made when it is needed."""
-    return path.name.startswith(WORKER_PREFIX) and path.parent.is_dir()
 
 
 def _describe_use(plan: Plan, found: FoundFolder) -> str:
@@ -106,8 +98,6 @@ def take_in_folder(
         members=_members(changed), revision=changed.revision,
     )  # fmt: skip
     try:
-        if _is_worker_part(path):
-            path.mkdir(mode=0o700, exist_ok=True)
         if former is not None:
             _drop_index(path, former, damaged[former], files)
         write_format(path, form, files)

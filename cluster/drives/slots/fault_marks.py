@@ -94,7 +94,7 @@ _decoder = msgspec.json.Decoder(_MarksFile)
 
 
 class FaultMarks:
-    """The marks of the drives of one worker."""
+    """The marks of the drives of one node."""
 
     def __init__(self, state: Path) -> None:
         """Read the marks from a state directory. Blocking. Raises ConfigError."""

@@ -67,7 +67,7 @@ async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> lis
 async def readmit_stopped(
     state: StateFolder, drives: Collection[str], emit: Emit
 ) -> list[Readmission]:
-    """Verify the drives with these ids, of one worker of a stopped node. Raises ConfigError.
+    """Verify the drives with these ids, of a stopped node. Raises ConfigError.
 
     The caller holds the lock of the node's state directory. This reads each index once, and blocks meanwhile.
     """

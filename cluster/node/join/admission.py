@@ -15,7 +15,7 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.drives.slots.start_plan import AssignedNames
 from cluster.layout.document import Layout, decode_layout
 from cluster.node.join.tokens import TokenUse
-from cluster.state.directory import ADMISSION_FILE, FORMING_FILE, StateFolder
+from cluster.state.directory import ADMISSION_FILE, StateFolder
 from cluster.state.secrets import write_private
 
 if TYPE_CHECKING:
@@ -66,7 +66,6 @@ def read_admission(state: StateFolder) -> Admission | None:
 
 def forget_admission(state: StateFolder) -> None:
     """Removes the admission, once the drives are formatted."""
-    (state.path / FORMING_FILE).unlink(missing_ok=True)
     (state.path / ADMISSION_FILE).unlink(missing_ok=True)
 
 

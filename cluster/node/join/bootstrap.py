@@ -1,16 +1,14 @@
 """Collects the first nodes of a cluster until enough are there, and makes the first layout. Pure."""
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 
-from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile, default_profile, parse_profile
 from cluster.layout.document import Layout, Machines, machines_of
 from cluster.node.join.server import Applicant, Founder, NotYetError
 from cluster.node.join.tokens import TokenUse, use_for
-from cluster.topology.formation import divide_by_worker, form_pool, interleave, workable_codes
+from cluster.topology.formation import form_pool, interleave, workable_codes
 
 
 class Gathering:
@@ -19,14 +17,14 @@ class Gathering:
     def __init__(
         self,
         cluster: ClusterId,
-        first: Sequence[Founder],
+        first: Founder,
         wanted: int,
         code: str | None,
     ) -> None:
-        """`first`: the workers of the first node. Raises ConfigError if `code` is no erasure code."""
+        """Raises ConfigError if `code` is no erasure code."""
         self._cluster, self._first, self.wanted = cluster, first, wanted
         self._profile = parse_profile(code) if code else None
-        self._others: dict[NodeId, Sequence[Founder]] = {}
+        self._others: dict[NodeId, Founder] = {}
         self.uses: tuple[TokenUse, ...] = ()  # the cluster has to know them: used tokens stay used
 
     @property
@@ -43,13 +41,12 @@ class Gathering:
                 f"the first {self.wanted} nodes are there: join when the cluster is formed"
             )
         self.uses = uses
-        self._others[node] = [Founder(applicant.entry, applicant.drives), *applicant.workers]
+        self._others[node] = Founder(applicant.entry, applicant.drives)
 
     def layout(self) -> Layout:
         """Makes the first layout. Raises ConfigError if the drives cannot be spread well enough."""
         assert self.present == self.wanted
-        nodes = [self._first, *self._others.values()]
-        founders = [founder for node in nodes for founder in node]
+        founders = [self._first, *self._others.values()]
         return first_layout(self._cluster, founders, self._profile)
 
 
@@ -58,21 +55,14 @@ def first_layout(
 ) -> Layout:
     """The layout of a new cluster; without a profile, with the default one.
 
-    Raises ConfigError where the drives of the nodes' first workers cannot be spread well enough. Those of further
-    workers wait for more where they make no whole sets.
+    Raises ConfigError if the drives cannot be spread well enough.
     """
     drives_of = {founder.entry.node: founder.drives for founder in founders}
     entries = tuple(founder.entry for founder in founders)
-    machines, workers = machines_of(entries), {entry.node: entry.worker for entry in entries}
-    first, *others = divide_by_worker(drives_of, workers)
-    profile = profile or _default(first, machines)
+    machines = machines_of(entries)
+    profile = profile or _default(drives_of, machines)
     is_one_machine = len({machines[entry.node] for entry in entries}) == 1
-    sets = form_pool(first, profile, machines=machines, force=is_one_machine)
-    for group in others:
-        with suppress(ConfigError):
-            sets += form_pool(
-                group, profile, machines=machines, first_set=len(sets), force=is_one_machine
-            )
+    sets = form_pool(drives_of, profile, machines=machines, force=is_one_machine)
     return Layout(
         epoch=1, cluster=cluster, nodes=entries, sets=sets, system_set=0, k=profile.k, m=profile.m,
         codec=CODEC,

@@ -1,5 +1,6 @@
 """Brings a node with fresh drives into a cluster of several nodes: it forms one with others, or joins one."""
 
+import hashlib
 from collections.abc import Sequence, Set as AbstractSet
 from functools import partial
 from pathlib import Path
@@ -16,7 +17,7 @@ from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import Admission, Invitation, Lobby, StartOptions, keep_admission
 from cluster.node.join.bootstrap import Gathering
 from cluster.node.join.client import ask_to_join
-from cluster.node.join.messages import PROTOCOL, FurtherWorker, JoinRequest, Welcome
+from cluster.node.join.messages import PROTOCOL, JoinRequest, Welcome
 from cluster.node.join.peer_identity import (
     PeerIdentity,
     make_identity,
@@ -34,7 +35,6 @@ from cluster.node.join.server import (
     node_of,
 )
 from cluster.node.join.tokens import TokenError, decode_token
-from cluster.node.join.worker_parts import drive_ids, present_workers
 from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
 from cluster.state.directory import KEY_BYTES, StateFolder
@@ -106,13 +106,13 @@ async def found_cluster(
     lobby: Lobby,
 ) -> Admission:
     """Waits until this many nodes are there, this one included, and lays out their drives. Raises ConfigError."""
-    identity = await runtime.offload(partial(found_identity, state, runtime))
+    identity = await runtime.offload(partial(_found_identity, state, runtime))
     sealing_key = await runtime.offload(state.read_key)
     name, complete = identity.name, trio.Event()
     secrets = ClusterSecrets(
         cluster=name.cluster, authority=identity.authority, sealing_key=sealing_key
     )
-    async with present_workers(config, paths, state.path, runtime) as workers, open_peer_transport(
+    async with open_peer_transport(
         identity.credentials, runtime, config.peer_listen,
         address_of=lambda _: None, is_member=lambda _: False,
     ) as transport:  # fmt: skip
@@ -121,9 +121,8 @@ async def found_cluster(
             node=name.node, address=peer_address(config, port), machine=config.machine,
             fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
         )  # fmt: skip
-        drives = drive_ids(identity.credentials.key, paths)
-        founders = [Founder(entry, drives), *workers]
-        gathering = Gathering(name.cluster, founders, wanted, config.erasure or None)
+        drives = _drive_ids(identity.credentials.key, paths)
+        gathering = Gathering(name.cluster, Founder(entry, drives), wanted, config.erasure or None)
 
         advice = (
             f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
@@ -157,7 +156,7 @@ async def found_cluster(
     return await runtime.offload(partial(keep_admission, state, admission))
 
 
-def found_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
+def _found_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
     """Makes the identity of a new cluster. It is the same at every try, because tokens name it."""
     if not state.has_key:
         state.write_key(runtime.rng.randbytes(KEY_BYTES))
@@ -180,21 +179,20 @@ async def join_cluster(
     """Joins the cluster of the seeds. Waits for seeds that do not answer. Raises ConfigError."""
     key = await runtime.offload(partial(read_key, state.path))
     signing_request = make_request(key)
-    drives = drive_ids(key, paths)
-    async with (
-        listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port,
-        present_workers(config, paths, state.path, runtime) as workers,
-    ):
+    drives = _drive_ids(key, paths)
+    async with listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port:
         request = JoinRequest(
             protocol=PROTOCOL, token=invitation.token, signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
             name=config.node_name,
-            workers=tuple(
-                FurtherWorker(one.entry.fingerprint, one.entry.address, one.drives) for one in workers
-            ),
         )  # fmt: skip
         welcome = await ask_to_join(invitation, request, runtime)
     return await runtime.offload(partial(_settle_in, state, welcome, drives))
+
+
+def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
+    """Makes ids for fresh drives. A node that asks again gives its drives the same ids."""
+    return tuple(DriveId(hashlib.sha256(key + str(path).encode()).digest()[:16]) for path in paths)
 
 
 def _settle_in(state: StateFolder, welcome: Welcome, drives: tuple[DriveId, ...]) -> Admission:

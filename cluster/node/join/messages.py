@@ -17,14 +17,6 @@ class _Word(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     pass
 
 
-class FurtherWorker(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A worker of the node beside its first one. In the layout it is a node of its own."""
-
-    key: bytes  # SHA-256 of its public key
-    address: str
-    drives: tuple[bytes, ...]
-
-
 class JoinRequest(_Word, frozen=True):
     """A node asks to join. A second request with the same key comes from the same node."""
 
@@ -35,7 +27,6 @@ class JoinRequest(_Word, frozen=True):
     machine: str  # nodes that name one machine are lost together
     drives: tuple[bytes, ...]  # ids of its drives, which hold nothing yet
     now_ms: int  # its clock
-    workers: tuple[FurtherWorker, ...] = ()
     name: str = ""  # the setting node.name
 
 
@@ -84,18 +75,12 @@ def decode_request(data_untrusted: bytes) -> JoinRequest:
             f"the seed speaks version {PROTOCOL} of the joining protocol and this node {request.protocol}: "
             "install the same version of storectl on both"
         )
-    workers = request.workers
-    texts = (
-        request.token, request.address, request.machine, request.name,
-        *(worker.address for worker in workers),
-    )  # fmt: skip
-    drives = [*request.drives, *(drive for worker in workers for drive in worker.drives)]
-    if max(len(drives), len(workers)) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):
+    texts = (request.token, request.address, request.machine, request.name)
+    drives = request.drives
+    if len(drives) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):
         raise JoinError("the request to join is too long")
     if len(set(drives)) != len(drives) or any(len(drive) != 16 for drive in drives):
         raise JoinError("the request to join names drives that cannot be")
-    if any(len(worker.key) != 32 for worker in workers):
-        raise JoinError("the request to join names workers that cannot be")
     return request
 
 

@@ -13,7 +13,7 @@ import msgspec
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.node.join.tokens import TokenError, decode_token
-from cluster.node.join.worker_folders import are_drives_unused, count_workers
+from cluster.node.preparation import are_drives_unused
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import LAST_TOKEN_FILE, NodeRecord, StateFolder
 from cluster.state.secrets import write_private
@@ -23,7 +23,6 @@ class NodeRejoins(msgspec.Struct, frozen=True):
     """Event: all drives of a member are empty, and it joins its cluster as a new node."""
 
     former: NodeId | None  # None: the state directory was restored, and does not know
-    workers: int
     advice: str
 
 
@@ -51,7 +50,7 @@ def prepare_rejoin(
             "when this node is ready, `storectl drive replace` fills its drives from the other nodes; "
             f"then run `storectl node remove {name}`"
         )
-        rejoins = NodeRejoins(former, count_workers(config, state.path), advice)
+        rejoins = NodeRejoins(former, advice)
         state.archive_former_store()
     write_private(seen, digest)
     return rejoins

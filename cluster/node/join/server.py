@@ -71,7 +71,6 @@ class Applicant(msgspec.Struct, frozen=True, kw_only=True):
     entry: NodeEntry  # as the layout would name it
     drives: tuple[DriveId, ...]
     token: Token
-    workers: tuple[Founder, ...] = ()  # beside its first one; a member adds them itself
 
 
 class NotYetError(Exception):
@@ -130,10 +129,7 @@ class JoinDesk:
             name=request.name,
         )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
-        workers = await _check_workers(request)
-        layout = await self.admit(
-            Applicant(entry=entry, drives=drives, token=token, workers=workers)
-        )
+        layout = await self.admit(Applicant(entry=entry, drives=drives, token=token))
         self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
         return Welcome(
@@ -141,19 +137,6 @@ class JoinDesk:
             certificate=issue_certificate(secrets.authority, request.signing_request, name, now_ms),
             authority=secrets.authority.certificate, authority_key=secrets.authority.key,
         )  # fmt: skip
-
-
-async def _check_workers(request: JoinRequest) -> tuple[Founder, ...]:
-    """Checks the addresses of the node's further workers. Raises JoinError."""
-    founders = []
-    for number, worker in enumerate(request.workers, 1):
-        await check_address(worker.address, worker.key)
-        entry = NodeEntry(
-            node=node_of(worker.key), address=worker.address, fingerprint=worker.key,
-            machine=request.machine, worker=number, name=request.name,
-        )  # fmt: skip
-        founders.append(Founder(entry, tuple(DriveId(drive) for drive in worker.drives)))
-    return tuple(founders)
 
 
 def node_of(key_fingerprint: bytes) -> NodeId:

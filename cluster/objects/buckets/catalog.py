@@ -53,7 +53,7 @@ class _KnownBucket:
 
     stamp: Ballot
     bucket: Bucket
-    writes: bytes | None
+    writes: int | None
 
 
 class Buckets:
@@ -65,7 +65,7 @@ class Buckets:
         runtime: Runtime,
         layout: Callable[[], Layout],
         use_sets: UseSets,
-        writes: Callable[[], bytes | None] = lambda: None,
+        writes: Callable[[], int | None] = lambda: None,
     ) -> None:
         """`writes`: see WriteCounts.read_system."""
         self._table, self._runtime, self._layout = table, runtime, layout

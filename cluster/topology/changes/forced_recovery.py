@@ -20,7 +20,6 @@ from cluster.layout.document import (
     Recovery,
     check_layout,
 )
-from cluster.layout.names import group_workers, name_of
 from cluster.layout.votes import voters_of
 from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
@@ -76,7 +75,6 @@ def plan_recovery(
     Raises QuorumExistsError, and other LayoutRefusedErrors where the recovery is not needed or not possible.
     """
     _refuse_needless(layout, survivors)
-    _refuse_partial_nodes(layout, survivors)
     # Of two recoveries from the same layout, the later one has the higher epoch.
     epoch = max(layout.epoch + _EPOCH_GAP, now_ms)
     lost = [node for node in layout.members if node not in survivors.nodes]
@@ -155,16 +153,6 @@ def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
         and all(ref.node in survivors.nodes for ref in refs)
         and survivors.rolled_back.isdisjoint(ref.drive for ref in refs)
     )
-
-
-def _refuse_partial_nodes(layout: Layout, survivors: Survivors) -> None:
-    for workers in group_workers(layout.nodes):
-        silent = [entry.node for entry in workers if entry.node not in survivors.nodes]
-        if 0 < len(silent) < len(workers) and silent[0] not in layout.excluded:
-            raise LayoutRefusedError(
-                f"{name_of(layout, silent[0])} does not answer, but other workers of its node do: wait until it has "
-                "started, or stop the whole node"
-            )
 
 
 def _force_set(

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import Profile
-from cluster.layout.document import EXCLUDED, Code, DriveRef, ErasureSet, Layout, NodeEntry, Pool
+from cluster.layout.document import EXCLUDED, Code, DriveRef, Layout, NodeEntry, Pool
 from cluster.layout.names import name_of
 from cluster.topology.changes.positions import (
     PositionRef,
@@ -21,7 +21,7 @@ from cluster.topology.changes.refusals import (
     StillInUseError,
     WrongStepError,
 )
-from cluster.topology.formation import divide_by_worker, form_pool
+from cluster.topology.formation import form_pool
 
 
 def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "draining"]) -> Layout:
@@ -98,12 +98,14 @@ def add_pool(
             refuse_used(layout, DriveRef(drive, node))
     profile = profile or Profile(layout.k, layout.m)
     first = max(layout.sets[-1].set_id, layout.last_removed_set) + 1
-    new: tuple[ErasureSet, ...] = ()
-    for group in divide_by_worker(drives_of, layout.workers):
-        new += form_pool(
-            group, profile, machines=layout.machines, first_set=first + len(new),
-            since=layout.epoch + 1, force=force,
-        )  # fmt: skip
+    new = form_pool(
+        drives_of,
+        profile,
+        machines=layout.machines,
+        first_set=first,
+        since=layout.epoch + 1,
+        force=force,
+    )
     sets = layout.sets + tuple(
         replace(one, code=Code(profile.k, profile.m), is_used=False) for one in new
     )

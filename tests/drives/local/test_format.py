@@ -1,7 +1,5 @@
 """The three copies of format.json repair each other, and the guard notices a changed folder."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
@@ -28,16 +26,6 @@ def test_damaged_copies_are_healed_from_a_good_one(formed):
     assert inspect_folder(formed[0]).content is FolderContent.FORMATTED
     heal_copies(formed[0], FILES)
     assert len({(formed[0] / name).read_bytes() for name in COPIES}) == 1
-
-
-def test_a_folder_that_another_worker_makes_meanwhile_is_absent_or_empty(tmp_path):
-    with ThreadPoolExecutor(1) as other:
-        for number in range(300):
-            folder = tmp_path / str(number)
-            making = other.submit(folder.mkdir)
-            while (found := inspect_folder(folder)).content is FolderContent.ABSENT:
-                assert not making.done() or making.exception() is None
-            assert found.content is FolderContent.EMPTY, found.detail
 
 
 @given(st.binary(max_size=300))

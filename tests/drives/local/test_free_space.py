@@ -28,14 +28,6 @@ def test_owed_shards_leave_room_for_their_commits():
     assert sum(space.reserve(1000, is_owed=True) for _ in range(1000)) == 16
 
 
-def test_workers_do_not_each_take_all_room_of_their_disk():
-    space = FreeSpace(min_free_bytes=1000, min_free_ratio=0.0, workers=4)
-    space.update(100_000, 1400, 0)
-    assert sum(space.reserve(1) for _ in range(400)) == 100
-    space.update(100_000, 1400, 0)
-    assert space.reserve(400)  # a shard that fits is not refused for ever
-
-
 @pytest.mark.parametrize(
     ("before", "free_mib", "after"),
     [

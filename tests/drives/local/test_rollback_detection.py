@@ -2,13 +2,10 @@
 
 import copy
 
-import attrs
 import trio
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
-from cluster.base.ids import NodeId
 from cluster.drives.drive import CommitWatermark, DriveState
-from cluster.drives.rows.write_counts import count_writes
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Failed
 from tests.contracts.benches import BUCKET, LocalBench, accept, ask, at, expect, live, query
@@ -71,20 +68,6 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         reason = drive.reason
     async with bench.open() as drive:  # whoever has witnessed it may be gone
         assert (drive.state, drive.reason) == (DriveState.FAULTY, reason)
-
-
-async def test_other_workers_see_that_a_drive_opens_commits_or_fails(tmp_path):
-    """Then they ping its worker at once, with their watermarks."""
-    bench, nodes = LocalBench(tmp_path), [NodeId(1), NodeId(2)]
-    own = count_writes(nodes)
-    bench.settings, other = attrs.evolve(bench.settings, on_change=own.add_change), own.of(1)
-    async with bench.open() as drive:
-        opened = other.changes_of(nodes[0])
-        await write(bench, drive, 1)
-        written = other.changes_of(nodes[0])
-        drive.health.fail("a test")
-        assert 0 < opened < written < other.changes_of(nodes[0])
-    assert (own.changes_of(nodes[1]), own.changes_of(NodeId(3))) == (0, None)
 
 
 @between_two_nodes()

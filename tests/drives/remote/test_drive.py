@@ -117,59 +117,6 @@ async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
         await pair.node.wait_up()
 
 
-@between_two_nodes(settings=PeerSettings(pings_together=True))
-async def test_pings_that_go_together_go_at_each_full_second(pair):
-    await trio.sleep(10.9 - trio.current_time() % 1)
-    assert len(pair.peer.pings) == 11
-    for _ in range(3):
-        pair.peer.pings.clear()
-        await trio.sleep(0.15)
-        assert pair.peer.pings == [HERE]
-        await trio.sleep(0.85)
-        assert pair.peer.pings == [HERE]
-
-
-async def pings_within(pair, seconds):
-    pair.peer.pings.clear()
-    await trio.sleep(seconds)
-    return len(pair.peer.pings)
-
-
-async def let_rest(pair):
-    """Returns soon after a ping of a worker that rests."""
-    pair.peer.changes = 0
-    await trio.sleep(20.5 - trio.current_time() % 10)
-
-
-@between_two_nodes(settings=PeerSettings(pings_together=True))
-async def test_a_worker_that_rests_is_pinged_seldom_until_it_is_written_or_called(pair):
-    await let_rest(pair)
-    assert await pings_within(pair, 30) == 3
-    pair.peer.changes += 1
-    assert [await pings_within(pair, 1) for _ in range(10)] == [1, 1, 1, 1, 0, 0, 0, 0, 0, 1]
-    await pair.drives[0].status()
-    assert [await pings_within(pair, 1) for _ in range(5)] == [1, 1, 1, 0, 0]
-
-
-@between_two_nodes(settings=PeerSettings(pings_together=True))
-async def test_a_worker_that_hangs_while_it_rests_is_missed_soon_after_a_call(pair):
-    await let_rest(pair)
-    pair.network.partition(HERE, THERE)
-    pair.drives[0].submit(QUERY, lambda _: None)
-    await trio.sleep(pair.node.settings.ping_seconds + pair.node.settings.ping_timeout_seconds)
-    assert not pair.node.is_up
-    pair.network.heal()
-    with trio.fail_after(5):
-        await pair.node.wait_up()
-
-
-@between_two_nodes(settings=PeerSettings(pings_together=True))
-async def test_a_worker_with_a_failed_drive_does_not_rest(pair):
-    pair.bare[0].fail("a test")
-    await let_rest(pair)
-    assert await pings_within(pair, 10) == 10
-
-
 @between_two_nodes()
 async def test_gossip_that_makes_no_sense_ends_the_call_and_not_the_node(pair):
     with pytest.raises(CALL_ERRORS):
