@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, DisabledError, NotFoundError
 from cluster.objects.model import (
+    Bucket,
     Digest,
     Object,
     Part,
@@ -18,8 +19,10 @@ from cluster.objects.model import (
     Source,
     Version,
 )
-from s3.encryption.customer_keys import CustomerKey, customer_key
+from s3.encryption.customer_keys import CustomerKey, customer_key, has_customer_key
+from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.encryption.segments import (
+    AES256,
     CUSTOMER,
     SEGMENT,
     DamagedError,
@@ -36,6 +39,7 @@ from s3.encryption.segments import (
     wrap,
 )
 from s3.errors import S3Error
+from s3.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.messages import Headers
 from s3.object_meta import ObjectMeta, decode, decode_part, encode
 from s3.request import Context
@@ -111,46 +115,94 @@ def _sent_key(
     return sent
 
 
+async def digest_cipher(
+    context: Context, encryption: Encryption, headers: Headers, *, needs_key: bool = True
+) -> DigestCipher:
+    """Returns the cipher for the checksums of an object or an upload, and for the ETags of its parts.
+
+    Unless it `needs_key`, a request may leave out the customer's key; the cipher then decrypts nothing. Raises S3Error,
+    CorruptError, UnavailableError.
+    """
+    if encryption.algorithm == CUSTOMER and not (needs_key or has_customer_key(headers)):
+        return NO_CIPHER
+    sent = _sent_key(context, encryption, headers)
+    if not encryption.algorithm:
+        return NO_CIPHER
+    return DigestCipher([await _key_of(context, encryption, sent)])
+
+
+def stored_part_etag(encryption: Encryption, cipher: DigestCipher, number: int, etag: str) -> str:
+    """Returns what the store holds for the ETag of a part."""
+    return cipher.encrypt(etag, b"%d" % number) if encryption.algorithm == AES256 else etag
+
+
+def part_etag(cipher: DigestCipher, part: Part) -> str:
+    """Returns the ETag of a part as clients see it."""
+    return cipher.decrypt(part.validator, b"%d" % part.number)
+
+
+async def codec_to_write(context: Context, bucket: Bucket, encryption: Encryption) -> ETagCodec:
+    """Returns the codec for the ETag of a new object. Raises UnavailableError."""
+    if encryption.algorithm == AES256:
+        return await cluster_codec(context, bucket)
+    return ETagCodec(bucket.name)
+
+
 # -- writing
 
 
-def encrypted_object(context: Context, put: PutRequest, key: bytes) -> PutRequest:
-    """Makes the request that stores an object encrypted with a key of `with_key`: maybe not at all."""
+async def store_object(
+    context: Context, bucket: Bucket, key: bytes, put: PutRequest, secret: bytes, how: Encryption
+) -> Version:
+    """Stores an object, encrypted with the `secret` of `with_key` if there is one. Raises as Objects.put does.
+
+    The returned version has the ETag that clients see.
+    """
+    if not secret:
+        return await context.objects.put(bucket, key, put)
+    codec = await codec_to_write(context, bucket, how)
 
     def finish(seal: Seal, size: int) -> Seal:
         meta = decode(seal.attributes)
-        encryption = replace(meta.encryption, size=size)
-        return Seal(
-            validator=_etag(encryption, key, seal.validator),
-            attributes=encode(replace(meta, encryption=encryption)),
-        )
+        checksum = DigestCipher([secret]).encrypt(meta.checksum_value)
+        meta = replace(meta, encryption=replace(how, size=size), checksum_value=checksum)
+        validator = codec.for_store(key, _etag(how, secret, seal.validator))
+        return Seal(validator=validator, attributes=encode(meta))
 
-    return _encrypted(context, put, key, finish) if key else put
+    version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
+    return codec.shown(key, version)
 
 
 async def encrypted_part(
-    context: Context, encryption: Encryption, put: PutRequest, headers: Headers
-) -> PutRequest:
-    """Makes the request that stores a part of an upload as that is encrypted: maybe not at all. Raises S3Error."""
+    context: Context, encryption: Encryption, number: int, put: PutRequest, headers: Headers
+) -> tuple[PutRequest, DigestCipher]:
+    """Makes the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
+
+    Raises S3Error.
+    """
     sent = _sent_key(context, encryption, headers)
     if not encryption.algorithm:
-        return put
+        return put, NO_CIPHER
     assert context.data_keys is not None
     salt = context.data_keys.draw(16)
-    key = part_key(await _key_of(context, encryption, sent), salt)
+    upload_key = await _key_of(context, encryption, sent)
+    key, cipher = part_key(upload_key, salt), DigestCipher([upload_key])
 
     def finish(seal: Seal, size: int) -> Seal:
+        part = decode_part(seal.attributes)
+        value, default = (cipher.encrypt(text, salt) for text in (part.value, part.default_value))
+        part = replace(part, value=value, default_value=default, salt=salt, size=size)
+        etag = _etag(encryption, key, seal.validator)
         return Seal(
-            validator=_etag(encryption, key, seal.validator),
-            attributes=encode(replace(decode_part(seal.attributes), salt=salt, size=size)),
+            validator=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
         )
 
-    return _encrypted(context, put, key, finish)
+    return _encrypted(context, put, key, finish), cipher
 
 
 def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
-    """The ETag of an encrypted object or part. With KMS it does not tell the MD5 of the content, as in S3."""
-    return hidden_etag(key, md5) if encryption.master else md5
+    """The ETag of an encrypted object or part. As in S3, it is the MD5 of the content only with SSE-S3."""
+    return md5 if encryption.algorithm == AES256 else hidden_etag(key, md5)
 
 
 def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) -> PutRequest:
@@ -212,9 +264,18 @@ class _EncryptingSource:
 
 
 async def decrypted(
-    context: Context, found: Object, headers: Headers, *, of_source: bool = False
+    context: Context,
+    bucket: Bucket,
+    key: bytes,
+    found: Object,
+    headers: Headers,
+    *,
+    of_source: bool = False,
 ) -> Object:
-    """Presents an encrypted object as a plain one. Raises S3Error if it needs another key of the customer."""
+    """Presents an encrypted object as a plain one, except for its checksums (see `digest_cipher`).
+
+    Raises S3Error if it needs another key of the customer.
+    """
     encryption = decode(found.version.attributes).encryption
     sent = _sent_key(context, encryption, headers, of_source=of_source)
     if not encryption.algorithm:
@@ -222,16 +283,18 @@ async def decrypted(
     find_key = partial(_key_of, context, encryption, sent)
     if sent is not None:
         await find_key()  # refuses a wrong one at once
-    return _DecryptedObject(found, encryption, find_key)
+    codec = await codec_to_read(context, bucket, [found.version.validator])
+    version = replace(codec.shown(key, found.version), size=encryption.size)
+    return _DecryptedObject(found, version, find_key)
 
 
 class _DecryptedObject:
     """Implements Object."""
 
     def __init__(
-        self, found: Object, encryption: Encryption, find_key: Callable[[], Awaitable[bytes]]
+        self, found: Object, version: Version, find_key: Callable[[], Awaitable[bytes]]
     ) -> None:
-        self.version: Version = replace(found.version, size=encryption.size)
+        self.version = version
         self._found, self._find_key = found, find_key
 
     async def parts(self) -> tuple[Part, ...]:

@@ -9,13 +9,15 @@ import msgspec
 
 from cluster.objects.model import VersionOutline
 from s3.acl import Acl
-from s3.bodies.checksums import ALGORITHMS, Algorithm, encode_value
+from s3.bodies.checksums import ALGORITHMS, Algorithm, Hasher, encode_value
+from s3.encryption.digests import DigestCipher
 from s3.encryption.master_keys import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.messages import Headers, decode_header
 from s3.object_lock import Lock
 from s3.tags import parse_tagging_header
+from s3.xml import element
 
 DEFAULT_CONTENT_TYPE = "binary/octet-stream"
 MAX_USER_METADATA_BYTES = 2048
@@ -49,7 +51,7 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     user: dict[str, bytes] = {}  # x-amz-meta-*, without the prefix: values as they were sent
     checksum: str = ""  # name of the algorithm; "": none
     checksum_type: str = ""
-    checksum_value: str = ""  # base64, followed by -N if composite; "" while an upload is open
+    checksum_value: str = ""  # base64, with -N if composite; "" in an open upload; may be encrypted
     storage_class: str = ""  # "" is STANDARD
     tags: dict[str, str] = {}
     acl: Acl = ()
@@ -63,8 +65,11 @@ _PLAIN = ObjectMeta()
 class PartMeta(msgspec.Struct, frozen=True, array_like=True):
     """The attributes of a part."""
 
-    checksum: str = ""
-    value: bytes = b""
+    checksum: str = (
+        ""  # name of the algorithm of the upload, or else of the one that the client used
+    )
+    value: str = ""  # base64
+    default_value: str = ""  # of the default algorithm, in an upload that has none of its own
     salt: bytes = b""  # makes the key of an encrypted part
     size: int = 0  # bytes of its plaintext
 
@@ -88,6 +93,23 @@ def decode(attributes: bytes) -> ObjectMeta:
 def decode_part(attributes: bytes) -> PartMeta:
     """Decodes the attributes of a part."""
     return _part_decoder.decode(attributes) if attributes else PartMeta()
+
+
+def decrypt_checksum(meta: ObjectMeta, cipher: DigestCipher) -> ObjectMeta:
+    """Returns the attributes with a readable checksum, or with none if the cipher does not have the object's key."""
+    return msgspec.structs.replace(meta, checksum_value=cipher.decrypt(meta.checksum_value))
+
+
+def decrypt_part(attributes: bytes, cipher: DigestCipher) -> PartMeta:
+    """Decodes the attributes of a part. Its checksums are "" if the cipher does not have the object's key."""
+    part = decode_part(attributes)
+    if not part.salt:
+        return part
+    return msgspec.structs.replace(
+        part,
+        value=cipher.decrypt(part.value, part.salt),
+        default_value=cipher.decrypt(part.default_value, part.salt),
+    )
 
 
 def from_headers(headers: Headers) -> ObjectMeta:
@@ -177,9 +199,9 @@ def tag_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
 
 def part_checksum_headers(meta: ObjectMeta, part: PartMeta) -> list[tuple[bytes, bytes]]:
     """Makes the headers of the checksum of one part of a multipart object."""
-    if part.checksum not in ALGORITHMS:
+    if not part.value:
         return []
-    headers = [(ALGORITHMS[part.checksum].header, encode_value(part.value).encode())]
+    headers = [(ALGORITHMS[part.checksum].header, part.value.encode())]
     if meta.checksum_type:
         headers.append((b"x-amz-checksum-type", meta.checksum_type.encode()))
     return headers
@@ -194,6 +216,30 @@ def checksum_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
         (algorithm.header, meta.checksum_value.encode()),
         (b"x-amz-checksum-type", meta.checksum_type.encode()),
     ]
+
+
+def checksum_xml(meta: ObjectMeta) -> str:
+    """Writes the elements with the checksum of an object and its type, if it has one."""
+    if not meta.checksum_value:
+        return ""
+    value = element(f"Checksum{meta.checksum}", meta.checksum_value)
+    return value + element("ChecksumType", meta.checksum_type)
+
+
+def part_checksum_xml(part: PartMeta) -> str:
+    """Writes the element with the checksum of a part, if it has one."""
+    return element(f"Checksum{part.checksum}", part.value or None)
+
+
+def part_with_checksums(
+    checksum: tuple[Algorithm, bytes] | None, default: Hasher | None
+) -> PartMeta:
+    """Makes the attributes of a part. `default`: the hasher of the default algorithm, if the upload has no other."""
+    return PartMeta(
+        checksum=checksum[0].name if checksum else "",
+        value=encode_value(checksum[1]) if checksum else "",
+        default_value="" if default is None else encode_value(default.digest()),
+    )
 
 
 def with_checksum(meta: ObjectMeta, checksum: tuple[Algorithm, bytes] | None) -> ObjectMeta:

@@ -72,6 +72,10 @@ class KeySource(Protocol):
         """The secret of that id. Raises like `current`."""
         ...
 
+    async def default_secrets(self) -> Sequence[bytes]:
+        """All secrets of the cluster's own key, the newest first. Raises like `current`."""
+        ...
+
     def draw(self, count: int) -> bytes:
         """Random bytes for keys."""
         ...

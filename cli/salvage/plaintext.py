@@ -1,14 +1,17 @@
 """Reads a salvaged object as a client would get it, and describes it for the manifest. Blocking."""
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from cluster.base.errors import CorruptError, SealedError
 from cluster.offline.store import OfflineObject
 from s3.encrypted_objects import find_regions
+from s3.encryption.digests import DigestCipher
 from s3.encryption.segments import CUSTOMER, DamagedError, decrypt, list_segments, unwrap
-from s3.object_meta import STANDARD, decode, size_of
+from s3.etags import ETagCodec
+from s3.object_meta import STANDARD, decode, decrypt_checksum, size_of
 from s3.versions import version_text
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -46,8 +49,8 @@ def read_plaintext(
         raise CorruptError(str(error)) from error
 
 
-def describe_object(found: OfflineObject) -> dict[str, Any]:
-    """Returns what S3 tells about a version, as docs/formats/salvage.md has it."""
+def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dict[str, Any]:
+    """Returns what S3 tells about a version, as docs/formats/salvage.md has it. `secrets`: see `read_plaintext`."""
     version = found.version
     entry: dict[str, Any] = {
         "bucket": found.bucket,
@@ -60,6 +63,12 @@ def describe_object(found: OfflineObject) -> dict[str, Any]:
         return entry | {"delete_marker": True}
     meta = decode(version.attributes)
     lock, encryption = meta.lock, meta.encryption
+    secret, key = secrets.get(encryption.data_key, b""), b""
+    if secret:
+        with suppress(DamagedError):  # read_plaintext reports it
+            key = unwrap(secret, encryption.wrapped, encryption.bound)
+    meta = decrypt_checksum(meta, DigestCipher([key]))
+    codec = ETagCodec(found.bucket, DigestCipher([secret]))
     optional = {
         "headers": meta.headers,
         "metadata": {n: v.decode(errors="surrogateescape") for n, v in meta.user.items()},
@@ -75,7 +84,7 @@ def describe_object(found: OfflineObject) -> dict[str, Any]:
     return {
         **entry,
         "size": size_of(version),
-        "etag": version.validator,
+        "etag": codec.for_client(found.key, version.validator),
         "content_type": meta.content_type,
         "storage_class": meta.storage_class or STANDARD,
         **{name: value for name, value in optional.items() if value},

@@ -77,7 +77,7 @@ def salvage(
 def _salvage_object(
     found: OfflineObject, secrets: Mapping[bytes, bytes], output: OutputDirectory, summary: Summary
 ) -> None:
-    entry = describe_object(found)
+    entry = describe_object(found, secrets)
     if not found.version.delete_marker:
         try:
             entry["path"] = output.write(

@@ -77,13 +77,22 @@ class DataKeys:
         """
         newest = await self._newest(name)
         if newest is None and name in AUTOMATIC:
-            await self._change(lambda keys: self._with_secret(keys, name))
+            await self._change(lambda keys: self._with_first_secret(keys, name))
             newest = await self._newest(name)
         if newest is None:
             raise SealedError(
                 f"encryption key {name} was sealed with a sealing key that is lost: rotate it"
             )
         return newest, self._opened[newest]
+
+    async def default_secrets(self) -> Sequence[bytes]:
+        """All usable secrets of the key PLAIN, the newest first. Raises like `current`.
+
+        There is exactly one, unless a master key was lost and has been found again.
+        """
+        await self.current()
+        secrets = reversed(self._keys[PLAIN].secrets)
+        return [self._opened[secret.secret_id] for secret in secrets if self._open(secret)]
 
     async def _newest(self, name: str) -> bytes | None:
         key = await self._find_key(name)
@@ -162,6 +171,12 @@ class DataKeys:
             return keys | {name: replace(_require(keys, name)[name], disabled=disabled)}
 
         await self._change(turn)
+
+    def _with_first_secret(self, keys: _Keys, name: str) -> _Keys:
+        """Adds a secret, unless another node was faster: all nodes must encrypt an ETag in the same way."""
+        if name in keys and any(map(self._open, keys[name].secrets)):
+            return keys
+        return self._with_secret(keys, name)
 
     def _with_secret(self, keys: _Keys, name: str) -> _Keys:
         rng = self._runtime.rng

@@ -1,19 +1,19 @@
 """Parses, computes and combines Content-MD5 and x-amz-checksum-* ("Checking object integrity", S3 User Guide).
 
-For multipart objects CRC64NVME is always FULL_OBJECT, SHA1 and SHA256 always COMPOSITE; CRC32 and CRC32C can be either.
+For multipart objects CRC64NVME is FULL_OBJECT, CRC32 and CRC32C can be either, and all others are COMPOSITE.
 A composite checksum is the checksum of the parts' checksums, followed by -N, the number of parts.
 """
 
 import base64
 import binascii
 import hashlib
-import zlib
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Protocol
 
-import anycrc
-import crc32c
 import msgspec
+import xxhash
+from awscrt import checksums as crc
 
 from s3.errors import S3Error
 from s3.messages import Headers
@@ -48,21 +48,15 @@ class _Crc:
         return self._value.to_bytes(self._size, "big")
 
 
-_NVME = anycrc.Model("CRC64-NVME")
-
-
-def _crc64(data: bytes | bytearray | memoryview, value: int) -> int:
-    return int(_NVME.calc(data, value)) if value else int(_NVME.calc(data))
-
-
 class Algorithm(msgspec.Struct, frozen=True, kw_only=True):
     """One of S3's checksum algorithms."""
 
     name: str  # as XML and header values have it: "CRC32"
     size: int  # bytes
     new: Callable[[], Hasher]
-    crc_model: str | None  # with which the checksums of parts can be combined; None: they cannot
-    types: tuple[str, ...]  # possible types for a multipart object; the first is the default
+    types: tuple[str, ...] = (COMPOSITE,)  # those of a multipart object; the first is the default
+    # Computes the CRC of a concatenation from the CRCs of its two halves and the size of the second.
+    concatenate: Callable[[int, int, int], int] | None = None
 
     @property
     def header(self) -> bytes:
@@ -74,16 +68,27 @@ ALGORITHMS: Mapping[str, Algorithm] = {
     algorithm.name: algorithm
     for algorithm in (
         Algorithm(
-            name="CRC32", size=4, new=lambda: _Crc(zlib.crc32, 4), crc_model="CRC32", types=(COMPOSITE, FULL_OBJECT)
+            name="CRC32", size=4, new=partial(_Crc, crc.crc32, 4),
+            types=(COMPOSITE, FULL_OBJECT), concatenate=crc.combine_crc32,
         ),
         Algorithm(
-            name="CRC32C", size=4, new=lambda: _Crc(crc32c.crc32c, 4), crc_model="CRC32-ISCSI", types=(COMPOSITE, FULL_OBJECT)
+            name="CRC32C", size=4, new=partial(_Crc, crc.crc32c, 4),
+            types=(COMPOSITE, FULL_OBJECT), concatenate=crc.combine_crc32c,
         ),
-        Algorithm(name="CRC64NVME", size=8, new=lambda: _Crc(_crc64, 8), crc_model="CRC64-NVME", types=(FULL_OBJECT,)),
-        Algorithm(name="SHA1", size=20, new=lambda: hashlib.sha1(usedforsecurity=False), crc_model=None, types=(COMPOSITE,)),
-        Algorithm(name="SHA256", size=32, new=hashlib.sha256, crc_model=None, types=(COMPOSITE,)),
+        Algorithm(
+            name="CRC64NVME", size=8, new=partial(_Crc, crc.crc64nvme, 8),
+            types=(FULL_OBJECT,), concatenate=crc.combine_crc64nvme,
+        ),
+        Algorithm(name="MD5", size=16, new=partial(hashlib.md5, usedforsecurity=False)),
+        Algorithm(name="SHA1", size=20, new=partial(hashlib.sha1, usedforsecurity=False)),
+        Algorithm(name="SHA256", size=32, new=hashlib.sha256),
+        Algorithm(name="SHA512", size=64, new=hashlib.sha512),
+        Algorithm(name="XXHASH64", size=8, new=xxhash.xxh64),
+        Algorithm(name="XXHASH3", size=8, new=xxhash.xxh3_64),
+        Algorithm(name="XXHASH128", size=16, new=xxhash.xxh3_128),
     )
 }  # fmt: skip
+DEFAULT_ALGORITHM = ALGORITHMS["CRC64NVME"]  # of objects whose client chooses none
 _BY_HEADER = {algorithm.header: algorithm for algorithm in ALGORITHMS.values()}
 
 
@@ -132,6 +137,12 @@ def wanted_checksum(headers: Headers) -> ExpectedChecksum | None:
     return ExpectedChecksum(algorithm, parse_value(algorithm, headers.get(names[0]) or ""))
 
 
+def named_algorithm(headers: Headers) -> Algorithm | None:
+    """Finds the algorithm that a request names, with or without a checksum. Raises S3Error for an unknown one."""
+    name = headers.get(b"x-amz-checksum-algorithm") or headers.get(b"x-amz-sdk-checksum-algorithm")
+    return algorithm_named(name) if name else None
+
+
 def parse_value(algorithm: Algorithm, text: str) -> bytes:
     """Parses a checksum in base64. Raises S3Error."""
     value = _base64(text)
@@ -163,18 +174,17 @@ def encode_value(value: bytes) -> str:
     return base64.b64encode(value).decode()
 
 
-def combine(algorithm: Algorithm, kind: str, parts: Sequence[tuple[bytes, int]]) -> str:
-    """Combines the (checksum, size) of parts to the checksum of their object, as headers have it."""
+def combine(algorithm: Algorithm, kind: str, parts: Sequence[tuple[str, int]]) -> str:
+    """Combines the (checksum in base64, size in bytes) of parts to the checksum of their object, as headers have it."""
     if kind == COMPOSITE:
         hasher = algorithm.new()
         for value, _ in parts:
-            hasher.update(value)
+            hasher.update(base64.b64decode(value))
         return f"{encode_value(hasher.digest())}-{len(parts)}"
-    assert algorithm.crc_model is not None
-    model = anycrc.Model(algorithm.crc_model)
-    total = int.from_bytes(parts[0][0], "big")
-    for value, size in parts[1:]:
-        total = int(model.combine(total, int.from_bytes(value, "big"), size))
+    assert algorithm.concatenate is not None
+    total = 0  # the CRC of no bytes
+    for value, size in parts:
+        total = algorithm.concatenate(total, int.from_bytes(base64.b64decode(value), "big"), size)
     return encode_value(total.to_bytes(algorithm.size, "big"))
 
 

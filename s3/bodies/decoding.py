@@ -13,11 +13,13 @@ import msgspec
 from s3.bodies import aws_chunked
 from s3.bodies.aws_chunked import ChunkDecoder
 from s3.bodies.checksums import (
+    DEFAULT_ALGORITHM,
     Algorithm,
     ExpectedChecksum,
     Hasher,
     content_md5,
     encode_value,
+    named_algorithm,
     parse_value,
     wanted_checksum,
 )
@@ -53,6 +55,9 @@ class SignedBody:
     ) -> None:
         self._raw, self._verified = raw, verified
         self._wanted = wanted_checksum(head.headers) if with_checksum else None
+        self._named = named_algorithm(head.headers) if with_checksum else None
+        if self._wanted and self._named and self._wanted.algorithm is not self._named:
+            raise S3Error("BadDigest", f"The checksum that you sent is no {self._named.name}.")
         self._content_md5 = content_md5(head.headers)
         self._form = verified.payload
         self._decoder: ChunkDecoder | None = None
@@ -86,6 +91,11 @@ class SignedBody:
         self._self_made = False  # the client did not announce the checksum
         self._decoded = memoryview(b"")  # data that did not fit the caller's buffer
         self._ended = False
+
+    def ensure_checksum(self) -> None:
+        """Computes a checksum even if the client sent none: of the algorithm that it named, or of the default one."""
+        if self._wanted is None:
+            self.add_checksum(self._named or DEFAULT_ALGORITHM)
 
     def add_checksum(self, algorithm: Algorithm) -> None:
         """Computes a checksum that the upload needs, also if the client did not announce it.

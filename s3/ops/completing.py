@@ -6,20 +6,33 @@ import re
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
-from cluster.objects.model import Part, PartChoice, Seal, Upload
-from s3.bodies.checksums import ALGORITHMS, combine, encode_value
+from cluster.base.ids import UploadId
+from cluster.objects.model import Bucket, Part, PartChoice, Seal, Upload
+from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.buckets.settings import protected_by
 from s3.conditions import etags, write_conditions
-from s3.encrypted_objects import part_size
+from s3.encrypted_objects import (
+    codec_to_write,
+    digest_cipher,
+    part_etag,
+    part_size,
+    stored_part_etag,
+)
+from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
+from s3.etags import codec_to_read, stored_conditions
 from s3.messages import Headers, Response
 from s3.object_meta import (
     ObjectMeta,
+    PartMeta,
     checksum_headers,
+    checksum_xml,
     decode,
-    decode_part,
+    decrypt_checksum,
+    decrypt_part,
     encode,
     encryption_headers,
 )
@@ -30,6 +43,7 @@ from s3.versions import version_headers
 from s3.xml import element, parse_xml, xml_response
 
 MIN_PART_BYTES = 5 << 20
+_PARTS_AT_ONCE = 500  # a longer list is processed in a thread
 MAX_COMPLETE_BYTES = 2 << 20
 
 
@@ -74,29 +88,45 @@ async def complete_multipart_upload(context: Context, request: S3Request) -> Res
     announced = _Announced.of(request.headers)
     listed = await parse_long(context, parse_complete, await _complete_body(request))
     bucket = await find_bucket(context, request)
+    expect = await stored_conditions(context, bucket, request.key, expect)
+    found = await _find_upload(context, bucket, request.key, upload)
+    opened, cipher = found or ObjectMeta(), NO_CIPHER
+    encryption = opened.encryption
+    if found is not None:
+        # As in S3, the customer's key is required only where the client cares about a checksum.
+        needs_key = bool(opened.checksum or announced.checksums or announced.kind)
+        cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)
+    codec = await codec_to_write(context, bucket, encryption)
 
-    def seal(opened: Upload, parts: Sequence[Part]) -> Seal:
-        meta = upload_meta(opened)
-        _check_parts(request, listed, parts)
-        value = ""
-        md5 = hashlib.md5(
-            b"".join(bytes.fromhex(part.validator) for part in parts), usedforsecurity=False
+    def seal(_upload: Upload, parts: Sequence[Part]) -> Seal:
+        known = [decrypt_part(part.attributes, cipher) for part in parts]
+        sizes = [part_size(part) for part in parts]
+        _check_parts(request, listed, known, sizes)
+        meta = _with_combined_checksum(opened, known, sizes)
+        announced.check(meta, sum(sizes))
+        if encryption.algorithm:
+            meta = replace(
+                meta,
+                encryption=replace(encryption, size=sum(sizes)),
+                checksum_value=cipher.encrypt(meta.checksum_value),
+            )
+        validator = codec.for_store(request.key, _multipart_etag(cipher, parts))
+        return Seal(
+            validator=validator, attributes=encode(protected_by(meta, bucket, context.now()))
         )
-        if meta.checksum:
-            algorithm = ALGORITHMS[meta.checksum]
-            values = [(decode_part(part.attributes).value, part_size(part)) for part in parts]
-            value = combine(algorithm, meta.checksum_type, values)
-        size = sum(map(part_size, parts))
-        announced.check(meta, value, size)
-        if meta.encryption.algorithm:
-            encryption = msgspec.structs.replace(meta.encryption, size=size)
-            meta = msgspec.structs.replace(meta, encryption=encryption)
-        meta = protected_by(
-            msgspec.structs.replace(meta, checksum_value=value), bucket, context.now()
-        )
-        return Seal(validator=f"{md5.hexdigest()}-{len(parts)}", attributes=encode(meta))
 
-    choices = [item.choice for item in listed]
+    def choose() -> list[PartChoice]:
+        return [
+            PartChoice(
+                number=item.choice.number,
+                validator=stored_part_etag(
+                    encryption, cipher, item.choice.number, item.choice.validator
+                ),
+            )
+            for item in listed
+        ]
+
+    choices = choose() if len(listed) <= _PARTS_AT_ONCE else await context.offload(choose)
     try:
         version = await context.objects.complete_upload(
             bucket, request.key, upload, choices, seal, expect
@@ -104,20 +134,52 @@ async def complete_multipart_upload(context: Context, request: S3Request) -> Res
     except NotFoundError as error:
         if error.kind != "part":
             raise
-        raise _invalid_part(
-            request, next(c for c in choices if str(c.number) == error.name)
-        ) from None
+        missing = next(item.choice for item in listed if str(item.choice.number) == error.name)
+        raise _invalid_part(request, missing) from None
+    codec = await codec_to_read(context, bucket, [version.validator])
     host = request.headers.get(b"host") or ""
     xml = element("Location", f"{context.scheme}://{host}{request.head.path.decode('latin-1')}")
     xml += element("Bucket", request.bucket) + element("Key", request.key.decode())
-    xml += f'<ETag>"{version.validator}"</ETag>'
+    xml += f'<ETag>"{codec.for_client(request.key, version.validator)}"</ETag>'
     meta = decode(version.attributes)
-    if meta.checksum_value:
-        xml += element(f"Checksum{meta.checksum}", meta.checksum_value) + element(
-            "ChecksumType", meta.checksum_type
-        )
+    if meta.encryption.algorithm:
+        own = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
+        meta = decrypt_checksum(meta, own)
+    xml += checksum_xml(meta)
     headers = *checksum_headers(meta), *encryption_headers(meta), *version_headers(bucket, version)
     return xml_response("CompleteMultipartUploadResult", xml, *headers)
+
+
+async def _find_upload(
+    context: Context, bucket: Bucket, key: bytes, upload: UploadId
+) -> ObjectMeta | None:
+    """Returns the attributes of an upload; None if it is not open, as when the request is a repeated one."""
+    try:
+        return upload_meta(await context.objects.get_upload(bucket, key, upload))
+    except NotFoundError as error:
+        if error.kind != "upload":
+            raise
+        return None
+
+
+def _multipart_etag(cipher: DigestCipher, parts: Sequence[Part]) -> str:
+    joined = b"".join(bytes.fromhex(part_etag(cipher, part)) for part in parts)
+    return f"{hashlib.md5(joined, usedforsecurity=False).hexdigest()}-{len(parts)}"
+
+
+def _with_combined_checksum(
+    meta: ObjectMeta, parts: Sequence[PartMeta], sizes: Sequence[int]
+) -> ObjectMeta:
+    """Adds the checksum of the object. It gets none if those of its parts need a key that the customer did not send."""
+    values = [part.value if meta.checksum else part.default_value for part in parts]
+    if not all(values):
+        return meta
+    if not meta.checksum:
+        meta = replace(meta, checksum=DEFAULT_ALGORITHM.name, checksum_type=FULL_OBJECT)
+    pairs = list(zip(values, sizes, strict=True))
+    return replace(
+        meta, checksum_value=combine(ALGORITHMS[meta.checksum], meta.checksum_type, pairs)
+    )
 
 
 async def _complete_body(request: S3Request) -> bytes:
@@ -147,7 +209,7 @@ class _Announced(msgspec.Struct, frozen=True):
             headers.get(b"x-amz-mp-object-size"),
         )
 
-    def check(self, meta: ObjectMeta, value: str, size: int) -> None:
+    def check(self, meta: ObjectMeta, size: int) -> None:
         """Raises S3Error where the object is not as announced."""
         if self.size is not None and self.size != str(size):
             raise S3Error("InvalidRequest", f"The object has {size} bytes, not {self.size}.")
@@ -156,6 +218,7 @@ class _Announced(msgspec.Struct, frozen=True):
         for name, announced in self.checksums:
             if name != meta.checksum:
                 raise S3Error("InvalidRequest", f"The upload was not created with {name}.")
+            value = meta.checksum_value
             known = value if "-" in announced else value.partition("-")[0]
             if announced != known:
                 raise S3Error(
@@ -163,19 +226,21 @@ class _Announced(msgspec.Struct, frozen=True):
                 )
 
 
-def _check_parts(request: S3Request, listed: Sequence[_Listed], parts: Sequence[Part]) -> None:
-    for item, part in zip(listed[:-1], parts[:-1], strict=True):
-        del item
-        if part_size(part) < MIN_PART_BYTES:
+def _check_parts(
+    request: S3Request, listed: Sequence[_Listed], parts: Sequence[PartMeta], sizes: Sequence[int]
+) -> None:
+    for item, size in zip(listed[:-1], sizes[:-1], strict=True):
+        if size < MIN_PART_BYTES:
             raise S3Error(
-                "EntityTooSmall", ProposedSize=part_size(part), MinSizeAllowed=MIN_PART_BYTES, PartNumber=part.number,
-                ETag=part.validator,
+                "EntityTooSmall", ProposedSize=size, MinSizeAllowed=MIN_PART_BYTES,
+                PartNumber=item.choice.number, ETag=item.choice.validator,
             )  # fmt: skip
     for item, part in zip(listed, parts, strict=True):
-        known = decode_part(part.attributes)
-        for name, value in item.checksums.items():
-            if name != known.checksum or value != encode_value(known.value):
-                raise _invalid_part(request, item.choice)
+        if not (part.value or part.default_value):
+            continue  # encrypted with a customer's key that was not sent; the ETag identifies the part
+        known = {DEFAULT_ALGORITHM.name: part.default_value, part.checksum: part.value}
+        if any(not value or known.get(name) != value for name, value in item.checksums.items()):
+            raise _invalid_part(request, item.choice)
 
 
 def _invalid_part(request: S3Request, choice: PartChoice) -> S3Error:

@@ -13,26 +13,29 @@ from msgspec.structs import replace
 from cluster.base.errors import DeleteMarkerError, NotFoundError
 from cluster.objects.model import Bucket, Object, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
-from s3.bodies.checksums import ALGORITHMS, Algorithm, algorithm_named, encode_value
+from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
 from s3.buckets.settings import in_bucket, protected_by
 from s3.conditions import check_read, write_conditions
-from s3.encrypted_objects import decrypted, encrypted_object, encrypted_part, with_key
+from s3.encrypted_objects import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.encryption.customer_keys import has_customer_key
 from s3.errors import S3Error
+from s3.etags import stored_conditions
 from s3.messages import Response
 from s3.names import check_key, is_bucket_name
 from s3.object_meta import (
     ENCRYPTION,
     ObjectMeta,
-    PartMeta,
+    checksum_xml,
     decode,
     encode,
     encryption_headers,
     from_headers,
+    part_checksum_xml,
+    part_with_checksums,
     with_checksum,
 )
 from s3.ops.existing_tags import require_same_tags
-from s3.ops.multipart import part_number, upload_id, upload_meta
+from s3.ops.multipart import default_hasher, part_number, upload_id, upload_meta
 from s3.ops.objects import MAX_PUT_BYTES, read_body
 from s3.policies.language import object_arn
 from s3.ranges import parse_copy_range
@@ -91,7 +94,7 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
         version_id = version_text(source.version_id)
         raise S3Error("NoSuchVersion", Key=source.key.decode(), VersionId=version_id) from None
     require_same_tags(request, bucket, source.key, found.version)
-    found = await decrypted(context, found, request.headers, of_source=True)
+    found = await decrypted(context, bucket, source.key, found, request.headers, of_source=True)
     version = found.version
     check_read(request.headers, version, context.now(), prefix=b"x-amz-copy-source-")
     return source, bucket, found
@@ -150,12 +153,10 @@ class _CopyDigests:
             return None
         return self._algorithm, self._checksum.digest()
 
-    def response(self, root: str, validator: str, mtime_ms: int) -> Response:
-        xml = element("LastModified", timestamp(mtime_ms)) + f'<ETag>"{validator}"</ETag>'
-        if self.checksum is not None:
-            algorithm, value = self.checksum
-            xml += element(f"Checksum{algorithm.name}", encode_value(value))
-        return xml_response(root, xml)
+
+def _copy_result(root: str, etag: str, mtime_ms: int, checksum: str) -> Response:
+    modified = element("LastModified", timestamp(mtime_ms))
+    return xml_response(root, f'{modified}<ETag>"{etag}"</ETag>{checksum}')
 
 
 async def copy_object(context: Context, request: S3Request) -> Response:
@@ -169,8 +170,8 @@ async def copy_object(context: Context, request: S3Request) -> Response:
         )
     old = decode(found.version.attributes)
     meta = _new_attributes(request, source, old)
-    wish = request.headers.get(b"x-amz-checksum-algorithm")
-    copied = _CopyDigests(algorithm_named(wish) if wish else ALGORITHMS.get(old.checksum))
+    inherited = ALGORITHMS.get(old.checksum, DEFAULT_ALGORITHM)
+    copied = _CopyDigests(named_algorithm(request.headers) or inherited)
 
     def seal(_size: int) -> Seal:
         return Seal(
@@ -179,15 +180,15 @@ async def copy_object(context: Context, request: S3Request) -> Response:
 
     expect = write_conditions(request.headers)
     bucket = await find_bucket(context, request)
+    expect = await stored_conditions(context, bucket, request.key, expect)
     meta = await in_bucket(context, meta, bucket, request.headers)
     meta = protected_by(meta, bucket, context.now())
     meta, key = await with_key(context, meta, request.headers)
     async with _reading(context, found, 0, size) as body:
         put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
-        version = await context.objects.put(
-            bucket, request.key, encrypted_object(context, put, key)
-        )
-    response = copied.response("CopyObjectResult", version.validator, version.mtime_ms)
+        version = await store_object(context, bucket, request.key, put, key, meta.encryption)
+    checksum = checksum_xml(with_checksum(meta, copied.checksum))
+    response = _copy_result("CopyObjectResult", version.validator, version.mtime_ms, checksum)
     response.headers += [
         *_source_headers(source_bucket, found.version),
         *version_headers(bucket, version),
@@ -270,19 +271,20 @@ async def upload_part_copy(context: Context, request: S3Request) -> Response:
     start, stop = (0, size) if span is None else parse_copy_range(span, size)
     if stop - start > MAX_PUT_BYTES:
         raise S3Error("EntityTooLarge", ProposedSize=stop - start, MaxSizeAllowed=MAX_PUT_BYTES)
-    copied = _CopyDigests(ALGORITHMS.get(opened.checksum))
+    copied, default = _CopyDigests(ALGORITHMS.get(opened.checksum)), default_hasher(opened)
+    digests = copied.digests if default is None else [*copied.digests, default]
 
     def seal(_size: int) -> Seal:
-        part = PartMeta()
-        if copied.checksum is not None:
-            part = PartMeta(checksum=copied.checksum[0].name, value=copied.checksum[1])
-        return Seal(validator=copied.validator, attributes=encode(part))
+        attributes = encode(part_with_checksums(copied.checksum, default))
+        return Seal(validator=copied.validator, attributes=attributes)
 
     async with _reading(context, found, start, stop) as body:
-        put = PutRequest(source=body, digests=copied.digests, seal=seal)
-        put = await encrypted_part(context, opened.encryption, put, request.headers)
+        put = PutRequest(source=body, digests=digests, seal=seal)
+        put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
         part = await context.objects.put_part(bucket, request.key, upload, number, put)
-    response = copied.response("CopyPartResult", part.validator, int(context.now() * 1000))
+    checksum = part_checksum_xml(part_with_checksums(copied.checksum, None))
+    etag = part_etag(cipher, part)
+    response = _copy_result("CopyPartResult", etag, int(context.now() * 1000), checksum)
     response.headers += [
         *_source_headers(source_bucket, found.version),
         *encryption_headers(opened),

@@ -2,14 +2,16 @@
 
 import base64
 import binascii
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from urllib.parse import quote
 
 import msgspec
 
 from cluster.objects.model import Bucket, Entry, Listing
 from s3.acl import account_xml
+from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error
+from s3.etags import cluster_codec
 from s3.messages import Response
 from s3.object_meta import STANDARD, decode, size_of
 from s3.request import Context, S3Request, find_bucket, parse_count
@@ -84,12 +86,25 @@ async def _page(context: Context, bucket: Bucket, params: ListParams, start: byt
             start=resume,
             limit=params.max_keys + 1 - len(entries),
         )
-        entries += page.entries
+        entries += await _with_client_etags(context, bucket, page.entries)
         if len(entries) > params.max_keys:
             following = entries.pop()
             return Listing(entries=tuple(entries), resume=following.key)
         resume = page.resume
     return Listing(entries=tuple(entries), resume=None)
+
+
+async def _with_client_etags(
+    context: Context, bucket: Bucket, entries: Sequence[Entry]
+) -> Sequence[Entry]:
+    """Decrypts the ETags of the current versions that are stored encrypted."""
+    if not any(entry.versions and is_encrypted(entry.versions[0].validator) for entry in entries):
+        return entries
+    codec = await cluster_codec(context, bucket)
+    return [
+        Entry(key=entry.key, versions=tuple(codec.shown(entry.key, v) for v in entry.versions[:1]))
+        for entry in entries
+    ]
 
 
 def after_key(key: bytes, params: ListParams) -> bytes:

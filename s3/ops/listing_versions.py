@@ -2,6 +2,7 @@
 
 from cluster.objects.model import VersionEntry, VersionListing, VersionPlace
 from s3.errors import S3Error
+from s3.etags import ETagCodec, codec_to_read
 from s3.messages import Response
 from s3.object_meta import STANDARD, decode, size_of
 from s3.ops.listing import ListParams, after_key, owner_element, query_bytes
@@ -42,7 +43,11 @@ async def list_object_versions(context: Context, request: S3Request) -> Response
     xml += element("EncodingType", params.encoding_type)
     xml += element("IsTruncated", str(listing.resume is not None).lower())
     owner = owner_element(request.identity.owner)
-    rows = [_row(entry, params, owner) for entry in listing.entries if entry.version is not None]
+    stored = (entry.version.validator for entry in listing.entries if entry.version is not None)
+    codec = await codec_to_read(context, bucket, stored)
+    rows = [
+        _row(entry, params, owner, codec) for entry in listing.entries if entry.version is not None
+    ]
     rows += [
         f"<CommonPrefixes>{params.element('Prefix', entry.key)}</CommonPrefixes>"
         for entry in listing.entries
@@ -62,7 +67,7 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
     return xml
 
 
-def _row(entry: VersionEntry, params: ListParams, owner: str) -> str:
+def _row(entry: VersionEntry, params: ListParams, owner: str, codec: ETagCodec) -> str:
     version = entry.version
     assert version is not None
     xml = (
@@ -71,8 +76,9 @@ def _row(entry: VersionEntry, params: ListParams, owner: str) -> str:
     )
     if version.delete_marker:
         return f"<DeleteMarker>{xml}{owner}</DeleteMarker>"
+    etag = codec.for_client(entry.key, version.validator)
     storage_class = decode(version.attributes).storage_class or STANDARD
     return (
-        f'<Version>{xml}<ETag>"{version.validator}"</ETag><Size>{size_of(version)}</Size>{owner}'
+        f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'
         f"<StorageClass>{storage_class}</StorageClass></Version>"
     )

@@ -10,12 +10,13 @@ from cluster.objects.model import Bucket, PutRequest, Seal, Upload, UploadInfo
 from s3.acl import account_xml
 from s3.bodies.checksums import (
     ALGORITHMS,
-    algorithm_named,
-    encode_value,
+    DEFAULT_ALGORITHM,
+    Hasher,
     multipart_type,
+    named_algorithm,
 )
 from s3.buckets.settings import in_bucket
-from s3.encrypted_objects import encrypted_part, part_size, with_key
+from s3.encrypted_objects import digest_cipher, encrypted_part, part_etag, part_size, with_key
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.object_meta import (
@@ -23,10 +24,12 @@ from s3.object_meta import (
     ObjectMeta,
     PartMeta,
     decode,
-    decode_part,
+    decrypt_part,
     encode,
     encryption_headers,
     from_headers,
+    part_checksum_xml,
+    part_with_checksums,
 )
 from s3.ops import objects
 from s3.ops.listing import ListParams
@@ -55,14 +58,18 @@ def upload_meta(upload: Upload) -> ObjectMeta:
     return decode(upload.attributes)
 
 
+def default_hasher(upload: ObjectMeta) -> Hasher | None:
+    """Returns a hasher of the default algorithm for a part, if its upload was created without an algorithm."""
+    return None if upload.checksum else DEFAULT_ALGORITHM.new()
+
+
 async def create_multipart_upload(context: Context, request: S3Request) -> Response:
     """CreateMultipartUpload. Only this request has the object's metadata and checksum algorithm."""
     meta = from_headers(request.headers)
-    wish = request.headers.get(b"x-amz-checksum-algorithm")
+    algorithm = named_algorithm(request.headers)
     kind = request.headers.get(b"x-amz-checksum-type")
     headers: list[tuple[bytes, bytes]] = []
-    if wish is not None:
-        algorithm = algorithm_named(wish)
+    if algorithm is not None:
         meta = msgspec.structs.replace(
             meta, checksum=algorithm.name, checksum_type=multipart_type(algorithm, kind)
         )
@@ -96,21 +103,21 @@ async def upload_part(context: Context, request: S3Request) -> Response:
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
     if opened.checksum:
         body.add_checksum(ALGORITHMS[opened.checksum])
-    stored = PartMeta()
+    stored, default = PartMeta(), default_hasher(opened)
 
     def seal(size: int) -> Seal:
         nonlocal stored
         sealed = body.seal(size)
-        if sealed.checksum is not None:
-            stored = PartMeta(checksum=sealed.checksum[0].name, value=sealed.checksum[1])
+        stored = part_with_checksums(sealed.checksum, default)
         return Seal(validator=sealed.md5.hex(), attributes=encode(stored))
 
-    put = PutRequest(source=body, digests=body.digests, seal=seal)
-    put = await encrypted_part(context, opened.encryption, put, request.headers)
+    digests = body.digests if default is None else [*body.digests, default]
+    put = PutRequest(source=body, digests=digests, seal=seal)
+    put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
     part = await context.objects.put_part(bucket, request.key, upload, number, put)
-    headers = [(b"ETag", quoted(part.validator)), *encryption_headers(opened)]
+    headers = [(b"ETag", quoted(part_etag(cipher, part))), *encryption_headers(opened)]
     if stored.checksum:
-        headers.append((ALGORITHMS[stored.checksum].header, encode_value(stored.value).encode()))
+        headers.append((ALGORITHMS[stored.checksum].header, stored.value.encode()))
     return Response(status=200, headers=headers)
 
 
@@ -132,6 +139,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     after = parse_count(marker_text, "part-number-marker") if marker_text else 0
     bucket = await find_bucket(context, request)
     meta = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
+    cipher = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
     parts, more = await context.objects.list_parts(
         bucket, request.key, upload, after=after, limit=max(limit, 1)
     )
@@ -154,15 +162,10 @@ async def list_parts(context: Context, request: S3Request) -> Response:
         xml += element("NextPartNumberMarker", shown[-1].part.number)
     xml += element("MaxParts", limit) + element("IsTruncated", str(more and limit > 0).lower())
     for info in shown:
-        known = decode_part(info.part.attributes)
-        checksum = (
-            element(f"Checksum{known.checksum}", encode_value(known.value))
-            if known.checksum
-            else ""
-        )
+        checksum = part_checksum_xml(decrypt_part(info.part.attributes, cipher))
         xml += (
             f"<Part>{element('PartNumber', info.part.number)}{element('LastModified', timestamp(info.mtime_ms))}"
-            f'<ETag>"{info.part.validator}"</ETag>{element("Size", part_size(info.part))}{checksum}</Part>'
+            f'<ETag>"{part_etag(cipher, info.part)}"</ETag>{element("Size", part_size(info.part))}{checksum}</Part>'
         )
     return xml_response("ListPartsResult", xml)
 

@@ -8,6 +8,7 @@ from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.objects.model import AttributesAre, Bucket, Precondition, Version, Versioning
 from s3.buckets.settings import change_settings, settings_of
 from s3.errors import S3Error
+from s3.etags import stored_conditions
 from s3.messages import Response
 from s3.object_lock import (
     BYPASS,
@@ -51,6 +52,7 @@ async def remove(
 
     Only a deletion by id removes anything from a bucket with object lock, because that keeps versions.
     """
+    expect = await stored_conditions(context, bucket, key, expect)
     if version_id is None or not settings_of(bucket).lock.enabled:
         return await context.objects.delete(bucket, key, expect, version_id=version_id)
     for _ in range(_MAX_TRIES):

@@ -17,7 +17,6 @@ from cluster.objects.model import (
     Version,
 )
 from s3.acl import allows
-from s3.bodies.checksums import ALGORITHMS, encode_value
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import in_bucket, protected_by, settings_of
 from s3.conditions import (
@@ -27,20 +26,25 @@ from s3.conditions import (
     time_condition,
     write_conditions,
 )
-from s3.encrypted_objects import decrypted, encrypted_object, with_key
+from s3.encrypted_objects import decrypted, digest_cipher, store_object, with_key
+from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
+from s3.etags import stored_conditions
 from s3.messages import Response, http_date
 from s3.object_lock import lock_headers
 from s3.object_meta import (
     STANDARD,
     ObjectMeta,
     checksum_headers,
+    checksum_xml,
     decode,
-    decode_part,
+    decrypt_checksum,
+    decrypt_part,
     encode,
     encryption_headers,
     from_headers,
     part_checksum_headers,
+    part_checksum_xml,
     response_headers,
     storage_class_headers,
     tag_headers,
@@ -90,6 +94,7 @@ async def put_object(context: Context, request: S3Request) -> Response:
     meta = from_headers(request.headers)
     expect = write_conditions(request.headers)
     body = request.body()
+    body.ensure_checksum()
     stored = meta
 
     def seal(size: int) -> Seal:
@@ -102,11 +107,12 @@ async def put_object(context: Context, request: S3Request) -> Response:
     meta = await in_bucket(context, meta, bucket, request.headers)
     meta = protected_by(meta, bucket, context.now())
     if expect:
+        expect = await stored_conditions(context, bucket, request.key, expect)
         # Spares the client the upload of a body whose condition fails already. The commit checks it again.
         await context.objects.check(bucket, request.key, expect)
     meta, key = await with_key(context, meta, request.headers)
     put = PutRequest(source=body, digests=body.digests, seal=seal, expect=expect)
-    version = await context.objects.put(bucket, request.key, encrypted_object(context, put, key))
+    version = await store_object(context, bucket, request.key, put, key, meta.encryption)
     headers = [
         (b"ETag", quoted(version.validator)),
         *checksum_headers(stored),
@@ -126,7 +132,7 @@ async def get_object(context: Context, request: S3Request) -> Response:
 
 async def _get_object(context: Context, request: S3Request) -> Response:
     bucket, found = await find_for_request(context, request)
-    start, stop, headers, status = await _selection(request, bucket, found, context.now())
+    start, stop, headers, status = await _selection(context, request, bucket, found)
     size = stop - start
     reader = await found.open(start, stop)
     if size <= _INLINE_RESPONSE_BYTES:
@@ -149,7 +155,7 @@ async def read_body(reader: Reader, size: int) -> bytes:
 async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
     bucket, found = await find_for_request(context, request)
-    start, stop, headers, status = await _selection(request, bucket, found, context.now())
+    start, stop, headers, status = await _selection(context, request, bucket, found)
     return Response(status=status, headers=headers, length=stop - start)
 
 
@@ -170,7 +176,7 @@ async def find_for_request(
         if not allows(acl, "READ", request.identity.owner):
             raise S3Error("AccessDenied")
     if is_read:
-        found = await decrypted(context, found, request.headers)
+        found = await decrypted(context, bucket, request.key, found, request.headers)
         version = found.version
     try:
         check_read(request.headers, version, context.now())
@@ -182,22 +188,26 @@ async def find_for_request(
 
 
 async def _selection(
-    request: S3Request, bucket: Bucket, found: Object, now: float
+    context: Context, request: S3Request, bucket: Bucket, found: Object
 ) -> tuple[int, int, list[tuple[bytes, bytes]], int]:
     """Selects the bytes to send (start, stop), the response headers and the status. Raises S3Error."""
     version = found.version
     meta = decode(version.attributes)
-    headers = _common_headers(bucket, version, _overrides(request), now)
+    headers = _common_headers(bucket, version, _overrides(request), context.now())
     part = request.query.get("partNumber")
     wanted = request.headers.get(b"range")
     headers += expiry_headers(bucket, request.key, version)
     wants_checksum = (request.headers.get(b"x-amz-checksum-mode") or "").upper() == "ENABLED"
+    cipher = NO_CIPHER
+    if wants_checksum and meta.encryption.algorithm:
+        cipher = await digest_cipher(context, meta.encryption, request.headers)
+        meta = decrypt_checksum(meta, cipher)
     if part is not None:
         if wanted is not None:
             raise S3Error(
                 "InvalidRequest", "Cannot specify both Range header and partNumber query parameter"
             )
-        start, stop, count, checksum = await _find_part(found, part, meta)
+        start, stop, count, checksum = await _find_part(found, part, meta, cipher)
         if count:
             headers.append((b"x-amz-mp-parts-count", b"%d" % count))
         if wants_checksum:
@@ -237,7 +247,7 @@ def _overrides(request: S3Request) -> dict[str, str]:
 
 
 async def _find_part(
-    found: Object, text: str, meta: ObjectMeta
+    found: Object, text: str, meta: ObjectMeta, cipher: DigestCipher
 ) -> tuple[int, int, int, list[tuple[bytes, bytes]]]:
     """Finds the start and stop of a part, the number of parts, and the headers of the part's checksum. Raises S3Error.
 
@@ -256,7 +266,7 @@ async def _find_part(
     if number > len(parts):
         raise S3Error("InvalidPartNumber", ActualPartCount=len(parts), PartNumberRequested=number)
     start, part = sum(part.size for part in parts[: number - 1]), parts[number - 1]
-    checksum = part_checksum_headers(meta, decode_part(part.attributes))
+    checksum = part_checksum_headers(meta, decrypt_part(part.attributes, cipher))
     return start, start + part.size, len(parts), checksum
 
 
@@ -349,13 +359,13 @@ async def get_object_attributes(context: Context, request: S3Request) -> Respons
     xml = ""
     if "ETag" in wanted:
         xml += element("ETag", version.validator)
+    cipher = NO_CIPHER
+    if wanted & {"Checksum", "ObjectParts"}:
+        cipher = await digest_cipher(context, meta.encryption, request.headers)
     if "Checksum" in wanted and meta.checksum_value:
-        xml += (
-            f"<Checksum>{element(f'Checksum{meta.checksum}', meta.checksum_value)}"
-            f"{element('ChecksumType', meta.checksum_type)}</Checksum>"
-        )
+        xml += f"<Checksum>{checksum_xml(decrypt_checksum(meta, cipher))}</Checksum>"
     if "ObjectParts" in wanted and version.upload_id is not None:
-        xml += _object_parts(request, await found.parts())
+        xml += _object_parts(request, await found.parts(), cipher)
     if "StorageClass" in wanted:
         xml += element("StorageClass", meta.storage_class or STANDARD)
     if "ObjectSize" in wanted:
@@ -366,7 +376,7 @@ async def get_object_attributes(context: Context, request: S3Request) -> Respons
     )
 
 
-def _object_parts(request: S3Request, parts: Sequence[Part]) -> str:
+def _object_parts(request: S3Request, parts: Sequence[Part], cipher: DigestCipher) -> str:
     limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
     marker = _count_header(request, b"x-amz-part-number-marker", 0)
     rest = [part for part in parts if part.number > marker]
@@ -376,11 +386,8 @@ def _object_parts(request: S3Request, parts: Sequence[Part]) -> str:
     if shown:
         xml += element("NextPartNumberMarker", shown[-1].number)
     for part in shown:
-        meta = decode_part(part.attributes)
         xml += f"<Part>{element('PartNumber', part.number)}{element('Size', part.size)}"
-        if meta.checksum in ALGORITHMS:
-            xml += element(f"Checksum{meta.checksum}", encode_value(meta.value))
-        xml += "</Part>"
+        xml += f"{part_checksum_xml(decrypt_part(part.attributes, cipher))}</Part>"
     return f"<ObjectParts>{xml}</ObjectParts>"
 
 

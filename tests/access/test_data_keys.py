@@ -23,7 +23,7 @@ async def test_nodes_find_each_others_keys(world, make):
 
 
 @over_drives()
-async def test_keys_that_nodes_make_at_once_are_all_kept(world, make):
+async def test_nodes_that_make_the_key_at_once_agree_on_one_secret(world, make):
     nodes = [data_keys(make()) for _ in range(4)]
     made = []
 
@@ -37,6 +37,7 @@ async def test_keys_that_nodes_make_at_once_are_all_kept(world, make):
     assert len(made) == 4
     for name, key in made:
         assert await later.find(name) == key
+        assert await later.default_secrets() == [key]
 
 
 @over_drives()

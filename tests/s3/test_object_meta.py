@@ -34,8 +34,8 @@ def test_attributes_come_back(meta: ObjectMeta) -> None:
     assert decode(encode(meta)) == meta
 
 
-@given(WORDS, st.binary(max_size=32))
-def test_attributes_of_parts_come_back(checksum: str, value: bytes) -> None:
+@given(WORDS, WORDS)
+def test_attributes_of_parts_come_back(checksum: str, value: str) -> None:
     part = PartMeta(checksum=checksum, value=value)
     assert decode_part(encode(part)) == part
 

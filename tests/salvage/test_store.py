@@ -164,6 +164,6 @@ def test_an_object_with_a_key_of_the_client_is_listed_as_such(drives):
     attributes = encode(ObjectMeta(encryption=Encryption(CUSTOMER, b"md5", b"wrapped", 1)))
     drives.write(HOME, key("key"), 10, b"ciphertext", attributes=attributes)
     (found,) = drives.open().objects()
-    assert describe_object(found)["encryption"] == "SSE-C"
+    assert describe_object(found, {})["encryption"] == "SSE-C"
     with pytest.raises(SealedError, match="SSE-C"):
         next(read_plaintext(found, {}))

@@ -92,7 +92,8 @@ async def test_copies_take_a_key_for_each_side(client):
     upload = (await client("POST", "/bkt/p", "uploads", headers=SENT)).text("UploadId")
     headers = {**copy, **sent(b"o" * 32, source="copy-source-"), **SENT}
     part = await client("PUT", "/bkt/p", f"partNumber=1&uploadId={upload}", headers=headers)
-    assert part.text("ETag") == etag(BIG)
+    assert part.text("ETag") != etag(BIG)
+    assert len(part.text("ETag")) == len(etag(BIG))
 
 
 @pytest.mark.parametrize(

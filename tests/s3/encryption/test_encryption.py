@@ -38,6 +38,10 @@ class Keys:
     async def find(self, secret_id, name=""):
         return self.keys[secret_id]
 
+    async def default_secrets(self):
+        newest = (await self.current())[1]
+        return [newest, *(secret for secret in self.keys.values() if secret != newest)]
+
     def draw(self, count):
         self.drawn += 1
         return self.drawn.to_bytes(count, "big")

@@ -1,0 +1,107 @@
+"""Translates between the ETags that clients see and those that the store holds (ADR 30).
+
+They differ only for SSE-S3. There clients expect the MD5 of the content, which must not be readable on a drive, so it
+is stored encrypted with the cluster's key. Listings and conditional writes need that one key, and no key of an object.
+"""
+
+import re
+from collections.abc import Iterable
+from typing import TypeVar
+
+import attrs
+from msgspec.structs import replace
+
+from cluster.base.errors import NotFoundError
+from cluster.objects.model import (
+    Bucket,
+    Precondition,
+    SizeIs,
+    ValidatorIn,
+    ValidatorNotIn,
+    VersionOutline,
+)
+from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
+from s3.object_meta import size_of
+from s3.request import Context
+
+_Version = TypeVar("_Version", bound=VersionOutline)
+_MD5_ETAG = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?")
+
+
+@attrs.frozen
+class ETagCodec:
+    """Encrypts and decrypts the ETags of the objects in one bucket."""
+
+    _bucket: str
+    _cipher: DigestCipher = NO_CIPHER
+
+    def for_client(self, key: bytes, validator: str) -> str:
+        """Returns the ETag of a stored version, without quotes.
+
+        If the cluster's key is lost, the ciphertext serves as an opaque ETag, so that the object can still be listed.
+        """
+        if not is_encrypted(validator):
+            return validator
+        return self._cipher.decrypt(validator, self._bucket.encode(), key) or validator
+
+    def shown(self, key: bytes, version: _Version) -> _Version:
+        """Returns a version with the ETag that clients see."""
+        return replace(version, validator=self.for_client(key, version.validator))
+
+    def for_store(self, key: bytes, etag: str) -> str:
+        """Returns the text to store for an ETag."""
+        return self._cipher.encrypt(etag, self._bucket.encode(), key)
+
+    def stored_forms(self, key: bytes, etags: Iterable[str]) -> tuple[str, ...]:
+        """Returns every text that the store may hold for one of these ETags."""
+        forms = list(etags)
+        for etag in [etag for etag in forms if _MD5_ETAG.fullmatch(etag)]:
+            forms += self._cipher.ciphertexts(etag, self._bucket.encode(), key)
+        return tuple(forms)
+
+
+async def cluster_codec(context: Context, bucket: Bucket) -> ETagCodec:
+    """Returns the codec with the cluster's key, which is created on first use. Raises UnavailableError."""
+    if context.data_keys is None:
+        return ETagCodec(bucket.name)
+    return ETagCodec(bucket.name, DigestCipher(await context.data_keys.default_secrets()))
+
+
+async def codec_to_read(context: Context, bucket: Bucket, validators: Iterable[str]) -> ETagCodec:
+    """Returns a codec that decrypts these stored ETags. It fetches the key only if one of them is encrypted."""
+    if any(map(is_encrypted, validators)):
+        return await cluster_codec(context, bucket)
+    return ETagCodec(bucket.name)
+
+
+async def stored_conditions(
+    context: Context, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
+) -> tuple[Precondition, ...]:
+    """Rewrites a client's conditions on the ETag and the size, so that they also hold for an encrypted object.
+
+    Raises UnavailableError.
+    """
+    stored: list[Precondition] = []
+    for condition in expect:
+        if isinstance(condition, ValidatorIn | ValidatorNotIn):
+            codec = await cluster_codec(context, bucket)
+            stored.append(type(condition)(validators=codec.stored_forms(key, condition.validators)))
+        elif isinstance(condition, SizeIs):
+            stored.append(await _stored_size_condition(context, bucket, key, condition))
+        else:
+            stored.append(condition)
+    return tuple(stored)
+
+
+async def _stored_size_condition(
+    context: Context, bucket: Bucket, key: bytes, condition: SizeIs
+) -> Precondition:
+    """The store knows only the size of the ciphertext, so the size of an encrypted object is compared here."""
+    try:
+        version = (await context.objects.get(bucket, key)).version
+    except NotFoundError:
+        return condition
+    if size_of(version) == version.size:
+        return condition
+    matches = size_of(version) == condition.size
+    return ValidatorIn(validators=(version.validator,) if matches else ())

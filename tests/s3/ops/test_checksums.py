@@ -1,0 +1,110 @@
+"""Objects have checksums of all algorithms that the SDKs know, and CRC64NVME if the client chooses none."""
+
+import base64
+import hashlib
+
+import botocore.session
+import pytest
+
+from s3.bodies.checksums import ALGORITHMS
+from s3.errors import S3Error
+from s3.ops import completing
+from s3.xml import element
+from tests.s3.client import Answer, Client
+
+NINE = b"123456789"
+# The check values of the CRC catalogue, and those that the reference implementation of xxHash computes.
+CHECK_VALUES = {
+    name: base64.b64encode(bytes.fromhex(value)).decode()
+    for name, value in {
+        "CRC32": "cbf43926",
+        "CRC32C": "e3069283",
+        "CRC64NVME": "ae8b14860a799888",
+        "XXHASH64": "8cb841db40e6ae83",
+        "XXHASH3": "72dcb18b67a17dff",
+        "XXHASH128": "33119477ede5dcd5e9716427681d5860",
+        **{
+            name: hashlib.new(name, NINE).hexdigest()
+            for name in ("MD5", "SHA1", "SHA256", "SHA512")
+        },
+    }.items()
+}
+ENABLED = {"x-amz-checksum-mode": "ENABLED"}
+
+
+@pytest.fixture
+async def client(monkeypatch) -> Client:
+    monkeypatch.setattr(completing, "MIN_PART_BYTES", 0)
+    client = Client()
+    await client("PUT", "/bkt")
+    return client
+
+
+async def upload_parts(client, bodies, create=None, each=None) -> tuple[str, list[dict[str, str]]]:
+    """Uploads parts of /bkt/k. Returns the id of the upload, and the elements that list each part."""
+    upload = (await client("POST", "/bkt/k", "uploads", headers=create)).text("UploadId")
+    parts = []
+    for number, body in enumerate(bodies, 1):
+        query = f"partNumber={number}&uploadId={upload}"
+        told = (await client("PUT", "/bkt/k", query, body=body, headers=each)).headers
+        sums = {f"Checksum{n}": told.get(f"x-amz-checksum-{n.lower()}") for n in ALGORITHMS}
+        parts.append({"PartNumber": number, "ETag": told["etag"], **sums})
+    return upload, parts
+
+
+async def complete(client, upload, parts, headers=None) -> Answer:
+    rows = "".join(
+        f"<Part>{''.join(element(*pair) for pair in part.items())}</Part>" for part in parts
+    )
+    body = f"<CompleteMultipartUpload>{rows}</CompleteMultipartUpload>".encode()
+    return await client("POST", "/bkt/k", f"uploadId={upload}", body=body, headers=headers)
+
+
+def test_the_algorithms_are_those_of_the_sdks():
+    model = botocore.session.get_session().get_service_model("s3")
+    assert set(model.shape_for("ChecksumAlgorithm").enum) == set(ALGORITHMS) == set(CHECK_VALUES)
+
+
+@pytest.mark.parametrize(("name", "value"), CHECK_VALUES.items())
+async def test_a_checksum_is_verified_stored_and_combined(client, name, value):
+    header = f"x-amz-checksum-{name.lower()}"
+    assert (
+        await client.refused("PUT", "/bkt/k", body=b"x", headers={header: value})
+    ).code == "BadDigest"
+    for sent in ({header: value}, {"x-amz-sdk-checksum-algorithm": name}):
+        await client("PUT", "/bkt/k", body=NINE, headers=sent)
+        assert (await client("HEAD", "/bkt/k", headers=ENABLED)).headers[header] == value
+    copy = await client("PUT", "/bkt/copy", headers={"x-amz-copy-source": "bkt/k"})
+    assert (copy.text(f"Checksum{name}"), copy.text("ChecksumType")) == (value, "FULL_OBJECT")
+    for kind in ALGORITHMS[name].types:
+        create = {"x-amz-checksum-algorithm": name, "x-amz-checksum-type": kind}
+        upload, parts = await upload_parts(client, [NINE[:4], b"", NINE[4:]], create)
+        hasher = ALGORITHMS[name].new()
+        hasher.update(b"".join(base64.b64decode(part[f"Checksum{name}"]) for part in parts))
+        expected = (
+            value if kind == "FULL_OBJECT" else f"{base64.b64encode(hasher.digest()).decode()}-3"
+        )
+        assert (await complete(client, upload, parts)).text(f"Checksum{name}") == expected
+
+
+async def test_a_checksum_must_be_of_the_named_algorithm(client):
+    sent = {"x-amz-checksum-crc32": CHECK_VALUES["CRC32"], "x-amz-sdk-checksum-algorithm": "SHA1"}
+    assert (await client.refused("PUT", "/bkt/k", body=NINE, headers=sent)).code == "BadDigest"
+
+
+@pytest.mark.parametrize("each", [{}, {"x-amz-checksum-crc32": "AAAAAA=="}])
+async def test_crc64_is_the_default(client, each):
+    value = CHECK_VALUES["CRC64NVME"]
+    assert (await client("PUT", "/bkt/source", body=NINE)).headers[
+        "x-amz-checksum-crc64nvme"
+    ] == value
+    upload, parts = await upload_parts(client, [b""], each=each)
+    source = {"x-amz-copy-source": "bkt/source"}
+    copied = await client("PUT", "/bkt/k", f"partNumber=2&uploadId={upload}", headers=source)
+    parts.append({"PartNumber": 2, "ETag": copied.text("ETag"), "ChecksumCRC64NVME": value})
+    with pytest.raises(S3Error) as refusal:
+        await complete(client, upload, parts, {"x-amz-checksum-crc64nvme": "AAAAAAAAAAA="})
+    assert refusal.value.code == "BadDigest"
+    await complete(client, upload, parts, {"x-amz-checksum-crc64nvme": value})
+    told = (await client("HEAD", "/bkt/k", headers=ENABLED)).headers
+    assert (told["x-amz-checksum-crc64nvme"], told["x-amz-checksum-type"]) == (value, "FULL_OBJECT")
