@@ -1,6 +1,5 @@
 """Checks the conditions of reads (RFC 9110 section 13.2.2), and parses those of writes to preconditions."""
 
-import functools
 import math
 import re
 from datetime import UTC
@@ -31,7 +30,6 @@ def etags(header: str) -> list[str]:
     return tags
 
 
-@functools.lru_cache(maxsize=1024)
 def http_seconds(header: str) -> float | None:
     """Parses an HTTP date to seconds since 1970; None: it is malformed, and the header is ignored."""
     try:
@@ -75,6 +73,19 @@ def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes 
         if prefix:
             raise S3Error("PreconditionFailed", Condition=changed)
         raise S3Error("NotModified")
+
+
+def applicable_range(headers: Headers, version: Version) -> str | None:
+    """Returns the Range header, or None if there is none or If-Range names another version (RFC 9110, 13.1.5).
+
+    The comparison is strong: a weak entity tag never matches, and a date only if it equals Last-Modified.
+    """
+    wanted, condition = headers.get(b"range"), headers.get(b"if-range")
+    if wanted is None or condition is None or condition.strip('"') == version.validator:
+        return wanted
+    seconds = version.mtime_ms // 1000
+    is_current = http_seconds(condition) == seconds and not _is_modified(version, seconds)
+    return wanted if is_current else None
 
 
 def _is_modified(version: Version, since: float) -> bool:

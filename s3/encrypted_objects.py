@@ -58,7 +58,7 @@ async def with_key(
         return meta, b""
     if keys is None:
         raise S3Error("NotImplemented", "This server has no keys for encryption.")
-    sent = customer_key(headers, is_secure=context.scheme == "https")
+    sent = customer_key(headers)
     chosen = meta.encryption
     if sent is None:
         with _kms_errors():
@@ -98,10 +98,10 @@ async def _key_of(context: Context, encryption: Encryption, sent: CustomerKey | 
 
 
 def _sent_key(
-    context: Context, encryption: Encryption, headers: Headers, *, of_source: bool = False
+    encryption: Encryption, headers: Headers, *, of_source: bool = False
 ) -> CustomerKey | None:
     """Parses the customer's key, which must be there if and only if the object needs it. Raises S3Error."""
-    sent = customer_key(headers, is_secure=context.scheme == "https", of_source=of_source)
+    sent = customer_key(headers, of_source=of_source)
     if sent is None and encryption.algorithm == CUSTOMER:
         raise S3Error(
             "InvalidRequest",
@@ -125,7 +125,7 @@ async def digest_cipher(
     """
     if encryption.algorithm == CUSTOMER and not (needs_key or has_customer_key(headers)):
         return NO_CIPHER
-    sent = _sent_key(context, encryption, headers)
+    sent = _sent_key(encryption, headers)
     if not encryption.algorithm:
         return NO_CIPHER
     return DigestCipher([await _key_of(context, encryption, sent)])
@@ -180,7 +180,7 @@ async def encrypted_part(
 
     Raises S3Error.
     """
-    sent = _sent_key(context, encryption, headers)
+    sent = _sent_key(encryption, headers)
     if not encryption.algorithm:
         return put, NO_CIPHER
     assert context.data_keys is not None
@@ -277,7 +277,7 @@ async def decrypted(
     Raises S3Error if it needs another key of the customer.
     """
     encryption = decode(found.version.attributes).encryption
-    sent = _sent_key(context, encryption, headers, of_source=of_source)
+    sent = _sent_key(encryption, headers, of_source=of_source)
     if not encryption.algorithm:
         return found
     find_key = partial(_key_of, context, encryption, sent)

@@ -86,11 +86,16 @@ CODES: Mapping[str, tuple[int, str]] = {
     "XAmzContentSHA256Mismatch": (400, "The provided 'x-amz-content-sha256' header does not match what was computed."),
 }  # fmt: skip
 
+MAX_ECHO_CHARACTERS = (
+    2048  # of a message or field; an object key and an ordinary canonical request fit
+)
+
 
 class S3Error(Exception):
     """An S3 error response. `fields` become members of the error body; `headers` go onto the response.
 
-    `reason` is for the log alone, and may name nodes and paths. Every 503 and 507 has one.
+    `reason` is for the log alone, and may name nodes and paths. Every 503 and 507 has one. The message and the
+    fields often repeat parts of the request, so each is cut off after MAX_ECHO_CHARACTERS.
     """
 
     def __init__(
@@ -104,8 +109,15 @@ class S3Error(Exception):
     ) -> None:
         self.code = code
         self.status, default = CODES[code]
-        self.message = message if message is not None else default
+        self.message = _shorten(message) if message is not None else default
         self.headers = headers
-        self.fields = fields
+        self.fields = {
+            name: _shorten(value) if isinstance(value, str) else value
+            for name, value in fields.items()
+        }
         self.reason = reason
         super().__init__(f"{code}: {self.message}")
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= MAX_ECHO_CHARACTERS else f"{text[:MAX_ECHO_CHARACTERS]}..."

@@ -12,9 +12,11 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
+from cluster.base.listening import address_group
 from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
+from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.health import HEALTH_PREFIX, Health, answer_health
 from s3.messages import BodyError, Headers, RequestBody, RequestHead, Response, http_date
@@ -163,10 +165,11 @@ class Gateway:
         *, remote: str, method: str,
     ) -> Response:  # fmt: skip
         """Adds the headers that every answer has, and emits the event for the log."""
+        now = self._context.now()
         response.headers += [
             (b"x-amz-request-id", request_id.encode()),
             (b"x-amz-id-2", request_id.encode()),
-            (b"Date", http_date(int(began))),
+            (b"Date", http_date(int(now))),
             (b"Server", b"storectl"),
         ]
         self._emit(
@@ -180,7 +183,7 @@ class Gateway:
                 access_key=(trail.identity and trail.identity.access_key) or None,
                 status=response.status,
                 code=code,
-                seconds=self._context.now() - began,
+                seconds=now - began,
                 reason=self._explain(code, trail) if response.status >= 500 else None,
             )
         )
@@ -201,7 +204,7 @@ class Gateway:
             assert isinstance(response.body, bytes)
             trail.reason = response.body.decode().strip()
             return response
-        self._settings.limits.address.check(head.remote, trio.current_time())
+        self._settings.limits.address.check(address_group(head.remote), trio.current_time())
         sent, head = head, with_headers_of_query(head)
         trail.headers = head.headers
         found = self._router.route(head, domains)
@@ -231,6 +234,7 @@ class Gateway:
             raise S3Error("NotImplemented" if request.identity.access_key else "AccessDenied")
         operation = self._operations[request.route.operation]
         request = replace(request, needs=operation.needs_of(request.route, request.headers))
+        require_https(request.head)
         request = await with_body_facts(request)
         request = await authorize(request, self._bucket_lookup, self._context)
         trail.identity = request.identity
@@ -251,7 +255,7 @@ class Gateway:
             head=form.head, route=form.route, raw_body=form.body, verified=form.verified,
             identity=form.identity, request_id=request_id, guard=refuse_denied,
         )  # fmt: skip
-        return form.answer(await self._run(request, trail), self._context.scheme)
+        return form.answer(await self._run(request, trail))
 
     async def _authenticate(
         self, sent: RequestHead, head: RequestHead, found: Route
@@ -260,8 +264,8 @@ class Gateway:
 
         Only `head` has the headers that the URL carries, `sent` does not. Raises S3Error for a signature that is wrong.
         """
-        pairs, settings, now = found.query.pairs, self._settings, self._context.now()
-        signed = sigv2.parse_v2(head, pairs) or sigv4.parse(sent, pairs)
+        settings, now = self._settings, self._context.now()
+        signed = sigv2.parse_v2(head) or sigv4.parse(sent)
         if signed is None:
             payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
             nobody = Verified(access_key="", payload=payload, presigned=False, signature="")
@@ -273,21 +277,20 @@ class Gateway:
         known = await self._credentials.find(signed.access_key)
         secret = None if known is None else known.secret
         if isinstance(signed, sigv2.SignedV2):
-            _require_version_4(head, found, self._not_in_version_2)
+            if signed.presigned or head.method not in {"GET", "HEAD"}:
+                _require_version_4(head, self._not_in_version_2)
             named = host_bucket(head, settings.base_domains)
-            verified = sigv2.verify_v2(
-                head, signed, pairs, host_bucket=named, secret=secret, now=now
-            )
+            verified = sigv2.verify_v2(head, signed, host_bucket=named, secret=secret, now=now)
         else:
             verified = sigv4.verify(sent, signed, secret=secret, region=settings.region, now=now)
         assert known is not None  # verify has refused an unknown key
         return verified, known.identity
 
 
-def _require_version_4(head: RequestHead, found: Route, unsigned: frozenset[str]) -> None:
-    """Refuses a change whose sub-resource Version 2 does not sign: whoever holds a URL could add it. Raises S3Error."""
-    for name, _ in found.query.pairs:
-        if name in unsigned and head.method not in {"GET", "HEAD"}:
+def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:
+    """Refuses a sub-resource that Version 2 does not sign, which the holder of a URL could add. Raises S3Error."""
+    for name, _ in head.parameters:
+        if name in unsigned:
             raise S3Error("AccessDenied", f"{name} needs a request that is signed with Version 4.")
 
 

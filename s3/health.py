@@ -4,7 +4,6 @@ They need no signature. So each answer is cheap or cached, and names no node, pa
 """
 
 from typing import Protocol
-from urllib.parse import parse_qsl
 
 from s3.errors import S3Error
 from s3.messages import RequestHead, Response
@@ -53,7 +52,7 @@ async def answer_health(health: Health, head: RequestHead) -> Response:
     }
     if head.path not in checks:
         return _answer(404, "not found")
-    query = dict(parse_qsl(head.query.decode("latin-1"), keep_blank_values=True))
+    query = dict(head.parameters)
     maintenance = query.get("maintenance", "false")
     if maintenance not in {"true", "false"}:
         return _answer(400, "maintenance must be true or false")

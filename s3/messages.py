@@ -4,6 +4,7 @@ import functools
 from collections.abc import Iterable
 from email.utils import formatdate
 from typing import Protocol
+from urllib.parse import unquote_to_bytes
 
 import attrs
 import msgspec
@@ -18,30 +19,43 @@ _OF_TRANSFER = frozenset({
 
 
 class Headers:
-    """Request headers in their order, duplicates included. Names are in lower case."""
+    """The headers of a request, with names in lower case.
+
+    The values of a repeated header are joined by commas (RFC 9110, 5.3). Both signature versions sign them in that
+    form, so sending one signed header as two does not change what the request means.
+    """
 
     __slots__ = ("_index", "are_plain", "items")
 
     def __init__(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        self.items: tuple[tuple[bytes, bytes], ...] = tuple(items)
-        self._index = dict(reversed(self.items))  # the first of equal names counts
+        self.items: tuple[tuple[bytes, bytes], ...] = tuple(items)  # as sent, in their order
+        self._index = dict(self.items)
+        if len(self._index) < len(self.items):
+            values: dict[bytes, list[bytes]] = {}
+            for name, value in self.items:
+                values.setdefault(name, []).append(value)
+            self._index = {name: b",".join(parts) for name, parts in values.items()}
         # Most requests have no condition, metadata, checksum, lock or key: nobody has to look for them then.
         self.are_plain = self._index.keys() <= _OF_TRANSFER
 
     def get(self, name: bytes) -> str | None:
-        """Returns the first value of a header as text (see decode_header); None: it was not sent."""
+        """Returns the value of a header as text (see decode_header), or None if it was not sent."""
         value = self._index.get(name)
         return None if value is None else decode_header(value)
 
     def raw(self, name: bytes) -> bytes | None:
-        """Returns the first value as it was sent."""
+        """Returns the value of a header as bytes, or None if it was not sent."""
         return self._index.get(name)
 
     def all(self, name: bytes) -> list[bytes]:
-        """Returns every value of a header."""
+        """Returns the value of each line that has this name."""
         if len(self._index) == len(self.items):  # no name is repeated
             return [self._index[name]] if name in self._index else []
         return [value for known, value in self.items if known == name]
+
+    def replacing(self, name: bytes, value: bytes) -> "Headers":
+        """Returns a copy in which this is the only value of the header."""
+        return Headers([*(item for item in self.items if item[0] != name), (name, value)])
 
     def __contains__(self, name: bytes) -> bool:
         return name in self._index
@@ -61,16 +75,46 @@ def decode_header(value: bytes) -> str:
         return value.decode("latin-1")
 
 
-class RequestHead(msgspec.Struct, frozen=True, kw_only=True):
-    """A request without its body. `path` and `query` are as received, because they are signed in that form."""
+class RequestHead(msgspec.Struct, frozen=True, kw_only=True, dict=True):
+    """A request without its body.
+
+    Behind a trusted proxy, `remote`, `scheme` and the Host header are those of the client's original request.
+    """
 
     method: str
-    path: bytes  # percent-encoded, begins with "/"
-    query: bytes  # without "?"
+    path: bytes  # percent-encoded as received, begins with "/"
+    query: bytes  # as received, without "?"; take all decisions from `parameters` instead
     headers: Headers
-    remote: str  # peer address
+    remote: str  # the client's address
+    scheme: str = "http"  # or "https"
     http_version: str = "1.1"
-    tls: str = ""  # the version by which this server was reached, such as "1.3"
+    tls: str = ""  # the client's TLS version, such as "1.3"; empty without TLS, and behind a proxy
+
+    @functools.cached_property
+    def parameters(self) -> tuple[tuple[str, str], ...]:
+        """The decoded names and values of the query, in their order.
+
+        Signatures, routing and operations all read these pairs, so that no spelling of a query can mean one thing to
+        the verifier and another to the operation. A plus is a space; bytes that are not UTF-8 become surrogates.
+        """
+        items = (item.partition(b"=") for item in self.query.split(b"&") if item)
+        return tuple(
+            (_decode_parameter(name), _decode_parameter(value)) for name, _, value in items
+        )
+
+    @property
+    def host(self) -> str:
+        """The Host header, with the port if it has one."""
+        return self.headers.get(b"host") or ""
+
+    @property
+    def origin(self) -> str:
+        """The beginning of the URLs by which the client reaches this server, such as "https://s3.example.com"."""
+        return f"{self.scheme}://{self.host}"
+
+
+def _decode_parameter(encoded: bytes) -> str:
+    return unquote_to_bytes(encoded.replace(b"+", b" ")).decode("utf-8", "surrogateescape")
 
 
 class RequestBody(Protocol):

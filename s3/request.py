@@ -108,10 +108,11 @@ class Context:
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
     clock_doubt: Callable[[], str] = str  # why `now` must not end a retention period; empty: it may
-    scheme: str = "http"  # of the endpoint
     data_keys: KeySource | None = None  # None: nothing can be encrypted
     has_account: Callable[[str], Awaitable[bool]] = _is_default  # Raises UnavailableError
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
+    # Parsing holds the GIL, so a second thread would gain nothing, and would be missed by the coding of uploads.
+    long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))
     small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
 
 
@@ -195,7 +196,8 @@ async def parse_long(context: Context, parse: Callable[[bytes], _T], body: bytes
     """Parses a body that may have thousands of elements: these in a thread, while other requests go on."""
     if len(body) <= _LONG_BYTES:
         return parse(body)
-    return await context.offload(partial(parse, body))
+    async with context.long_parses:
+        return await context.offload(partial(parse, body))
 
 
 async def find_bucket(

@@ -14,7 +14,6 @@ import msgspec
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
 from s3.names import check_key
-from s3.signatures.sigv4 import query_pairs
 
 
 class QueryString(msgspec.Struct, frozen=True):
@@ -104,7 +103,8 @@ class S3Router:
         Raises:
             S3Error: The key is malformed, the query names two sub-resources, or the method is not allowed.
         """
-        query = QueryString(query_pairs(head.query))
+        # Signatures do not cover the order of the parameters, so it must not decide anything.
+        query = QueryString(sorted(head.parameters))
         bucket, key = _address(head, base_domains)
         if key is not None:
             check_key(key)
@@ -160,14 +160,17 @@ class S3Router:
 
 
 def host_bucket(head: RequestHead, base_domains: Sequence[str]) -> str | None:
-    """Finds the bucket that the Host header names (virtual-host style); None: the path names it."""
+    """Finds the bucket that the Host header names (virtual-host style); None: the path names it.
+
+    Where one domain lies below another, the longest counts, and is itself no bucket.
+    """
     if not base_domains:
         return None
-    host = (head.headers.get(b"host") or "").rsplit(":", 1)[0].lower()
-    for domain in base_domains:
-        if host.endswith(f".{domain}"):
-            return host[: -len(domain) - 1]
-    return None
+    host = head.host.rsplit(":", 1)[0].lower()
+    matches = [domain for domain in base_domains if f".{host}".endswith(f".{domain}")]
+    if not matches or host in matches:
+        return None
+    return host.removesuffix(f".{max(matches, key=len)}")
 
 
 def _address(head: RequestHead, base_domains: Sequence[str]) -> tuple[str | None, bytes | None]:

@@ -1,6 +1,7 @@
 """Writes XML responses by joining strings, and parses XML requests.
 
-The parser is expat with limits on depth and size. It refuses document types, so there are no entities to expand.
+The parser's time and memory are proportional to the size of the document. It refuses document types, so there are no
+entities to expand, and it drops namespace prefixes instead of resolving them, which would copy a URI into every name.
 """
 
 import functools
@@ -17,19 +18,20 @@ NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 XML_TYPE = (b"Content-Type", b"application/xml")
 DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
 MAX_DEPTH = 16
-MAX_ELEMENTS = 60_000
+MAX_ELEMENTS = 60_000  # and as many attributes; the longest list of parts has 40,001 elements
+_MAX_TOKEN_BYTES = (
+    32 * 1024
+)  # a tag or text of this size is always read, one of twice the size never
 _SPECIAL = re.compile(r"[&<>\x00-\x08\x0b-\x1f\ufffe\uffff]")
-_NAMED = {"&": "&amp;", "<": "&lt;", ">": "&gt;"}
+_ESCAPES = {
+    code: f"&#x{code:X};" for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n"
+} | str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 
 def text(value: object) -> str:
     """Escapes the content of an element. Characters that XML 1.0 cannot hold become references, as in S3."""
     plain = str(value)
-    return _SPECIAL.sub(_reference, plain) if _SPECIAL.search(plain) else plain
-
-
-def _reference(found: re.Match[str]) -> str:
-    return _NAMED.get(found[0]) or f"&#x{ord(found[0]):X};"
+    return plain.translate(_ESCAPES) if _SPECIAL.search(plain) else plain
 
 
 def element(name: str, value: object) -> str:
@@ -49,13 +51,13 @@ def xml_response(root: str, body: str, *headers: tuple[bytes, bytes]) -> Respons
 
 
 def timestamp(ms: int) -> str:
-    """Writes a time in ISO 8601 with milliseconds, as listings have it."""
-    return f"{_second(ms // 1000)}{ms % 1000:03d}Z"
+    """Writes a time in ISO 8601, rounded down to the second as on AWS, so that listings agree with Last-Modified."""
+    return _format_second(ms // 1000)
 
 
 @functools.lru_cache(maxsize=4096)
-def _second(seconds: int) -> str:
-    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.")
+def _format_second(seconds: int) -> str:
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%S.000Z")
 
 
 class Element(msgspec.Struct):
@@ -76,25 +78,31 @@ class Element(msgspec.Struct):
 
 def parse_xml(data: bytes, root: str) -> Element:
     """Parses a plain document with that root element. Raises S3Error MalformedXML for anything else."""
-    parser = expat.ParserCreate(namespace_separator=" ")
-    stack: list[Element] = []
-    top: list[Element] = []
-    count = 0
-
-    def start(name: str, _attributes: object) -> None:
-        nonlocal count
-        count += 1
-        node = Element(name.rpartition(" ")[2])
-        if len(stack) >= MAX_DEPTH or count > MAX_ELEMENTS:
+    # Expat stores all attributes of a tag before any handler can count them.
+    for start_at in range(0, len(data) - _MAX_TOKEN_BYTES, _MAX_TOKEN_BYTES):
+        if data.find(b"<", start_at, start_at + _MAX_TOKEN_BYTES + 1) < 0:
             raise S3Error("MalformedXML")
-        (stack[-1].children if stack else top).append(node)
-        stack.append(node)
+    parser = expat.ParserCreate()
+    stack: list[tuple[Element, list[str]]] = []  # the open elements, with the pieces of their text
+    top: list[Element] = []
+    element_count = attribute_count = 0
+
+    def start(name: str, attributes: dict[str, str]) -> None:
+        nonlocal element_count, attribute_count
+        element_count += 1
+        attribute_count += len(attributes)
+        if len(stack) >= MAX_DEPTH or max(element_count, attribute_count) > MAX_ELEMENTS:
+            raise S3Error("MalformedXML")
+        node = Element(name.rpartition(":")[2])
+        (stack[-1][0].children if stack else top).append(node)
+        stack.append((node, []))
 
     def end(_name: str) -> None:
-        stack.pop()
+        node, pieces = stack.pop()
+        node.text = "".join(pieces)
 
     def characters(piece: str) -> None:
-        stack[-1].text += piece
+        stack[-1][1].append(piece)
 
     def refuse(*_arguments: object) -> None:
         raise S3Error("MalformedXML")

@@ -39,6 +39,7 @@ from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from s3.errors import S3Error
 from s3.expirer import Expirer, ExpirySettings
 from s3.gateway import Gateway, GatewaySettings
+from s3.http.proxies import TrustedProxies
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
 from s3.messages import Handler
@@ -208,6 +209,7 @@ class _Running:
             head_seconds=config.head_seconds,
             idle_seconds=config.idle_seconds,
             stop_seconds=config.stop_seconds,
+            proxies=TrustedProxies(config.trusted_proxies),
         )
 
     def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:
@@ -290,7 +292,6 @@ def _gateway(config: Config, node: Node, machine: Machine, log: Log) -> Gateway:
             now=machine.now,
             clock_doubt=node.core.clock_watch.doubt,
             offload=machine.offload,
-            scheme=_scheme(config),
             data_keys=node.core.data_keys,
             has_account=node.directory.has_account,
         ),

@@ -4,6 +4,7 @@ import errno
 import socket
 from collections.abc import Sequence
 from contextlib import ExitStack
+from ipaddress import IPv6Address
 
 import trio
 
@@ -42,6 +43,21 @@ async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio
 def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
     """Returns the port that the listeners share."""
     return int(listeners[0].socket.getsockname()[1])
+
+
+def address_group(address: str) -> str:
+    """Returns the name under which a client counts against limits for each address.
+
+    That is the /64 network of an IPv6 address, because one host can use all of its addresses (RFC 8981), and the text
+    itself for anything else.
+    """
+    if ":" not in address:
+        return address
+    try:
+        parsed = IPv6Address(address)
+    except ValueError:
+        return address
+    return str(parsed.ipv4_mapped or f"{IPv6Address(int(parsed) >> 64 << 64)}/64")
 
 
 def _numeric_host(place: tuple[str | int | bytes, ...]) -> str:

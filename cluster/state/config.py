@@ -3,6 +3,7 @@
 `node.listen` in the file is `STORECTL_NODE_LISTEN` in the environment. An unknown or badly typed setting is an error.
 """
 
+import ipaddress
 import os
 import re
 import tomllib
@@ -21,7 +22,7 @@ MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and 
 # The beginnings of the names of the settings that a running node takes over at SIGHUP.
 _RELOADABLE = (
     "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
-    "s3.signature_v2", "s3.stop_seconds", "s3.tls_",
+    "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies",
 )  # fmt: skip
 
 
@@ -93,6 +94,11 @@ class Config:
     )
     domains: tuple[str, ...] = _setting(
         "s3.domains", (), "domains below which the host name is the bucket"
+    )
+    trusted_proxies: tuple[str, ...] = _setting(
+        "s3.trusted_proxies",
+        (),
+        "addresses and networks of the reverse proxies whose Forwarded and X-Forwarded-* headers are believed",
     )
     tls_certificate: str = _setting(
         "s3.tls_certificate",
@@ -203,6 +209,8 @@ class Config:
             raise ConfigError(
                 f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
             )
+        for network in self.trusted_proxies:
+            _check_network("s3.trusted_proxies", network)
         for domain in self.domains:
             if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
                 raise ConfigError(f"s3.domains: {domain!r} is no domain name in small letters")
@@ -216,6 +224,13 @@ class Config:
     def address(self) -> tuple[str, int]:
         """Host and port of `listen`; an empty host stands for all addresses. Raises ConfigError."""
         return _split_address("node.listen", self.listen)
+
+
+def _check_network(name: str, text: str) -> None:
+    try:
+        ipaddress.ip_network(text)
+    except ValueError as error:
+        raise ConfigError(f"{name}: {error}; write 10.0.0.5, 10.0.0.0/24 or ::1") from None
 
 
 def _split_address(name: str, text: str) -> tuple[str, int]:

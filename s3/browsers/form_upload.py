@@ -45,7 +45,7 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
     identity: Identity
     fields: Mapping[str, str]
 
-    def answer(self, done: Response, scheme: str) -> Response:
+    def answer(self, done: Response) -> Response:
         """Makes the form's response from that of the PutObject: a browser may want to be sent to another page."""
         headers = {name.lower(): value for name, value in done.headers}
         bucket, key = self.route.bucket or "", (self.route.key or b"").decode()
@@ -55,8 +55,7 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
             query = urlencode({"bucket": bucket, "key": key, "etag": etag}, quote_via=quote)
             target = f"{page}{'&' if '?' in page else '?'}{query}"
             return Response(status=303, headers=[*done.headers, (b"Location", target.encode())])
-        host, path = self.head.headers.get(b"host") or "", self.head.path.decode("latin-1")
-        location = f"{scheme}://{host}{path.rstrip('/')}/{quote(key)}"
+        location = f"{self.head.origin}{self.head.path.decode('latin-1').rstrip('/')}/{quote(key)}"
         answer = Response(status=204, headers=[*done.headers, (b"Location", location.encode())])
         if self.fields.get("success_action_status") == "200":
             answer.status = 200

@@ -8,7 +8,7 @@ import hmac
 import attrs
 
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.messages import Headers, RequestHead
 
 _OWN = b"x-amz-server-side-encryption-customer-"
 _SOURCE = b"x-amz-copy-source-server-side-encryption-customer-"
@@ -30,17 +30,20 @@ def has_customer_key(headers: Headers, *, of_source: bool = False) -> bool:
     return not headers.are_plain and any(name in headers for name in names)
 
 
-def customer_key(
-    headers: Headers, *, is_secure: bool, of_source: bool = False
-) -> CustomerKey | None:
-    """Parses the key in the headers, or that of the source of a copy. Raises S3Error."""
-    if not has_customer_key(headers, of_source=of_source):
-        return None
-    if not is_secure:
+def require_https(head: RequestHead) -> None:
+    """Refuses a request that has carried a customer's key over plain HTTP. Raises S3Error."""
+    has_key = has_customer_key(head.headers) or has_customer_key(head.headers, of_source=True)
+    if has_key and head.scheme != "https":
         raise S3Error(
             "InvalidRequest",
             "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
         )
+
+
+def customer_key(headers: Headers, *, of_source: bool = False) -> CustomerKey | None:
+    """Parses the key in the headers, or that of the source of a copy. Raises S3Error."""
+    if not has_customer_key(headers, of_source=of_source):
+        return None
     algorithm, key, md5 = (headers.get(name) for name in _NAMES[_SOURCE if of_source else _OWN])
     if algorithm != "AES256":
         raise S3Error("InvalidEncryptionAlgorithmError")

@@ -52,8 +52,10 @@ class Connection:
         handler: Handler,
         remote: str,
         emit: Callable[[object], None],
+        resolve: Callable[[RequestHead], RequestHead],
     ) -> None:
         self._sock, self._handler, self._remote, self._emit = sock, handler, remote, emit
+        self._resolve = resolve  # finds the client behind a proxy
         self.tls = ""  # see RequestHead
         self._pending = bytearray()  # not consumed yet
         self.scope = trio.CancelScope()
@@ -84,6 +86,7 @@ class Connection:
             return False
         self.requests += 1
         head, parser = parse_head(raw, self._remote, self.tls)
+        head = self._resolve(head)
         body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
             # An empty body. Without this botocore misreads the next answer on the connection.
@@ -124,8 +127,9 @@ class Connection:
                 head = bytes(self._pending[: end + 4])
                 del self._pending[: end + 4]
                 return head
+            has_bare_lf = self._pending.find(b"\n\n", max(0, searched - 3)) >= 0
             searched = len(self._pending)
-            if searched > MAX_HEAD_BYTES or (b"\n\n" in self._pending):
+            if searched > MAX_HEAD_BYTES or has_bare_lf:
                 raise HeadError(
                     400,
                     "RequestHeaderSectionTooLarge",
@@ -380,7 +384,7 @@ def _broken(head: RequestHead, response: Response, error: Exception) -> Response
     return ResponseBroken(
         request_id=dict(response.headers).get(b"x-amz-request-id", b"").decode(),
         remote=head.remote,
-        host=head.headers.get(b"host") or "",
+        host=head.host,
         path=head.path.decode("latin-1"),
         reason=f"{type(error).__name__}: {error}",
     )
@@ -408,6 +412,7 @@ def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11
         headers=Headers(checked.headers),
         remote=remote,
         http_version=request.http_version.decode(),
+        scheme="https" if tls else "http",
         tls=tls,
     )
     return head, parser

@@ -6,6 +6,8 @@ passes here.
 """
 
 import re
+import string
+from urllib.parse import quote_from_bytes
 
 import attrs
 
@@ -13,8 +15,11 @@ MAX_HEAD_BYTES = 16 * 1024
 MAX_TARGET_BYTES = 8 * 1024
 MAX_HEADERS = 100
 
-_REQUEST_LINE = re.compile(rb"([A-Z]{1,16}) (/[!-~]*|\*) HTTP/1\.[01]")
-_HEADER = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[\t ]*([^\x00-\x08\x0a-\x1f\x7f]*)")
+HOST = re.compile(rb"[A-Za-z0-9._~%:\[\]-]{1,261}")  # a name or an address, and a port
+_REQUEST_LINE = re.compile(
+    rb"([A-Z]{1,16}) (?:(?i:https?)://(%b))?([/?][!-~\x80-\xff]*|\*|) (HTTP/1\.[01])" % HOST.pattern
+)
+_HEADER = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[\t ]*+([^\x00-\x08\x0a-\x1f\x7f]*+)")
 _FRAMING = frozenset({
     b"host", b"content-length", b"transfer-encoding", b"connection", b"expect", b"upgrade",
 })  # fmt: skip
@@ -43,11 +48,7 @@ def check_head(head: bytes) -> CheckedHead:
         raise HeadError(400, "RequestHeaderSectionTooLarge", "the request head is too large")
     lines = head.split(b"\r\n")
     assert lines[-2:] == [b"", b""]
-    request_line = lines[0]
-    if _REQUEST_LINE.fullmatch(request_line) is None:
-        raise HeadError(400, "InvalidURI", "the request line is malformed")
-    if len(request_line) > MAX_TARGET_BYTES:
-        raise HeadError(414, "InvalidURI", "the request target is too long")
+    request_line, authority = _check_request_line(lines[0])
     if len(lines) - 3 > MAX_HEADERS:
         raise HeadError(400, "RequestHeaderSectionTooLarge", "too many headers")
     headers: list[tuple[bytes, bytes]] = []
@@ -66,7 +67,27 @@ def check_head(head: bytes) -> CheckedHead:
     hosts = sum(name == b"host" for name, _ in framing)
     if hosts > 1 or (hosts == 0 and request_line.endswith(b"1.1")):
         raise HeadError(400, "InvalidRequest", "exactly one Host header is needed")
+    if authority is not None:  # it replaces the Host header (RFC 9112, 3.2.2)
+        headers = [(b"host", authority), *(header for header in headers if header[0] != b"host")]
     return CheckedHead(headers, b"\r\n".join((*framing_lines, b"", b"")))
+
+
+def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
+    """Returns the line with a target in origin form and ASCII, and the host of a target that was a whole URL."""
+    found = _REQUEST_LINE.fullmatch(line)
+    if found is None:
+        raise HeadError(400, "InvalidURI", "the request line is malformed")
+    method, authority, target, version = found.groups()
+    if not target.startswith(b"/") and (target == b"*") == (authority is not None):
+        raise HeadError(400, "InvalidURI", "the request line is malformed")
+    if authority is not None and not target.startswith(b"/"):
+        target = b"/" + target
+    if not target.isascii():  # simple clients send the UTF-8 of a key as it is
+        target = quote_from_bytes(target, safe=string.punctuation).encode()
+    line = b" ".join((method, target, version))
+    if len(line) > MAX_TARGET_BYTES:
+        raise HeadError(414, "InvalidURI", "the request target is too long")
+    return line, authority
 
 
 def _check_framing(headers: list[tuple[bytes, bytes]]) -> None:

@@ -13,10 +13,12 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.listening import address_group
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.connection import Connection
+from s3.http.proxies import TrustedProxies
 from s3.http.tls import Certificate, carry, plain_pair
-from s3.messages import Handler
+from s3.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before other tasks have their turn
 
@@ -34,6 +36,7 @@ class ServerSettings:
     rate_bytes: int = 30 * 1024  # must move at least so many bytes
     stop_seconds: float = 20.0  # time for the requests in flight when the server stops
     sweep_seconds: float = 1.0
+    proxies: TrustedProxies = attrs.field(factory=TrustedProxies)
 
 
 class ConnectionsRefused(msgspec.Struct, frozen=True):
@@ -136,8 +139,9 @@ class HttpServer:
         remote = _peer(sock)
         settings = self._settings
         is_full = len(self._connections) >= settings.max_connections
+        is_at_limit = self._addresses[address_group(remote)] >= settings.max_connections_per_address
         if (
-            self._addresses[remote] >= settings.max_connections_per_address
+            (is_at_limit and remote not in settings.proxies)  # a proxy carries many clients
             or (is_full and not self._make_room())
         ):  # fmt: skip
             self._refused += 1
@@ -152,12 +156,16 @@ class HttpServer:
                 return False
             run = partial(self._run_behind_tls, trio.SocketStream(sock), theirs)
             sock = ours
-        connection = Connection(sock, self._handler, remote, self._emit)
+        connection = Connection(sock, self._handler, remote, self._emit, self._resolve)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
-        self._addresses[remote] += 1
+        self._addresses[address_group(remote)] += 1
         connections.start_soon(run, connection, sock, remote)
         return not is_full
+
+    def _resolve(self, head: RequestHead) -> RequestHead:
+        """Reads the setting for each request, so that a reload also applies to open connections."""
+        return self._settings.proxies.resolve(head)
 
     def _make_room(self) -> bool:
         """Closes the connections that have been idle longest; False: none is idle.
@@ -205,9 +213,10 @@ class HttpServer:
 
     def _forget(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         self._connections.discard(connection)
-        self._addresses[remote] -= 1
-        if not self._addresses[remote]:
-            del self._addresses[remote]
+        group = address_group(remote)
+        self._addresses[group] -= 1
+        if not self._addresses[group]:
+            del self._addresses[group]
         sock.close()
 
     async def _sweep(self) -> None:

@@ -208,7 +208,7 @@ def _facts(request: S3Request, context: Context, resource_owner: str) -> Request
         headers=request.headers, query=request.query, remote=request.head.remote,
         operation=request.route.operation, told=request.body_facts, tls=request.head.tls,
         is_form=request.head.method == "POST" and request.route.operation == "PutObject",
-        is_encrypted=context.scheme == "https", now=context.now(),
+        is_encrypted=request.head.scheme == "https", now=context.now(),
     )  # fmt: skip
 
 

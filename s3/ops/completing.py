@@ -44,7 +44,7 @@ from s3.xml import element, parse_xml, xml_response
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread
-MAX_COMPLETE_BYTES = 2 << 20
+MAX_COMPLETE_BYTES = 4 << 20  # 400 bytes for each of 10,000 parts
 
 
 class _Listed(msgspec.Struct, frozen=True):
@@ -137,8 +137,7 @@ async def complete_multipart_upload(context: Context, request: S3Request) -> Res
         missing = next(item.choice for item in listed if str(item.choice.number) == error.name)
         raise _invalid_part(request, missing) from None
     codec = await codec_to_read(context, bucket, [version.validator])
-    host = request.headers.get(b"host") or ""
-    xml = element("Location", f"{context.scheme}://{host}{request.head.path.decode('latin-1')}")
+    xml = element("Location", request.head.origin + request.head.path.decode("latin-1"))
     xml += element("Bucket", request.bucket) + element("Key", request.key.decode())
     xml += f'<ETag>"{codec.for_client(request.key, version.validator)}"</ETag>'
     meta = decode(version.attributes)

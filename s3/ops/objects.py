@@ -20,6 +20,7 @@ from s3.acl import allows
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import in_bucket, protected_by, settings_of
 from s3.conditions import (
+    applicable_range,
     check_read,
     last_modified,
     size_condition,
@@ -195,7 +196,7 @@ async def _selection(
     meta = decode(version.attributes)
     headers = _common_headers(bucket, version, _overrides(request), context.now())
     part = request.query.get("partNumber")
-    wanted = request.headers.get(b"range")
+    wanted = applicable_range(request.headers, version)
     headers += expiry_headers(bucket, request.key, version)
     wants_checksum = (request.headers.get(b"x-amz-checksum-mode") or "").upper() == "ENABLED"
     cipher = NO_CIPHER

@@ -9,12 +9,12 @@ import re
 from msgspec.structs import replace
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
-from s3.signatures.sigv4 import query_pairs
+from s3.messages import Headers, RequestHead, decode_header
 
-_VERSION_2 = re.compile(r"x-amz-[a-z0-9_.-]+|content-type|content-md5")
+_AMZ_HEADER = r"x-amz-[!#$%&'*+\-.^_`|~0-9a-z]+"
+_VERSION_2 = re.compile(rf"{_AMZ_HEADER}|content-type|content-md5")
 _VERSION_4 = re.compile(
-    r"(?!x-amz-(algorithm|content-sha256|credential|date|expires|security-token|signature|signedheaders)$)x-amz-[a-z0-9_.-]+"
+    rf"(?!x-amz-(algorithm|content-sha256|credential|date|expires|security-token|signature|signedheaders)$){_AMZ_HEADER}"
 )
 _VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # as s3.http.guard allows it
 # The SDK for JavaScript signs without the body, and adds the checksum of an empty one. It is ignored, or the upload
@@ -23,21 +23,27 @@ _OF_NOTHING = (b"x-amz-checksum-crc32", b"AAAAAA==")
 
 
 def with_headers_of_query(head: RequestHead) -> RequestHead:
-    """Adds the headers that the URL has as parameters. A header that was sent counts more than a parameter.
+    """Adds the headers that a presigned URL has as parameters.
 
-    Raises S3Error.
+    Raises:
+        S3Error: A value cannot be that of a header, or the request has the header too, with another value.
     """
-    if b"Signature=" not in head.query:
+    names = {name for name, _ in head.parameters}
+    by_version_4 = "X-Amz-Signature" in names
+    if not by_version_4 and "Signature" not in names:
         return head
-    by_version_4 = b"X-Amz-Signature=" in head.query
     known = _VERSION_4 if by_version_4 else _VERSION_2
     found = [
         (name.lower().encode(), value.encode("utf-8", "surrogateescape").strip(b" \t"))
-        for name, value in query_pairs(head.query)
+        for name, value in sorted(head.parameters)  # the signature does not cover their order
         if known.fullmatch(name.lower())
     ]
     if by_version_4 and _OF_NOTHING in found:
         found.remove(_OF_NOTHING)
+    # Version 2 signs the resulting headers. Version 4 signs the parameters, so no header may override one.
+    for name, value in found if by_version_4 else ():
+        if name in head.headers and head.headers.get(name) != decode_header(value):
+            raise S3Error("InvalidArgument", f"The header {name.decode()} contradicts the URL.")
     found = [(name, value) for name, value in found if name not in head.headers]
     if not all(_VALUE.fullmatch(value) for _, value in found):
         raise S3Error(

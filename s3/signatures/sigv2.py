@@ -4,7 +4,6 @@ boto3 makes such URLs for every endpoint that is not AWS's own. Pure: `now` and 
 the path as received, the date, all x-amz-* headers and the parameters of SIGNED_PARAMETERS are signed, the body is not.
 """
 
-import functools
 import hmac
 import re
 from base64 import b64encode
@@ -16,6 +15,7 @@ import msgspec
 from s3.errors import S3Error
 from s3.messages import RequestHead
 from s3.signatures.sigv4 import (
+    CLOUDFRONT_ID,
     DUMMY_SECRET,
     UNSIGNED_PAYLOAD,
     Verified,
@@ -23,8 +23,8 @@ from s3.signatures.sigv4 import (
     hex_bytes,
 )
 
-# The sub-resources that AWS lists, and more that its SDKs sign. All other parameters may only occur in reads
-# (tests/s3/signatures/test_sigv2.py).
+# The sub-resources that AWS lists, and more that its SDKs sign. The gateway refuses all other sub-resources, except
+# in reads that are signed in a header.
 SIGNED_PARAMETERS = frozenset({
     "accelerate", "acl", "analytics", "cors", "defaultObjectAcl", "delete", "inventory", "lifecycle", "location", "logging", "metrics",
     "notification", "object-lock", "partNumber", "policy", "replication", "requestPayment", "restore", "select", "select-type",
@@ -32,6 +32,8 @@ SIGNED_PARAMETERS = frozenset({
     "response-cache-control", "response-content-disposition", "response-content-encoding", "response-content-language",
     "response-content-type", "response-expires",
 })  # fmt: skip
+# Values are signed without encoding, so "a=1%26versionId%3D2" has the signature of "a=1&versionId=2".
+_EMBEDDED_PARAMETER = re.compile(rf"&(?:{'|'.join(sorted(SIGNED_PARAMETERS))})(?:[=&]|\Z)")
 _IN_QUERY = ("AWSAccessKeyId", "Expires", "Signature")
 _GREENWICH = re.compile(r"(GMT|UTC)$")
 _SECONDS = re.compile(r"[0-9]{1,12}")
@@ -46,8 +48,9 @@ class SignedV2(msgspec.Struct, frozen=True, kw_only=True):
     presigned: bool
 
 
-def parse_v2(head: RequestHead, pairs: Sequence[tuple[str, str]]) -> SignedV2 | None:
+def parse_v2(head: RequestHead) -> SignedV2 | None:
     """Parses the Version 2 signature of a request; None: it has none. Raises S3Error for one that cannot be used."""
+    pairs = head.parameters
     in_header = (head.headers.raw(b"authorization") or b"").startswith(b"AWS ")
     in_query = any(name in {"AWSAccessKeyId", "Signature"} for name, _ in pairs)
     if not in_header and not in_query:
@@ -86,7 +89,6 @@ def _parse_query(pairs: Sequence[tuple[str, str]]) -> SignedV2:
 def verify_v2(
     head: RequestHead,
     signed: SignedV2,
-    pairs: Sequence[tuple[str, str]],
     *,
     host_bucket: str | None,
     secret: str | None,
@@ -103,7 +105,7 @@ def verify_v2(
         raise S3Error(
             "InvalidRequest", "SignedV2 chunks need a request that is signed with Version 4."
         )
-    to_sign = _string_to_sign(head, pairs, signed.date, host_bucket)
+    to_sign = _string_to_sign(head, signed.date, host_bucket)
     expected = sign(DUMMY_SECRET if secret is None else secret, to_sign)
     equal = hmac.compare_digest(expected, signed.signature.encode("utf-8", "surrogateescape"))
     if secret is None:
@@ -127,7 +129,6 @@ def _check_time(head: RequestHead, signed: SignedV2, now: float) -> None:
     check_skew(text, _seconds(text), now)
 
 
-@functools.lru_cache(maxsize=256)
 def _seconds(text: str) -> float:
     """Parses a date of HTTP or mail, in any time zone, to seconds since 1970. Raises S3Error."""
     try:
@@ -140,13 +141,11 @@ def _seconds(text: str) -> float:
         ) from None
 
 
-def _string_to_sign(
-    head: RequestHead, pairs: Sequence[tuple[str, str]], date: str, host_bucket: str | None
-) -> str:
-    """Writes the text that is signed."""
+def _string_to_sign(head: RequestHead, date: str, host_bucket: str | None) -> str:
+    """Writes the text that is signed. Raises S3Error if that text would also stand for another request."""
     signed_headers: dict[str, list[str]] = {}
     for raw, value in head.headers.items:
-        if raw.startswith(b"x-amz-"):
+        if raw.startswith(b"x-amz-") and raw != CLOUDFRONT_ID:
             signed_headers.setdefault(raw.decode("latin-1"), []).append(_text(value))
     resource = head.path.decode("latin-1")
     if host_bucket is not None:
@@ -154,8 +153,13 @@ def _string_to_sign(
     elif resource.count("/") == 1 and resource != "/":
         resource += "/"  # S3 signs the path of a bucket with a slash at its end
     parameters = sorted(
-        (pair for pair in pairs if pair[0] in SIGNED_PARAMETERS), key=lambda pair: pair[0]
+        (pair for pair in head.parameters if pair[0] in SIGNED_PARAMETERS), key=lambda pair: pair[0]
     )
+    if any(_EMBEDDED_PARAMETER.search(value) for _, value in parameters):
+        raise S3Error(
+            "AccessDenied",
+            "A parameter whose value contains another parameter needs Signature Version 4.",
+        )
     if parameters:
         resource += "?" + "&".join(
             f"{name}={value}" if value else name for name, value in parameters

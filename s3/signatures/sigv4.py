@@ -2,18 +2,19 @@
 
 Source: "Signature Calculations for the Authorization Header", S3 API reference.
 
-Pure: `now` and the secret are passed in. The canonical request is made from the path and query as received; S3 encodes
-a path once and normalises nothing.
+Pure: `now` and the secret are passed in. S3 encodes a path once and normalises nothing. The work is proportional to
+the size of the request head, because it is done before the caller is known.
 """
 
 import functools
 import hmac
 import re
 import string
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from hashlib import sha256
+from operator import itemgetter
 from urllib.parse import quote, unquote_to_bytes
 
 import msgspec
@@ -24,8 +25,8 @@ from s3.messages import Headers, RequestHead, decode_header
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
-_PLAIN = f"{string.ascii_letters}{string.digits}-_.~".encode()  # characters that need no encoding
-_PLAIN_PATH = _PLAIN + b"/"
+_PLAIN = f"{string.ascii_letters}{string.digits}-_.~"  # characters that need no encoding
+_PLAIN_PATH = f"{_PLAIN}/".encode()
 MAX_SKEW_SECONDS = 15 * 60
 MAX_EXPIRES_SECONDS = 7 * 24 * 3600
 EMPTY_SHA256 = sha256(b"").hexdigest()
@@ -35,10 +36,13 @@ _CUSTOMER_ALGORITHM = "x-amz-server-side-encryption-customer-algorithm"
 _OF_CUSTOMER_KEY = frozenset({
     "x-amz-server-side-encryption-customer-key", "x-amz-server-side-encryption-customer-key-md5",
 })  # fmt: skip
+CLOUDFRONT_ID = b"x-amz-cf-id"  # CloudFront adds it to every request; no client can sign it, and nothing reads it
+_UNSIGNED_HEADERS = frozenset({b"x-amz-content-sha256", CLOUDFRONT_ID})
 _AUTHORIZATION = re.compile(
     r"AWS4-HMAC-SHA256\s+Credential=([^,\s]+)\s*,\s*SignedHeaders=([^,\s]+)\s*,\s*Signature=([0-9a-f]{64})\s*"
 )
-_DATE = re.compile(r"\d{8}T\d{6}Z")
+_DAY = re.compile(r"[0-9]{8}")
+_DATE = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _REGION = re.compile(r"[0-9A-Za-z_.-]{0,64}")
 DUMMY_SECRET = "0" * 40  # an unknown key costs the same work as a known one
 
@@ -90,29 +94,15 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     signing_key: bytes = b""
 
 
-def query_pairs(query: bytes) -> list[tuple[str, str]]:
-    """Decodes the query to (name, value) pairs in their order. A plus stays a plus."""
-    pairs = []
-    for item in query.split(b"&"):
-        if item:
-            name, _, value = item.partition(b"=")
-            pairs.append((_text(name), _text(value)))
-    return pairs
-
-
-def _text(encoded: bytes) -> str:
-    return unquote_to_bytes(encoded.replace(b"+", b"%20")).decode("utf-8", "surrogateescape")
-
-
-def parse(head: RequestHead, pairs: Sequence[tuple[str, str]]) -> Signed | None:
+def parse(head: RequestHead) -> Signed | None:
     """Parses the signature of a request; None: it has none. Raises S3Error for one that cannot be used."""
     authorization = head.headers.get(b"authorization")
-    presigned = any(name in {"X-Amz-Algorithm", "X-Amz-Signature"} for name, _ in pairs)
+    presigned = any(name in {"X-Amz-Algorithm", "X-Amz-Signature"} for name, _ in head.parameters)
     if authorization is not None and presigned:
         raise S3Error("InvalidArgument", "Only one auth mechanism allowed.")
     if authorization is not None:
         return _parse_header(head, authorization)
-    return _parse_query(head, pairs) if presigned else None
+    return _parse_query(head) if presigned else None
 
 
 def _parse_header(head: RequestHead, authorization: str) -> Signed:
@@ -137,7 +127,8 @@ def _parse_header(head: RequestHead, authorization: str) -> Signed:
             "InvalidRequest", "Missing required header for this request: x-amz-content-sha256"
         )
     scope = parse_scope(credential, "AuthorizationHeaderMalformed")
-    _check_signed_headers(head, names := tuple(signed_headers.split(";")))
+    names = _parse_signed_headers(signed_headers, "AuthorizationHeaderMalformed")
+    _check_signed_headers(head, names)
     return Signed(
         scope=scope, amz_date=amz_date, signed_headers=names, signature=signature, payload=payload, presigned=False
     )  # fmt: skip
@@ -155,9 +146,9 @@ def _date_of(head: RequestHead) -> str:
         return text
 
 
-def _parse_query(head: RequestHead, pairs: Sequence[tuple[str, str]]) -> Signed:
+def _parse_query(head: RequestHead) -> Signed:
     values: dict[str, str] = {}
-    for name, value in pairs:
+    for name, value in head.parameters:
         if name.startswith("X-Amz-"):
             if name in values:
                 raise S3Error("AuthorizationQueryParametersError", f"{name} is given twice.")
@@ -192,7 +183,9 @@ def _parse_query(head: RequestHead, pairs: Sequence[tuple[str, str]]) -> Signed:
         )
     if int(expires) <= 0:
         raise S3Error("AccessDenied", "Request has expired.")
-    names = tuple(values["X-Amz-SignedHeaders"].split(";"))
+    names = _parse_signed_headers(
+        values["X-Amz-SignedHeaders"], "AuthorizationQueryParametersError"
+    )
     brings_key = _CUSTOMER_ALGORITHM in names
     _check_signed_headers(head, names, _OF_CUSTOMER_KEY if brings_key else frozenset())
     return Signed(
@@ -200,25 +193,23 @@ def _parse_query(head: RequestHead, pairs: Sequence[tuple[str, str]]) -> Signed:
         amz_date=values["X-Amz-Date"],
         signed_headers=names,
         signature=values["X-Amz-Signature"],
-        payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
+        payload=head.headers.get(b"x-amz-content-sha256")
+        or values.get("X-Amz-Content-Sha256")
+        or UNSIGNED_PAYLOAD,
         presigned=True,
         expires=int(expires),
     )
 
 
-@functools.lru_cache(maxsize=1024)
 def parse_scope(credential: str, code: str) -> Scope:
-    """Parses the access key and the scope, which a client names in all requests of a day.
-
-    Raises S3Error with this code.
-    """
+    """Parses the access key and the scope of a Credential. Raises S3Error with this code."""
     # An access key may have slashes; the last four members have none.
     parts = credential.rsplit("/", 4)
     if (
         len(parts) != 5
         or not parts[0]
         or parts[4] != "aws4_request"
-        or not re.fullmatch(r"[0-9]{8}", parts[1])
+        or not _DAY.fullmatch(parts[1])
         or not _REGION.fullmatch(parts[2])
     ):
         raise S3Error(
@@ -226,6 +217,14 @@ def parse_scope(credential: str, code: str) -> Scope:
             'The Credential is mal-formed; expecting "<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request".',
         )
     return Scope(access_key=parts[0], date=parts[1], region=parts[2], service=parts[3])
+
+
+def _parse_signed_headers(text: str, code: str) -> tuple[str, ...]:
+    """Splits SignedHeaders. A repeated name would multiply the canonical request. Raises S3Error with this code."""
+    names = tuple(text.split(";"))
+    if len(set(names)) < len(names):
+        raise S3Error(code, "SignedHeaders names a header more than once.")
+    return names
 
 
 def _check_signed_headers(
@@ -238,7 +237,7 @@ def _check_signed_headers(
     signed = free.union(names)
     missing = [] if "host" in signed else ["host"]
     for raw, _ in head.headers.items:
-        if raw.startswith(b"x-amz-") and raw != b"x-amz-content-sha256":
+        if raw.startswith(b"x-amz-") and raw not in _UNSIGNED_HEADERS:
             name = raw.decode("latin-1")
             if name not in signed:
                 missing.append(name)
@@ -266,16 +265,15 @@ def verify(
     key = signing_key(
         secret if secret is not None else DUMMY_SECRET, signed.scope.date, signed.scope.region
     )
-    canonical = canonical_request(head, signed)
-    to_sign = _string_to_sign(canonical, signed)
-    equal = _has_signed(to_sign, key, signed)
-    if not equal and (as_text := _with_utf8(head)) is not head:
-        equal = _has_signed(
-            _string_to_sign(canonical_request(as_text, signed), signed), key, signed
-        )
+    equal = any(
+        _has_signed(_string_to_sign(canonical, signed), key, signed)
+        for canonical in _canonical_requests(head, signed)
+    )
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=signed.scope.access_key)
     if not equal:
+        canonical = canonical_request(head, signed)
+        to_sign = _string_to_sign(canonical, signed)
         raise S3Error(
             "SignatureDoesNotMatch",
             AWSAccessKeyId=signed.scope.access_key,
@@ -304,10 +302,18 @@ def _has_signed(to_sign: str, key: bytes, signed: Signed) -> bool:
     )
 
 
-def _with_utf8(head: RequestHead) -> RequestHead:
-    """Recodes Latin-1 headers to UTF-8: Python's clients sign text, and then send it as Latin-1."""
-    items = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
-    return head if items == head.headers.items else replace(head, headers=Headers(items))
+def _canonical_requests(head: RequestHead, signed: Signed) -> Iterator[str]:
+    """Yields the canonical request, then up to three variants that clients are known to sign for the same request."""
+    yield canonical_request(head, signed)
+    # Python's clients sign header values as UTF-8, and then send them as Latin-1.
+    recoded = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
+    heads = [head]
+    if recoded != head.headers.items:
+        heads.append(replace(head, headers=Headers(recoded)))
+        yield canonical_request(heads[-1], signed)
+    # Go's url.Values, and so mc, sorts parameters by name alone.
+    if len(dict(head.parameters)) < len(head.parameters):
+        yield from (canonical_request(one, signed, sort_values=False) for one in heads)
 
 
 def hex_bytes(text: str) -> str:
@@ -373,18 +379,20 @@ def signing_key(secret: str, date: str, region: str) -> bytes:
     return key
 
 
-def canonical_request(head: RequestHead, signed: Signed) -> str:
-    """Writes the canonical request."""
+def canonical_request(head: RequestHead, signed: Signed, *, sort_values: bool = True) -> str:
+    """Writes the canonical request. For `sort_values`, see canonical_query."""
     lines = []
     for name in signed.signed_headers:
-        values = head.headers.all(name.encode("latin-1", "replace"))
-        text = ",".join(" ".join(v.decode("utf-8", "surrogateescape").split()) for v in values)
-        lines.append(f"{name}:{text}\n")
+        value = head.headers.raw(name.encode("latin-1", "replace"))
+        if value is None:
+            # A proxy answers Expect itself and removes it. RFC 9110, 10.1.1, defines only this value.
+            value = b"100-continue" if name == "expect" else b""
+        lines.append(f"{name}:{' '.join(value.decode('utf-8', 'surrogateescape').split())}\n")
     return "\n".join(
         (
             head.method,
             canonical_path(head.path),
-            canonical_query(head.query),
+            canonical_query(head.parameters, sort_values=sort_values),
             "".join(lines),
             ";".join(signed.signed_headers),
             signed.payload,
@@ -399,23 +407,18 @@ def canonical_path(path: bytes) -> str:
     return quote(unquote_to_bytes(path), safe="/-_.~")
 
 
-def canonical_query(query: bytes) -> str:
-    """Encodes and sorts the parameters, without the signature itself."""
-    if not query:
-        return ""
-    pairs = []
-    for item in query.split(b"&"):
-        if item:
-            name, _, value = item.partition(b"=")
-            pairs.append((_encode(name), _encode(value)))
-    pairs.sort()
-    return "&".join(f"{name}={value}" for name, value in pairs if name != "X-Amz-Signature")
+def canonical_query(parameters: Iterable[tuple[str, str]], *, sort_values: bool = True) -> str:
+    """Encodes and sorts the parameters, without the signature itself.
+
+    Without `sort_values`, the values of a repeated parameter stay in the client's order.
+    """
+    pairs = [(_encode(n), _encode(value)) for n, value in parameters if n != "X-Amz-Signature"]
+    pairs.sort(key=None if sort_values else itemgetter(0))
+    return "&".join(map("=".join, pairs))
 
 
-def _encode(part: bytes) -> str:
-    if not part.strip(_PLAIN):
-        return part.decode()
-    return quote(unquote_to_bytes(part.replace(b"+", b"%20")), safe="-_.~")
+def _encode(part: str) -> str:
+    return quote(part, safe="", errors="surrogateescape") if part.strip(_PLAIN) else part
 
 
 def _string_to_sign(canonical: str, signed: Signed) -> str:

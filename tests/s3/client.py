@@ -10,6 +10,7 @@ import attrs
 import trio
 
 from cluster.base.errors import ClusterError
+from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, Response
 from s3.operations import S3_OPERATIONS
@@ -83,7 +84,6 @@ class Client:
             now=lambda: START_MS / 1000 + 500,
             offload=trio.to_thread.run_sync,
             data_keys=self.data_keys,
-            scheme=self.scheme,
         )
 
     async def __call__(
@@ -103,7 +103,9 @@ class Client:
         items.append((b"host", b"localhost"))
         head = RequestHead(
             method=method, path=quote(path).encode(), query=query.encode(), headers=Headers(items), remote="test",
+            scheme=self.scheme,
         )  # fmt: skip
+        require_https(head)
         found = route(head, ())
         if found.operation == NOT_IMPLEMENTED:
             raise S3Error("NotImplemented")

@@ -68,9 +68,9 @@ def test_any_text_is_escaped(value: str) -> None:
     assert not any(ord(char) < 0x20 and char not in "\t\n" for char in escaped)
 
 
-def test_times_have_milliseconds() -> None:
+def test_times_are_rounded_down_to_the_second() -> None:
     assert timestamp(0) == "1970-01-01T00:00:00.000Z"
-    assert timestamp(784_111_777_007) == "1994-11-06T08:49:37.007Z"
+    assert timestamp(784_111_777_007) == "1994-11-06T08:49:37.000Z"
 
 
 BOMB = b'<!DOCTYPE a [<!ENTITY a "aaaa"><!ENTITY b "&a;&a;&a;&a;">]><Delete><Object><Key>&b;</Key></Object></Delete>'

@@ -42,8 +42,12 @@ GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
         b"GET / HTTP/1.1\r\nHost: h\r\nHost: h\r\n\r\n",
         b"GET / HTTP/1.1\r\n\r\n",
         b"GET  / HTTP/1.1\r\nHost: h\r\n\r\n",
-        b"GET /\xc3\xbc HTTP/1.1\r\nHost: h\r\n\r\n",
-        b"GET http://h/ HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET ?a HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET  HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET http://h* HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET http://user@h/ HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET http:///b HTTP/1.1\r\nHost: h\r\n\r\n",
+        b"GET ftp://h/ HTTP/1.1\r\nHost: h\r\n\r\n",
         b"GET / HTTP/2.0\r\nHost: h\r\n\r\n",
         b"get / HTTP/1.1\r\nHost: h\r\n\r\n",
         b"GET / HTTP/1.1\r\nHost: h\r\nA: x\0y\r\n\r\n",
@@ -60,6 +64,21 @@ def test_heads_that_two_parsers_could_read_differently_are_refused(head):
 
 def test_a_plain_head_passes():
     check_head(GOOD)
+
+
+@pytest.mark.parametrize(
+    ("target", "expected"),
+    [
+        (b"/b/\xc3\xbc%20?p=\xc3\xbc", ("h", b"/b/%C3%BC%20", b"p=%C3%BC")),
+        (b"http://b.example:9000/k?x=y", ("b.example:9000", b"/k", b"x=y")),
+        (b"HTTPS://[::1]?x", ("[::1]", b"/", b"x")),
+        (b"http://other", ("other", b"/", b"")),
+    ],
+)
+def test_whole_urls_and_raw_utf8_become_ordinary_targets(target, expected):
+    head, _ = parse_head(b"GET %b HTTP/1.1\r\nHost: h\r\n\r\n" % target, "")
+    assert (head.host, head.path, head.query) == expected
+    assert head.scheme == "http"
 
 
 NAMES = st.sampled_from(
@@ -79,7 +98,7 @@ def test_a_head_is_read_as_h11_alone_reads_it(headers, at, junk):
     lines = b"".join(b"%b%b%b \r\n" % header for header in headers)
     head = b"PUT /b/k?x=y HTTP/1.1\r\nHost: h\r\n" + lines + b"\r\n"
     head = head[:at] + junk + head[at:]
-    if head.find(b"\r\n\r\n") != len(head) - 4:
+    if head.find(b"\r\n\r\n") != len(head) - 4 or not head.partition(b"\r\n")[0].isascii():
         return
     try:
         found, _ = parse_head(head, "")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from s3.messages import Headers, RequestHead
 from s3.signatures.sigv4 import canonical_path, canonical_query
 
 
@@ -19,4 +20,7 @@ from s3.signatures.sigv4 import canonical_path, canonical_query
 )
 def test_a_text_is_encoded_once(sent, as_path, as_value):
     assert canonical_path(b"/" + sent) == f"/{as_path}"
-    assert canonical_query(b"name=" + sent) == f"name={as_value}"
+    head = RequestHead(
+        method="GET", path=b"/", query=b"name=" + sent, headers=Headers(()), remote=""
+    )
+    assert canonical_query(head.parameters) == f"name={as_value}"

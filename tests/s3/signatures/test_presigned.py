@@ -34,6 +34,13 @@ def test_what_was_sent_goes_before_what_the_url_says():
     assert added("/b/k?Signature=1&x-amz-meta-a=b", ("x-amz-meta-a", "c")) == {}
 
 
+def test_no_header_overrides_a_parameter_that_version_4_has_signed():
+    target = "/b/k?X-Amz-Signature=1&x-amz-meta-a=b"
+    assert added(target, ("x-amz-meta-a", "b")) == {}
+    with pytest.raises(S3Error, match="contradicts"):
+        added(target, ("x-amz-meta-a", "c"))
+
+
 def test_without_a_signature_in_the_url_parameters_are_parameters():
     assert added("/b/k?x-amz-copy-source=other/key") == {}
 

@@ -10,7 +10,7 @@ from s3.bodies.aws_chunked import UNSIGNED_TRAILER, ChunkDecoder
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead
-from s3.signatures.sigv4 import parse, query_pairs, verify
+from s3.signatures.sigv4 import parse, verify
 from tests.s3.bodies.test_decoding import Raw, drain
 from tests.s3.signatures.test_sigv4 import ACCESS, DAY, SECRET
 
@@ -57,7 +57,7 @@ def head(**changes: str) -> RequestHead:
 
 def body(raw: bytes, piece: int = 1 << 20) -> SignedBody:
     request = head()
-    signed = parse(request, query_pairs(b""))
+    signed = parse(request)
     assert signed is not None
     verified = verify(request, signed, secret=SECRET, region="us-east-1", now=DAY)
     return SignedBody(request, Raw(DATA + raw, piece), verified)
@@ -131,7 +131,7 @@ async def test_a_trailer_that_is_not_the_signed_one_is_refused(trailer: str, cod
 
 
 def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
-    signed = parse(head(), query_pairs(b""))
+    signed = parse(head())
     assert signed is not None
     verified = verify(head(), signed, secret=SECRET, region="us-east-1", now=DAY)
     decoder = ChunkDecoder(UNSIGNED_TRAILER, verified, 1 << 20, None)
@@ -143,7 +143,7 @@ def test_a_body_in_tiny_chunks_is_refused_before_it_costs_much() -> None:
 
 def test_another_trailer_may_not_be_named_behind_the_signature() -> None:
     request = head(**{"x-amz-trailer": "x-amz-checksum-crc32"})
-    signed = parse(request, query_pairs(b""))
+    signed = parse(request)
     assert signed is not None
     with pytest.raises(S3Error, match="SignatureDoesNotMatch"):
         verify(request, signed, secret=SECRET, region="us-east-1", now=DAY)

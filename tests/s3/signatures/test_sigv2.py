@@ -17,7 +17,6 @@ from s3.router import (
 )
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import parse_v2, verify_v2
-from s3.signatures.sigv4 import query_pairs
 from tests.s3.signatures.test_sigv4 import ACCESS, SECRET, head_of
 
 PATH_HOST = "s3.us-west-1.amazonaws.com"
@@ -30,12 +29,11 @@ def seconds(date):
 
 def check(head, *, now, secret=SECRET, access=ACCESS, bucket=None):
     head = with_headers_of_query(head)
-    pairs = query_pairs(head.query)
-    signed = parse_v2(head, pairs)
+    signed = parse_v2(head)
     if signed is None:
         return None
     return verify_v2(
-        head, signed, pairs,
+        head, signed,
         host_bucket=bucket or host_bucket(head, (PATH_HOST,)),
         secret=secret if signed.access_key == access else None, now=now,
     )  # fmt: skip

@@ -19,7 +19,6 @@ from s3.signatures.sigv4 import (
     Signed,
     canonical_request,
     parse,
-    query_pairs,
     sign_request,
     signing_key,
     verify,
@@ -38,7 +37,7 @@ def head_of(method, target, headers):
 
 
 def check(head, *, now=DAY, secret=SECRET, region="us-east-1", access=ACCESS):
-    signed = parse(head, query_pairs(head.query))
+    signed = parse(head)
     if signed is None:
         return None
     return verify(
