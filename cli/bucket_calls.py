@@ -8,7 +8,7 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.node.running import Node
 from cluster.objects.model import Quota
-from cluster.objects.quotas.ledger import Usage
+from cluster.objects.quotas.usage import Usage
 
 
 def _quota(arguments: Arguments) -> Quota:

@@ -19,13 +19,11 @@ from cluster.base.errors import (
     DisabledError,
     ExistsError,
     NotFoundError,
-    PreconditionError,
     SealedError,
-    UnavailableError,
 )
 from cluster.base.runtime import Runtime
+from cluster.metadata.document import Document
 from cluster.metadata.table import Table
-from cluster.register.mutations import HeadIs
 from cluster.state.secrets import KeyPair, Vault, unseal
 
 PLAIN = ""  # the key of objects whose clients name none
@@ -33,7 +31,6 @@ AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # the second is what S3 calls its own 
 KIND = "encryption key"  # for NotFoundError
 DATA_KEYS_DOCUMENT = b"data-keys"
 _MOST_KEYS = 1000
-_TRIES = 8
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
@@ -61,7 +58,10 @@ class DataKeys:
     """Finds, makes and changes data keys. Secrets that were opened once are remembered."""
 
     def __init__(self, table: Table, vault: Vault, runtime: Runtime) -> None:
-        self._table, self._vault, self._runtime = table, vault, runtime
+        self._document: Document[tuple[DataKey, ...]] = Document(
+            table, DATA_KEYS_DOCUMENT, _decoder, ()
+        )
+        self._vault, self._runtime = vault, runtime
         self._keys: _Keys = {}
         self._opened: dict[bytes, bytes] = {}  # secrets by their ids
         self._read_at = -_FRESH_SECONDS
@@ -188,25 +188,18 @@ class DataKeys:
 
     # -- the document
 
-    async def _read(self) -> HeadIs:
+    async def _read(self) -> None:
         begun = trio.current_time()
-        found = await self._table.read_document(DATA_KEYS_DOCUMENT)
-        keys = _decoder.decode(found[0]) if found is not None else ()
-        self._keys, self._read_at = {key.name: key for key in keys}, begun
-        return HeadIs(stamp=None if found is None else found[1].stamp)
+        self._keys, self._read_at = _by_name(await self._document.read()), begun
 
     async def _change(self, change: Callable[[_Keys], _Keys]) -> None:
-        for _ in range(_TRIES):
-            unchanged = await self._read()
-            keys = change(self._keys)
-            try:
-                data = msgspec.msgpack.encode(tuple(keys.values()))
-                await self._table.write_document(DATA_KEYS_DOCUMENT, data, expect=(unchanged,))
-            except PreconditionError:
-                continue  # another node has changed them
-            self._keys = keys
-            return
-        raise UnavailableError("the cluster's encryption keys are being changed")
+        begun = trio.current_time()
+        keys = await self._document.update(lambda old: tuple(change(_by_name(old)).values()))
+        self._keys, self._read_at = _by_name(keys), begun
+
+
+def _by_name(keys: Sequence[DataKey]) -> _Keys:
+    return {key.name: key for key in keys}
 
 
 def open_secrets(document: bytes, master_keys: Collection[bytes]) -> dict[bytes, bytes]:

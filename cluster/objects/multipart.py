@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from functools import partial
 
 import trio
-from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.errors import NotFoundError
@@ -51,13 +50,15 @@ _AT_ONCE = 500  # parts that are looked at in one step
 async def create_upload(
     context: StoreContext, bucket: Bucket, key: bytes, attributes: bytes
 ) -> UploadId:
-    """Opens an upload. Raises StorageFullError, TooManyUploadsError."""
+    """Opens an upload. Raises QuotaExceededError, StorageFullError, TooManyUploadsError."""
     runtime, table = context.runtime, context.table
     ref = context.key_ref(bucket, key)
     table.members_of(ref.set_id).require_room()
     upload_id = UploadId(runtime.rng.randbytes(16))
     upload = Upload(upload_id, BALLOT_ZERO, attributes, runtime.wall_ms())
-    await table.commit(ref, OpenUpload(upload=upload), expect=(RoomForUpload(),))
+    mutation = OpenUpload(upload=upload)
+    write = partial(table.commit, ref, mutation, expect=(RoomForUpload(),))
+    await context.quotas.commit(bucket, key, mutation, write)
     return upload_id
 
 
@@ -85,14 +86,8 @@ async def put_part(
         return current
 
     bucket = await context.buckets.retry_after_fence(bucket, require_open)
-    home = context.key_ref(bucket, key)
-    ref = replace(home, row=part_row(bucket.bucket_id, upload, number, key))
-    version = await put_body(context, bucket, ref, request, number=number, upload_id=upload)
-    try:
-        await context.buckets.retry_after_fence(bucket, require_open)
-    except NotFoundError:
-        await context.quotas.uncount_part(bucket, version.size)
-        raise
+    version = await put_body(context, bucket, key, request, number=number, upload_id=upload)
+    await context.buckets.retry_after_fence(bucket, require_open)
     return version.parts[0]
 
 
@@ -151,7 +146,9 @@ async def complete_upload(
         bodies=bodies,
     )
     try:
-        done = await context.quotas.commit(bucket, mutation, write, parts=_size(stored))
+        done = await context.quotas.commit(
+            bucket, key, mutation, write, known=KeyState(uploads=(opened,))
+        )
     except NotFoundError as error:
         if error.kind != "upload":
             raise
@@ -176,10 +173,9 @@ def _make_version(
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:
     """Closes an upload, whose parts then become garbage. Raises NotFoundError("upload")."""
-    stored = () if bucket.quota is None else await _stored_parts(context, bucket, key, upload)
     ref, mutation = context.key_ref(bucket, key), AbortUpload(upload_id=upload)
     write = partial(context.table.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
-    await context.quotas.commit(bucket, mutation, write, parts=_size(stored))
+    await context.quotas.commit(bucket, key, mutation, write)
 
 
 async def list_uploads(
@@ -224,10 +220,6 @@ async def _stored_parts(
         parts += [_live(item).parts[0] for item in found[start : start + _AT_ONCE]]
         await trio.lowlevel.checkpoint()
     return parts
-
-
-def _size(parts: Sequence[Part]) -> int:
-    return sum(part.size for part in parts)
 
 
 def _live(item: ScannedRow) -> Version:

@@ -214,13 +214,13 @@ class ObjectStore:
         if wanted != bucket.quota:
             await self._set_quotas([bucket], wanted)
         elif wanted is not None:
-            await recount(self, self.context.quotas, bucket)
+            await recount(self, self.context.quotas, bucket, partial(self.context.key_ref, bucket))
 
     # -- objects
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
         """See Objects."""
-        return await put_body(self.context, bucket, self.context.key_ref(bucket, key), request)
+        return await put_body(self.context, bucket, key, request)
 
     async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> Object:
         """See Objects."""

@@ -177,6 +177,17 @@ class OpenUpload(_Data, frozen=True):
     upload: Upload
 
 
+class CountPart(_Data, frozen=True):
+    """Add to the `counted_bytes` of an open upload, after a part was stored or replaced in a bucket with a quota.
+
+    Parts have their own registers, so they are not ordered with the end of their upload. This mutation is: a part counts
+    from here on, and the mutation that closes the upload subtracts exactly what was added.
+    """
+
+    upload_id: UploadId
+    added_bytes: int
+
+
 class AbortUpload(_Data, frozen=True):
     """Remove an open upload."""
 
@@ -198,6 +209,7 @@ Mutation: TypeAlias = (
     | MovePart
     | MoveListedParts
     | OpenUpload
+    | CountPart
     | AbortUpload
     | CompleteUpload
     | SpillMutation
@@ -324,9 +336,8 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(base, versions=tuple(versions))
         case MovePart() | MoveListedParts():
             return _move(mutation, base, ballot)
-        case OpenUpload(upload=upload):
-            opened = replace(upload, created=ballot)
-            return replace(base, uploads=(*base.uploads, opened))
+        case OpenUpload() | CountPart():
+            return replace(base, uploads=_change_uploads(mutation, base.uploads, ballot))
         case AbortUpload(upload_id=upload_id):
             return _close(base, upload_id)
         case CompleteUpload(upload_id=upload_id, version=version, named=named):
@@ -335,6 +346,19 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
+
+
+def _change_uploads(
+    mutation: OpenUpload | CountPart, uploads: tuple[Upload, ...], ballot: Ballot
+) -> tuple[Upload, ...]:
+    if isinstance(mutation, OpenUpload):
+        return (*uploads, replace(mutation.upload, created=ballot))
+    return tuple(
+        replace(upload, counted_bytes=upload.counted_bytes + mutation.added_bytes)
+        if upload.upload_id == mutation.upload_id
+        else upload
+        for upload in uploads
+    )
 
 
 def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:

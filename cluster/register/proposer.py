@@ -74,7 +74,8 @@ class Retry(msgspec.Struct, frozen=True):
 class Committed(msgspec.Struct, frozen=True, kw_only=True):
     """The operation is part of a chosen state, or needed no write. `base` is the state to which it was applied.
 
-    `stamp` is the ballot at which the operation was applied: `state` may have later operations, too.
+    `stamp` is the ballot at which the operation was applied: `state` may have later operations, too. If another
+    proposer has applied the same operation id, the base is unknown, and `base` is `state`.
     """
 
     ballot: Ballot
@@ -130,6 +131,7 @@ class Proposer:
         self._electorate: Electorate  # since `begin`
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
         self._promises: dict[int, Register] = {}
+        self._bases: dict[Ballot, KeyState] = {}  # what each attempt applied the mutation to
         self._promised = self._accepted = self._refused = 0  # bitmaps of drives
         self._expired = self._is_too_early = False
         self._low = BALLOT_ZERO
@@ -224,8 +226,9 @@ class Proposer:
             return done if known and not op.rewrite else self._propose(state, base, done)
         applied = next((entry for entry in state.ring if entry.op_id == op.op_id), None)
         if applied is not None:
+            before = self._bases.get(applied.ballot, state)
             done = Committed(
-                ballot=base.ballot, state=state, base=state, wrote=True, stamp=applied.ballot
+                ballot=base.ballot, state=state, base=before, wrote=True, stamp=applied.ballot
             )
             return done if known else self._propose(state, base, done)
         if self.first_accept is not None and self._may_have_left_ring(state):
@@ -240,6 +243,7 @@ class Proposer:
         if isinstance(changed, Unchanged):
             done = Committed(ballot=base.ballot, state=state, base=state, wrote=False)
             return done if clean else self._propose(state, base, done)
+        self._bases[self.ballot] = state
         new = replace(changed, ring=self._extend_ring(state, changed))
         done = Committed(ballot=self.ballot, state=new, base=state, wrote=True, stamp=self.ballot)
         return self._propose(new, base, done, op.bodies)

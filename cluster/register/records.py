@@ -90,6 +90,7 @@ class Upload(_Record, frozen=True):
     created: Ballot
     attributes: bytes
     mtime_ms: int
+    counted_bytes: int = 0  # of its parts that count towards a quota; see CountPart
 
 
 class CompletedUpload(_Record, frozen=True):

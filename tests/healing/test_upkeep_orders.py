@@ -2,13 +2,12 @@
 
 import pytest
 import trio
-from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from cluster.access.directory import tell_nobody
 from cluster.base.errors import ConfigError, QuorumError
 from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
-from cluster.healing.background_settings import UpkeepControl, decode_orders, encode_orders
+from cluster.healing.background_settings import UPKEEP_DOCUMENT, UpkeepControl
 from tests.access.world import over_drives, refuse_drives, restore_drives
 
 
@@ -106,16 +105,14 @@ async def test_without_a_quorum_nothing_changes(world, make):
         nursery.cancel_scope.cancel()
 
 
-def test_the_document_has_this_form():
-    orders = UpkeepOrders(is_paused=True, mib_per_second=2.5, scrub_request=7)
-    assert encode_orders(orders) == b"SCUP\x01\x93\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
-    assert decode_orders(encode_orders(orders)) == orders
-
-
-@given(st.binary() | st.binary().map(lambda data: b"SCUP\x01" + data))
-def test_other_bytes_are_refused(data):
-    try:
-        orders = decode_orders(data)
-    except ConfigError:
-        return
-    assert isinstance(orders, UpkeepOrders)
+@over_drives()
+async def test_the_document_has_this_form_and_no_other(world, make):
+    table = make().table
+    control = UpkeepControl(table, UpkeepSwitch(), tell_nobody, 10.0)
+    await control.change(lambda _: UpkeepOrders(True, mib_per_second=2.5, scrub_request=7))
+    data, _ = await table.read_document(UPKEEP_DOCUMENT)
+    assert data == b"SCUP\x01\x93\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
+    for other in (data.replace(b"\x01", b"\x02"), data[:-1], data[5:], b"SCUP\x01\x91\xa1\xff"):
+        await table.write_document(UPKEEP_DOCUMENT, other)
+        with pytest.raises(ConfigError, match="does not know"):
+            await control.change(pause)

@@ -2,21 +2,25 @@
 
 import contextlib
 import functools
+import random
 
 import pytest
 import trio
 from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
-from cluster.base.errors import NotFoundError, QuotaExceededError
+from cluster.base.errors import NotFoundError, PreconditionError, QuotaExceededError
 from cluster.base.ids import BucketId
 from cluster.objects.model import NULL_VERSION, PartChoice, Quota, Versioning
-from cluster.objects.quotas.ledger import BucketCount, Ledger, Usage, check_quota
+from cluster.objects.quotas.ledger import BucketCount, Ledger, check_quota
+from cluster.objects.quotas.usage import RECORD_BYTES, Usage
 from tests.objects.local_store import Bytes, put_request
 from tests.sim.run import simulate
 from tests.sim.single_node import SingleNode
 
 ONE, OTHER = BucketId(b"1" * 16), BucketId(b"2" * 16)
+BARE = RECORD_BYTES + 1  # the metadata of a one-letter key without attributes
+SMALL = BARE + len(b"attributes")  # with those of put_request
 
 
 @pytest.mark.parametrize(
@@ -73,7 +77,7 @@ def test_the_first_count_of_a_bucket_takes_what_it_finds_and_what_came_since():
     assert ledger.without(ONE).total() == Usage(1, 1)
 
 
-def with_two_nodes(test):
+def with_two_nodes(test, seed=1):
     """A test in virtual time that gets two stores over the same drives."""
 
     @functools.wraps(test)
@@ -85,7 +89,7 @@ def with_two_nodes(test):
                 await test(*stores)
                 nursery.cancel_scope.cancel()
 
-        simulate(main, seed=1, limit=100_000)
+        simulate(main, seed=seed, limit=100_000)
 
     del run.__wrapped__  # pytest takes its arguments for fixtures
     return run
@@ -115,14 +119,14 @@ async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
         await two.put(bucket, b"2", put_request(b"x" * 1001))
     await two.put(bucket, b"1", put_request(b""))  # what it replaces is free
     for key in (b"2", b"3", b"4"):
-        await two.put(bucket, key, put_request(b"x" * 100))
+        await two.put(bucket, key, put_request(b"x" * 200))
     with pytest.raises(QuotaExceededError, match="5 objects"):
         await two.put(bucket, b"5", put_request(b""))
     await two.delete(bucket, b"4")
     await two.delete(bucket, b"none")
     await two.put(bucket, b"5", put_request(b"x"))
     await trio.sleep(2)
-    assert await used(one) == Usage(1201, 5)
+    assert await used(one) == Usage(1400 + 2 * SMALL, 5)
     await one.set_quota("b", Quota())
     assert (await two.get_bucket("b")).quota is None
     assert await used(one) == Usage()
@@ -198,7 +202,7 @@ async def test_an_account_has_a_quota_for_all_its_buckets(one, two):
 @with_two_nodes
 async def test_versions_and_uploads_count(one, two):
     await one.create_bucket("b", "root", b"", Versioning.ENABLED)
-    await one.set_quota("b", Quota(bytes=1000))
+    await one.set_quota("b", Quota(bytes=1000 + 2 * BARE))
     await trio.sleep(10)
     bucket = await one.get_bucket("b")
     first = await one.put(bucket, b"k", put_request(b"x" * 300))
@@ -209,23 +213,23 @@ async def test_versions_and_uploads_count(one, two):
     part = await one.put_part(bucket, b"u", upload, 1, put_request(b"x" * 190))  # in its place
     await one.put_part(bucket, b"u", upload, 2, put_request(b"x" * 200))
     with pytest.raises(QuotaExceededError):
-        await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 100))
+        await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 150))
     await one.delete(bucket, b"k", version_id=first.version_id or NULL_VERSION)
-    await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 100))
+    await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 150))
     await trio.sleep(2)
-    assert await used(one) == Usage(790, 1)
+    assert await used(one) == Usage(840 + 2 * BARE, 3)
     await one.recount(bucket)
-    assert await used(one) == Usage(790, 1)
+    assert await used(one) == Usage(840 + 2 * BARE, 3)
     choices, seal = [PartChoice(number=1, validator=part.validator)], put_request(b"").seal
     await one.complete_upload(bucket, b"u", upload, choices, lambda *_: seal(0))
     await trio.sleep(2)
-    assert await used(one) == Usage(490, 2)
+    assert await used(one) == Usage(490 + BARE, 3)
 
 
 @with_two_nodes
 async def test_parts_of_an_upload_that_was_given_up_do_not_count(one, two):
     await one.create_bucket("b", "root", b"")
-    await one.set_quota("b", Quota(bytes=1000))
+    await one.set_quota("b", Quota(bytes=2000))
     await trio.sleep(10)
     bucket = await one.get_bucket("b")
     upload = await one.create_upload(bucket, b"u", b"")
@@ -290,12 +294,15 @@ async def test_a_bucket_that_was_created_during_the_command_is_counted_the_next_
 async def test_what_is_written_while_a_bucket_is_counted_for_the_first_time_counts(one, two):
     await one.create_bucket("b", "root", b"")
     await one.put(await one.get_bucket("b"), b"k", put_request(b"x" * 300))
-    await one.set_quota("b", Quota(bytes=1000))
-    for second in range(8):  # before, during and after the walk
-        await two.put(await two.get_bucket("b"), b"%d" % second, put_request(b"x" * 10))
-        await trio.sleep(1)
-    await trio.sleep(10)  # a second walk follows
-    assert await used(one) == Usage(380, 9)
+    await one.set_quota("b", Quota(bytes=100_000))
+    for number in range(32):  # before, during and after the first scan
+        await two.put(await two.get_bucket("b"), b"%d" % number, put_request(b"x" * 200))
+        await trio.sleep(0.25)
+    for _ in range(300):
+        await trio.sleep(0.1)
+        if (await one.context.quotas.read("root")).is_complete():
+            break
+    assert await used(one) == Usage(300 + 32 * 200, 33)  # no estimate was shown as the count
 
 
 @with_two_nodes
@@ -310,3 +317,129 @@ async def test_the_walk_finds_what_a_node_took_along_when_it_died(one, two):
     await one.put(bucket, b"k", put_request(b"x" * 300))
     await one.recount(bucket)
     assert await used(one) == Usage(300, 1)
+
+
+async def limited(store, quota, versioning=Versioning.UNVERSIONED):
+    return await store.create_bucket("b", "root", b"", versioning, quota=quota)
+
+
+def with_attributes(attributes):
+    seal = put_request(b"").seal
+    return replace(put_request(b""), seal=lambda size: replace(seal(size), attributes=attributes))
+
+
+async def add_part(store, bucket, number):
+    uploads, _ = await store.list_uploads(bucket, prefix=b"", start=b"", limit=1)
+    upload = (
+        uploads[0].upload.upload_id if uploads else await store.create_upload(bucket, b"u", b"")
+    )
+    await store.put_part(bucket, b"u", upload, number + 1, with_attributes(bytes(900)))
+
+
+async def add_tags(store, bucket, number):
+    await store.put(bucket, b"%d" % number, put_request(b""))
+    await store.change_attributes(bucket, b"%d" % number, None, lambda _: bytes(900))
+
+
+@pytest.mark.parametrize(
+    "store_a_kilobyte",
+    [
+        lambda store, bucket, n: store.put(bucket, b"%d" % n, with_attributes(bytes(900))),
+        lambda store, bucket, n: store.put(bucket, b"%900d" % n, put_request(b"")),
+        lambda store, bucket, n: store.delete(bucket, b"%900d" % n),
+        lambda store, bucket, n: store.create_upload(bucket, b"%d" % n, bytes(900)),
+        add_part,
+        add_tags,
+    ],
+    ids=["headers", "keys", "delete markers", "uploads", "empty parts", "tags"],
+)
+def test_a_quota_of_bytes_bounds_metadata(store_a_kilobyte):
+    @with_two_nodes
+    async def run(one, two):
+        bucket = await limited(one, Quota(bytes=5000), Versioning.ENABLED)
+        for number in range(4):
+            await store_a_kilobyte(one, bucket, number)
+        with pytest.raises(QuotaExceededError):
+            await store_a_kilobyte(one, bucket, 4)
+
+    run()
+
+
+@with_two_nodes
+async def test_an_object_in_a_full_bucket_can_be_hidden_by_one_marker(one, two):
+    bucket = await limited(one, Quota(objects=1), Versioning.ENABLED)
+    await one.put(bucket, b"k", put_request(b"x"))
+    assert (await one.delete(bucket, b"k")).delete_marker
+    with pytest.raises(QuotaExceededError):
+        await one.delete(bucket, b"k")
+
+
+@with_two_nodes
+async def test_bodies_count_while_they_arrive(one, two):
+    bucket, size, sent = await limited(one, Quota(bytes=100_000)), 1_000_000, []
+
+    async def send(key):
+        source = Unsized(bytes(size), step=1000)
+        with pytest.raises(QuotaExceededError):
+            await one.put(bucket, key, replace(put_request(bytes(size)), source=source))
+        sent.append(source.at)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(send, b"1")
+        nursery.start_soon(send, b"2")
+    assert min(sent) < 100_000 < max(sent) <= 101_000
+    await one.put(bucket, b"k", put_request(bytes(100_000)))  # nothing stayed reserved
+
+
+@with_two_nodes
+async def test_parts_from_before_the_quota_count_until_their_upload_ends(one, two):
+    bucket = await one.create_bucket("b", "root", b"")
+    upload = await one.create_upload(bucket, b"u", b"")
+    await one.put_part(bucket, b"u", upload, 1, put_request(bytes(700)))
+    await one.set_quota("b", Quota(bytes=1000))
+    await trio.sleep(30)
+    assert await used(one) == Usage(700 + BARE, 1)
+    await two.abort_upload(await two.get_bucket("b"), b"u", upload)
+    await trio.sleep(2)
+    assert await used(one) == Usage()
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_usage_equals_a_recount_after_races_on_one_key(seed):
+    rng = random.Random(seed)
+
+    async def race(stores, bucket, key):
+        upload = await stores[0].create_upload(bucket, key, b"")
+        part = await stores[0].put_part(bucket, key, upload, 1, put_request(bytes(900)))
+        choices, seal = [PartChoice(number=1, validator=part.validator)], put_request(b"").seal
+        requests = [
+            lambda store: store.put_part(bucket, key, upload, 1, put_request(b"x")),
+            lambda store: store.put_part(bucket, key, upload, 2, put_request(bytes(500))),
+            lambda store: store.put_part(bucket, key, upload, 2, put_request(bytes(300))),
+            lambda store: store.complete_upload(bucket, key, upload, choices, lambda *_: seal(0)),
+            lambda store: store.abort_upload(bucket, key, upload),
+            lambda store: store.put(bucket, key, put_request(bytes(200))),
+            lambda store: store.change_attributes(bucket, key, None, lambda old: old + bytes(400)),
+            lambda store: store.delete(bucket, key),
+        ]
+
+        async def send(request):
+            await trio.sleep(rng.choice([0, 0.01, 0.03]) * rng.random())
+            with contextlib.suppress(NotFoundError, PreconditionError):
+                await request(rng.choice(stores))
+
+        async with trio.open_nursery() as nursery:
+            for request in rng.sample(requests, 6):
+                nursery.start_soon(send, request)
+
+    async def run(*stores):
+        versioning = [Versioning.UNVERSIONED, Versioning.ENABLED][seed % 2]
+        bucket = await limited(stores[0], Quota(bytes=1 << 30), versioning)
+        for number in range(10):
+            await race(stores, bucket, b"%d" % (number % 3))
+        await trio.sleep(3)
+        counted = await used(stores[0])
+        await stores[0].recount(bucket)
+        assert counted == await used(stores[0])
+
+    with_two_nodes(run, seed)()

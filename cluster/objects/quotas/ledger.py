@@ -1,7 +1,6 @@
-"""Counts the bytes and versions in buckets with a quota. Pure.
+"""The ledger of an account: its quotas, those of its users, and the usage of each bucket that is counted. Pure.
 
-The ledger of an account has an entry for each of its buckets that is counted, and the quotas of the account and of its
-users. It is a document of the system set, to which every node adds what it has written.
+The ledger is a system document, to which every process adds what it has written.
 """
 
 from collections.abc import Mapping
@@ -11,29 +10,7 @@ import msgspec
 from cluster.base.errors import QuotaExceededError
 from cluster.base.ids import BucketId
 from cluster.objects.model import Quota
-
-
-class Usage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """Stored bytes and versions, or a change of them. Parts of open uploads are bytes, delete markers nothing."""
-
-    bytes: int = 0
-    objects: int = 0
-
-    def __add__(self, other: "Usage") -> "Usage":
-        return Usage(self.bytes + other.bytes, self.objects + other.objects)
-
-    def __sub__(self, other: "Usage") -> "Usage":
-        return Usage(self.bytes - other.bytes, self.objects - other.objects)
-
-    def __bool__(self) -> bool:
-        return bool(self.bytes or self.objects)
-
-    def size(self) -> "Usage":
-        """Returns the change without its sign."""
-        return Usage(abs(self.bytes), abs(self.objects))
-
-
-NO_USAGE = Usage()
+from cluster.objects.quotas.usage import Usage
 
 
 class BucketCount(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -50,9 +27,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
 
     quota: Quota = Quota()
     buckets: dict[BucketId, BucketCount] = {}
-    users: dict[
-        str, Quota
-    ] = {}  # of the users that have one, for the buckets that they have created
+    users: dict[str, Quota] = {}  # each applies to the buckets that the user has created
 
     def total(self) -> Usage:
         """Adds up all buckets."""
@@ -83,7 +58,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
         for bucket, change in changes.items():
             entry = buckets.get(bucket)
             if entry is not None:
-                usage, moved = entry.usage + change, entry.moved + change.size()
+                usage, moved = entry.usage + change, entry.moved + abs(change)
                 buckets[bucket] = msgspec.structs.replace(entry, usage=usage, moved=moved)
         return msgspec.structs.replace(self, buckets=buckets)
 
@@ -97,11 +72,14 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
         others = {name: entry for name, entry in self.buckets.items() if name != bucket}
         return msgspec.structs.replace(self, buckets=others)
 
-    def with_count(self, bucket: BucketId, found: Usage, before: BucketCount) -> "Ledger":
-        """Returns the ledger after a walk over a bucket has found so much. `before`: the entry when the walk began.
+    def with_count(
+        self, bucket: BucketId, found: Usage, before: BucketCount, *, is_last: bool = True
+    ) -> "Ledger":
+        """Returns the ledger after a scan of a bucket has `found` this usage. `before` is the entry at its start.
 
-        The walk may have found what was written meanwhile, or not. So an entry is only moved as far as that cannot
-        explain it. The first walk is taken not to have found it.
+        The scan may or may not have seen concurrent writes, so the entry is only corrected as far as these cannot
+        explain the difference. The first count of a bucket assumes that it saw none of them. If there were any, the
+        entry stays incomplete, unless no further scan follows (`is_last`).
         """
         entry = self.buckets.get(bucket, BucketCount())
         known = entry.usage if entry.is_complete else found + (entry.usage - before.usage)
@@ -110,7 +88,8 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
             _clamp(known.bytes, found.bytes, unsure.bytes),
             _clamp(known.objects, found.objects, unsure.objects),
         )
-        counted = msgspec.structs.replace(entry, usage=usage, is_complete=True)
+        is_complete = entry.is_complete or is_last or not unsure
+        counted = msgspec.structs.replace(entry, usage=usage, is_complete=is_complete)
         return msgspec.structs.replace(self, buckets={**self.buckets, bucket: counted})
 
 

@@ -1,69 +1,90 @@
-"""Counts a bucket by a walk over its versions and open uploads, and corrects the ledger of its account.
+"""Counts a bucket by scanning its versions and open uploads, and corrects the ledger of its account.
 
-It runs when a bucket gets a quota, and every day: the counters lack what a node had not written when it died.
+This runs when a bucket gets a quota, and then every day, because a process that dies loses its last counts.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import trio
 
 from cluster.base.errors import NotFoundError
+from cluster.metadata.table import RegisterRef
 from cluster.objects.model import Bucket, Objects, UploadInfo, VersionPlace
 from cluster.objects.quotas.enforcement import EXCHANGE_SECONDS, Quotas
-from cluster.objects.quotas.ledger import BucketCount, Usage
+from cluster.objects.quotas.ledger import BucketCount, Ledger
+from cluster.objects.quotas.usage import NO_USAGE, Usage, counted_bytes, upload_usage, version_usage
 
 _PAGE = 1000
-_REST = 3  # seconds of rest for each second of work: clients come first
-_SETTLE_SECONDS = 3 * EXCHANGE_SECONDS  # then the nodes have written what they had committed before
+_DELAY = 3  # seconds for each second of work, which leaves most of the time to clients
+_SETTLE_SECONDS = 3 * EXCHANGE_SECONDS  # until all processes have added their earlier writes
+_FIRST_SCANS = 3  # of a bucket that was never counted, in search of one without concurrent writes
 
 
-async def recount(objects: Objects, quotas: Quotas, bucket: Bucket) -> None:
-    """See Objects.recount."""
-    await trio.sleep(_SETTLE_SECONDS)
-    before = (await quotas.read(bucket.owner)).buckets.get(bucket.bucket_id, BucketCount())
-    found = await _count_parts(objects, bucket)
-    place: VersionPlace | None = VersionPlace(b"")
-    while place is not None:
+async def recount(
+    objects: Objects, quotas: Quotas, bucket: Bucket, key_ref: Callable[[bytes], RegisterRef]
+) -> None:
+    """See Objects.recount. `key_ref` returns the register of a key of this bucket."""
+    name = bucket.bucket_id
+    for scan in range(1, _FIRST_SCANS + 1):
+        await trio.sleep(_SETTLE_SECONDS)
+        before = (await quotas.read(bucket.owner)).buckets.get(name, BucketCount())
+        found = await _count_uploads(objects, quotas, bucket, key_ref)
+        found += await _count_versions(objects, bucket)
+        await trio.sleep(_SETTLE_SECONDS)
+        if (await objects.get_bucket(bucket.name)).quota is None:
+            return  # it was removed meanwhile
+        correct = partial(
+            Ledger.with_count, bucket=name, found=found, before=before, is_last=scan == _FIRST_SCANS
+        )
+        if (await quotas.change(bucket.owner, correct)).buckets[name].is_complete:
+            return
+
+
+async def _count_versions(objects: Objects, bucket: Bucket) -> Usage:
+    found = NO_USAGE
+    start: VersionPlace | None = VersionPlace(b"")
+    while start is not None:
         began = trio.current_time()
         page = await objects.list_versions(
-            bucket, prefix=b"", delimiter=b"", start=place, limit=_PAGE
+            bucket, prefix=b"", delimiter=b"", start=start, limit=_PAGE
         )
         for entry in page.entries:
-            if entry.version is not None and not entry.version.delete_marker:
-                found += Usage(entry.version.size, 1)
-        place = page.resume
-        await trio.sleep(_REST * (trio.current_time() - began))
-    await trio.sleep(_SETTLE_SECONDS)
-    if (await objects.get_bucket(bucket.name)).quota is None:
-        return  # it has none any more
-    ledger = await quotas.change(
-        bucket.owner, lambda old: old.with_count(bucket.bucket_id, found, before)
-    )
-    # Nobody knows what of the writes during the first walk it has found: the second one tells.
-    if not before.is_complete and ledger.buckets[bucket.bucket_id].moved != before.moved:
-        await recount(objects, quotas, bucket)
+            found += version_usage(entry.key, entry.version)
+        start = page.resume
+        await trio.sleep(_DELAY * (trio.current_time() - began))
+    return found
 
 
-async def _count_parts(objects: Objects, bucket: Bucket) -> Usage:
-    """Adds up the parts of open uploads."""
-    size, start, more = 0, b"", True
-    while more:
+async def _count_uploads(
+    objects: Objects, quotas: Quotas, bucket: Bucket, key_ref: Callable[[bytes], RegisterRef]
+) -> Usage:
+    """Adds up the open uploads. Parts that were never counted, such as those from before the quota, count from now on."""
+    found, start, has_more = NO_USAGE, b"", True
+    while has_more:
         began = trio.current_time()
-        uploads, more = await objects.list_uploads(bucket, prefix=b"", start=start, limit=_PAGE)
+        uploads, has_more = await objects.list_uploads(bucket, prefix=b"", start=start, limit=_PAGE)
         for info in uploads:
-            with suppress(NotFoundError):  # completed or aborted meanwhile
-                size += await _size(objects, bucket, info)
+            with suppress(NotFoundError):  # it was completed or aborted meanwhile
+                stored = await _count_parts(objects, bucket, info)
+                upload = await objects.get_upload(bucket, info.key, info.upload.upload_id)
+                if stored > upload.counted_bytes:
+                    missing = stored - upload.counted_bytes
+                    await quotas.count_part(bucket, key_ref(info.key), upload.upload_id, missing)
+                # What was just added reaches the ledger like any other write during the scan.
+                found += upload_usage(info.key, upload)
             start = info.key + b"\0"
-        await trio.sleep(_REST * (trio.current_time() - began))
-    return Usage(size)
+        await trio.sleep(_DELAY * (trio.current_time() - began))
+    return found
 
 
-async def _size(objects: Objects, bucket: Bucket, info: UploadInfo) -> int:
-    size, after, more = 0, 0, True
-    while more:
-        parts, more = await objects.list_parts(
+async def _count_parts(objects: Objects, bucket: Bucket, info: UploadInfo) -> int:
+    size, after, has_more = 0, 0, True
+    while has_more:
+        parts, has_more = await objects.list_parts(
             bucket, info.key, info.upload.upload_id, after=after, limit=_PAGE
         )
-        size += sum(one.part.size for one in parts)
+        size += sum(counted_bytes(info.key, one.part.size, one.part.attributes) for one in parts)
         after = parts[-1].part.number if parts else after
     return size

@@ -1,6 +1,7 @@
 """Changes the attributes of a version, such as its tags. Its data, its ETag and its time stay as they are."""
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -33,10 +34,10 @@ async def change_attributes(
         unchanged = AttributesAre(stamp=version.stamp, attributes=version.attributes)
         is_current = (HeadIs(stamp=version.stamp),) if version_id is None else ()
         mutation = SetAttributes(stamp=version.stamp, attributes=attributes)
+        expect = (unchanged, *is_current)
+        write = partial(change_version, context.table, ref, version.version_id, mutation, expect)
         try:
-            done = await change_version(
-                context.table, ref, version.version_id, mutation, (unchanged, *is_current)
-            )
+            done = await context.quotas.commit(bucket, key, mutation, write, known=state)
         except PreconditionError:
             continue
         if done.wrote:

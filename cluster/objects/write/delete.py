@@ -3,7 +3,7 @@
 from functools import partial
 
 from cluster.base.clock import BALLOT_ZERO
-from cluster.base.errors import PreconditionError
+from cluster.base.errors import PreconditionError, QuotaExceededError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Versioning
 from cluster.objects.spill.registers import change_version, locate_version, start_move
@@ -11,6 +11,7 @@ from cluster.objects.write.put import committed_version
 from cluster.register.mutations import (
     DeleteVersion,
     Precondition,
+    Present,
     PutVersion,
     RoomForVersion,
     find_version,
@@ -32,7 +33,7 @@ async def delete_key(
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
             return await _insert_marker(context, bucket, key, expect)
         write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
-        done = await context.quotas.commit(bucket, mutation, write)
+        done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
         if not error.absent:
             raise
@@ -54,18 +55,24 @@ async def _insert_marker(
         attributes=b"", mtime_ms=context.runtime.wall_ms(),
     )  # fmt: skip
     ref, mutation = context.key_ref(bucket, key), PutVersion(version=marker, named=named)
-    write = partial(
-        context.table.commit,
-        ref,
-        mutation,
-        expect=(*expect, RoomForVersion()) if named else expect,
-    )
-    done = await context.quotas.commit(bucket, mutation, write)
+    conditions = (*expect, RoomForVersion()) if named else expect
+    write = partial(context.table.commit, ref, mutation, expect=conditions)
+    try:
+        done = await context.quotas.commit(bucket, key, mutation, write)
+    except QuotaExceededError as exceeded:
+        # Deleting an object works in a full bucket, too. That adds at most one marker for each version.
+        write = partial(write, expect=(*conditions, Present()))
+        try:
+            done = await context.quotas.commit(bucket, key, mutation, write, known=None)
+        except PreconditionError:
+            if expect:
+                raise
+            raise exceeded from None
     start_move(context, ref, done)
     return committed_version(done, marker, named=named)
 
 
 def removed_version(done: Committed, version_id: bytes | None) -> Version | None:
-    """Finds the version that a deletion removed; None: there was none, or a repeated proposal found itself applied."""
+    """Finds the version that a deletion removed; None: there was none, or the base state is unknown."""
     is_own = done.wrote and done.base is not done.state
     return find_version(done.base, version_id) if is_own else None

@@ -1,8 +1,10 @@
 """Stores a body: a small one in the record, a larger one as shards; then one compare-and-set makes it visible."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 import attrs
+import trio
 import xxhash
 from msgspec.structs import replace
 
@@ -16,31 +18,109 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, PutRequest, Seal, Source
+from cluster.objects.quotas.usage import Usage, counted_bytes, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.sharded_put import store_shards
+from cluster.register.keys import part_row
 from cluster.register.mutations import Precondition, PutVersion, RoomForVersion, check_preconditions
 from cluster.register.proposer import Committed
 from cluster.register.records import INLINE_LIMIT, BodyId, BodyRef, Part, Version
+
+_COUNT_SECONDS = 60.0  # to count a part whose client has gone
 
 
 async def put_body(
     context: StoreContext,
     bucket: Bucket,
-    ref: RegisterRef,
+    key: bytes,
     request: PutRequest,
     *,
     number: int = 1,
     upload_id: UploadId | None = None,
 ) -> Version:
-    """Stores a body as the register's version. A part has a `number` and an `upload_id`. Raises as Objects.put.
+    """Stores a body as a version of a key, or as the part `number` of an upload. Raises as Objects.put.
 
-    Where the bucket was fenced while the body came in, only the commit is repeated, in the bucket's new mode: a client
-    sends its body once.
+    If the bucket was fenced while the body came in, only the commit is repeated, in the bucket's new mode, because a
+    client sends its body only once.
     """
-    await context.quotas.check(bucket, request.source.size_hint)
+    ref = context.key_ref(bucket, key)
+    if upload_id is not None:
+        ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
+    receive = partial(_receive, context, bucket, ref, number=number, upload_id=upload_id)
+    if bucket.quota is None:
+        version, bodies, begun, early = await receive(request)
+    else:
+        objects = 1 if upload_id is None else 0
+        async with context.quotas.meter(bucket, request.source, objects=objects) as source:
+            version, bodies, begun, early = await receive(replace(request, source=source))
+
+    async def commit(current: Bucket) -> Version:
+        nonlocal early
+        promises, early = early, None  # a fence voids them
+        named = current.names_versions and upload_id is None
+        mutation = PutVersion(version=version, named=named)
+        place = RegisterRef(ref.row, ref.set_id, current.epoch)
+        write = partial(
+            context.table.commit,
+            place,
+            mutation,
+            expect=(*request.expect, RoomForVersion()) if named else request.expect,
+            bodies=bodies,
+            early=promises,
+            revise=partial(_revise, mutation, begun, context) if version.parts else None,
+        )
+        if upload_id is None:
+            done = await context.quotas.commit(current, key, mutation, write)
+        else:
+            done = await _commit_part(context, current, key, version, write)
+        start_move(context, place, done)
+        return committed_version(done, version, named=named)
+
+    return await context.buckets.retry_after_fence(bucket, commit)
+
+
+async def _commit_part(
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    part: Version,
+    write: Callable[[], Awaitable[Committed]],
+) -> Committed:
+    """Calls `write`, which commits a part, if the quotas allow it, and counts the part for its upload."""
+    if bucket.quota is None:
+        return await write()
+    size = counted_bytes(key, part.size, part.attributes)
+    async with context.quotas.hold(bucket, Usage(size)):
+        done = await write()
+        added = size - version_usage(key, done.base.live).bytes
+
+        async def count(current: Bucket) -> None:
+            assert part.upload_id is not None
+            ref = context.key_ref(current, key)
+            await context.quotas.count_part(current, ref, part.upload_id, added)
+
+        # A client must not be able to store a part that does not count by hanging up at the right moment.
+        with trio.move_on_after(_COUNT_SECONDS, shield=True):
+            await context.buckets.retry_after_fence(bucket, count)
+        return done
+
+
+async def _receive(
+    context: StoreContext,
+    bucket: Bucket,
+    ref: RegisterRef,
+    request: PutRequest,
+    *,
+    number: int,
+    upload_id: UploadId | None,
+) -> tuple[Version, dict[BodyId, bytes], Layout, EarlyPrepare | None]:
+    """Receives a body and stores its shards.
+
+    Returns its version, its inline bytes, the layout under which it was placed, and promises for the commit.
+    """
     first = bytearray(INLINE_LIMIT + 1)
     filled = await _fill(request.source, memoryview(first))
-    begun = context.layout()  # under which the body is placed
+    begun = context.layout()
     bodies: dict[BodyId, bytes] = {}
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
@@ -67,28 +147,7 @@ async def put_body(
         validator=seal.validator, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
-
-    async def commit(current: Bucket) -> Version:
-        nonlocal early
-        promises, early = early, None  # a fence voids them
-        named = current.names_versions and upload_id is None
-        mutation = PutVersion(version=version, named=named)
-        place = RegisterRef(ref.row, ref.set_id, current.epoch)
-        write = partial(
-            context.table.commit,
-            place,
-            mutation,
-            expect=(*request.expect, RoomForVersion()) if named else request.expect,
-            bodies=bodies,
-            early=promises,
-            revise=partial(_revise, mutation, begun, context) if parts else None,
-        )
-        is_part = upload_id is not None
-        done = await context.quotas.commit(current, mutation, write, is_part=is_part)
-        start_move(context, place, done)
-        return committed_version(done, version, named=named)
-
-    return await context.buckets.retry_after_fence(bucket, commit)
+    return version, bodies, begun, early
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:

@@ -1,0 +1,67 @@
+"""A typed value in a register of the system set, which is updated by compare-and-set."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Generic, TypeVar
+
+import attrs
+import msgspec
+
+from cluster.base.errors import ConfigError, PreconditionError, UnavailableError
+from cluster.metadata.table import Table
+from cluster.register.mutations import HeadIs
+
+_MAX_TRIES = 8
+_T = TypeVar("_T")
+
+
+@attrs.frozen
+class Document(Generic[_T]):
+    """A system document: `header`, followed by MessagePack. Its value is `empty` until it is first written."""
+
+    table: Table
+    name: bytes
+    decoder: "msgspec.msgpack.Decoder[_T]"
+    empty: _T
+    header: bytes = b""
+
+    async def read(self) -> _T:
+        """Reads the current value from a quorum.
+
+        Raises:
+            QuorumError: Too few drives answered.
+            ConfigError: The document has a format that this version does not know.
+        """
+        return (await self._read())[0]
+
+    async def update(self, change: Callable[[_T], _T]) -> _T:
+        """Replaces the value by `change(value)`, and returns the new value. An equal value is not written.
+
+        `change` is called again whenever another writer was faster, so it must not have side effects.
+
+        Raises:
+            OutcomeUnknownError: The new value may or may not have been stored.
+            UnavailableError: Nothing was stored, because there is no quorum or other writers won eight times.
+            ConfigError: As for `read`.
+        """
+        for _ in range(_MAX_TRIES):
+            old, unchanged = await self._read()
+            new = change(old)
+            with suppress(PreconditionError):
+                if new != old:
+                    data = self.header + msgspec.msgpack.encode(new)
+                    await self.table.write_document(self.name, data, expect=(unchanged,))
+                return new
+        raise UnavailableError(f"other nodes keep changing {self.name.decode()}: try again")
+
+    async def _read(self) -> tuple[_T, HeadIs]:
+        found = await self.table.read_document(self.name)
+        if found is None:
+            return self.empty, HeadIs(stamp=None)
+        data, version = found
+        if data.startswith(self.header):
+            with suppress(msgspec.DecodeError, UnicodeDecodeError):
+                return self.decoder.decode(data[len(self.header) :]), HeadIs(stamp=version.stamp)
+        raise ConfigError(
+            f"the system document {self.name.decode()} has a format that this version does not know: upgrade this node"
+        )

@@ -1,0 +1,88 @@
+"""Defines how much a version, a part and an open upload count towards a quota. Pure.
+
+Each of them counts with the size of its data, or with the size of its metadata if that is larger. The usage of ordinary
+objects is therefore the sum of their sizes, and data and metadata together never exceed twice the usage. As in S3's
+NumberOfObjects metric, noncurrent versions and delete markers count as objects. So does an open upload.
+"""
+
+import msgspec
+
+from cluster.register.mutations import (
+    AbortUpload,
+    CompleteUpload,
+    CountPart,
+    DeleteVersion,
+    Mutation,
+    OpenUpload,
+    PutVersion,
+    SetAttributes,
+    find_upload,
+    find_version,
+)
+from cluster.register.records import KeyState, Upload, Version
+
+RECORD_BYTES = 128  # the fixed part of the metadata; the key and the attributes are added to it
+
+
+class Usage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A number of bytes and of objects, or a change of these numbers."""
+
+    bytes: int = 0
+    objects: int = 0
+
+    def __add__(self, other: "Usage") -> "Usage":
+        return Usage(self.bytes + other.bytes, self.objects + other.objects)
+
+    def __sub__(self, other: "Usage") -> "Usage":
+        return Usage(self.bytes - other.bytes, self.objects - other.objects)
+
+    def __bool__(self) -> bool:
+        return bool(self.bytes or self.objects)
+
+    def __abs__(self) -> "Usage":
+        return Usage(abs(self.bytes), abs(self.objects))
+
+
+NO_USAGE = Usage()
+
+
+def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:
+    """Returns the bytes that count for a version or a part with `size` bytes of data."""
+    return max(size, RECORD_BYTES + len(key) + len(attributes))
+
+
+def version_usage(key: bytes, version: Version | None) -> Usage:
+    """Returns the usage of a version or a delete marker."""
+    if version is None:
+        return NO_USAGE
+    return Usage(counted_bytes(key, version.size, version.attributes), 1)
+
+
+def upload_usage(key: bytes, upload: Upload | None) -> Usage:
+    """Returns the usage of an open upload, including the parts that were counted for it."""
+    if upload is None:
+        return NO_USAGE
+    return Usage(counted_bytes(key, 0, upload.attributes) + upload.counted_bytes, 1)
+
+
+def usage_change(key: bytes, mutation: Mutation, base: KeyState) -> Usage:
+    """Returns how the usage changes when a mutation is applied to the state `base` of a key."""
+    change = NO_USAGE
+    if isinstance(mutation, PutVersion | CompleteUpload):
+        replaced = None if mutation.named else find_version(base, None)
+        change = version_usage(key, mutation.version) - version_usage(key, replaced)
+    match mutation:
+        case CompleteUpload(upload_id=upload_id) | AbortUpload(upload_id=upload_id):
+            change -= upload_usage(key, find_upload(base, upload_id))
+        case OpenUpload(upload=upload):
+            change = upload_usage(key, upload)
+        case CountPart(added_bytes=added_bytes):
+            change = Usage(added_bytes)
+        case DeleteVersion(version_id=version_id):
+            change -= version_usage(key, find_version(base, version_id))
+        case SetAttributes(stamp=stamp, attributes=attributes):
+            for old in (version for version in base.versions if version.stamp == stamp):
+                change = Usage(counted_bytes(key, old.size, attributes), 1) - version_usage(
+                    key, old
+                )
+    return change
