@@ -8,9 +8,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
+from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Headers
-from s3.xml import element, parse_xml
+from s3.xml import element
 
 Acl: TypeAlias = tuple[
     str, ...
@@ -121,7 +122,7 @@ def _acl(grants: list[str]) -> Acl:
 
 def parse_acl(body: bytes, owner: str) -> Acl:
     """Parses the document of a list. Raises S3Error."""
-    root = parse_xml(body, "AccessControlPolicy")
+    root = parse_document(body, "AccessControlPolicy")
     found = []
     for node in root.all("Owner"):
         if node.get("ID") != owner:

@@ -8,10 +8,11 @@ from datetime import UTC, datetime
 import msgspec
 
 from s3.dates import parse_date
+from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Headers
 from s3.request import parse_count
-from s3.xml import element, parse_xml
+from s3.xml import element
 
 GOVERNANCE, COMPLIANCE = "GOVERNANCE", "COMPLIANCE"
 BYPASS, MAY_BYPASS = b"x-amz-bypass-governance-retention", "s3:BypassGovernanceRetention"
@@ -120,7 +121,7 @@ def date_text(ms: int) -> str:
 
 def parse_retention(body: bytes, now: float) -> tuple[str, int]:
     """Parses the mode and end of a retention; an empty document removes it. Raises S3Error."""
-    root = parse_xml(body, "Retention")
+    root = parse_document(body, "Retention")
     mode, until = root.get("Mode"), root.get("RetainUntilDate")
     if (mode is None) is not (until is None):
         raise S3Error("MalformedXML")
@@ -129,12 +130,12 @@ def parse_retention(body: bytes, now: float) -> tuple[str, int]:
 
 def parse_legal_hold(body: bytes) -> bool:
     """Parses whether a legal hold is on. Raises S3Error."""
-    return _parse_hold(parse_xml(body, "LegalHold").get("Status") or "", "MalformedXML")
+    return _parse_hold(parse_document(body, "LegalHold").get("Status") or "", "MalformedXML")
 
 
 def parse_defaults(body: bytes) -> LockDefaults:
     """Parses the object lock configuration of a bucket. Raises S3Error."""
-    root = parse_xml(body, "ObjectLockConfiguration")
+    root = parse_document(body, "ObjectLockConfiguration")
     if root.get("ObjectLockEnabled") != "Enabled":
         raise S3Error("MalformedXML")
     rules = root.all("Rule")

@@ -29,6 +29,7 @@ _STORED = (
     b"expires",
 )
 ENCRYPTION = b"x-amz-server-side-encryption"
+BUCKET_KEY = b"x-amz-server-side-encryption-bucket-key-enabled"
 _META_PREFIX = b"x-amz-meta-"
 STANDARD = "STANDARD"
 # All of these store objects in the same way. The archive classes are refused, because clients expect their objects to
@@ -183,6 +184,8 @@ def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
     headers = [(ENCRYPTION, meta.encryption.algorithm.encode())]
     if meta.encryption.master:
         headers.append((KEY_ID, meta.encryption.master.encode()))
+    if meta.encryption.bucket_key:
+        headers.append((BUCKET_KEY, b"true"))
     return headers
 
 

@@ -4,8 +4,9 @@ import unicodedata
 from collections.abc import Iterable, Mapping
 from urllib.parse import unquote_to_bytes
 
+from s3.documents import parse_document
 from s3.errors import S3Error
-from s3.xml import element, parse_xml
+from s3.xml import Element, element
 
 MAX_OBJECT_TAGS, MAX_BUCKET_TAGS = 10, 50
 _MAX_KEY, _MAX_VALUE = 128, 256  # characters
@@ -14,12 +15,17 @@ _PUNCTUATION = frozenset("_.:/=+-@")
 
 def parse_tagging(body: bytes, most: int) -> dict[str, str]:
     """Parses the document of a tag set. Raises S3Error."""
-    root = parse_xml(body, "Tagging")
+    root = parse_document(body, "Tagging")
     sets = root.all("TagSet")
     if len(sets) != 1:
         raise S3Error("MalformedXML")
+    return parse_tag_set(sets[0], most)
+
+
+def parse_tag_set(parent: Element, most: int) -> dict[str, str]:
+    """Parses the Tag elements among the children of an element. Raises S3Error."""
     pairs = []
-    for tag in sets[0].all("Tag"):
+    for tag in parent.all("Tag"):
         texts = {child.name: child.text for child in tag.children}
         if set(texts) != {"Key", "Value"}:
             raise S3Error("MalformedXML")

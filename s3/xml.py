@@ -71,6 +71,10 @@ class Element(msgspec.Struct):
         """Finds all children of that name."""
         return [child for child in self.children if child.name == name]
 
+    def child(self, name: str) -> "Element":
+        """Returns the first child of that name, or an empty element if there is none."""
+        return next(iter(self.all(name)), Element(name))
+
     def get(self, name: str) -> str | None:
         """Returns the text of the first child of that name; None: there is none."""
         return next((child.text.strip() for child in self.children if child.name == name), None)

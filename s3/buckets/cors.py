@@ -7,9 +7,10 @@ from collections.abc import Sequence
 
 import msgspec
 
+from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.request import parse_count
-from s3.xml import Element, element, parse_xml
+from s3.xml import Element, element
 
 _METHODS = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
 _MAX_RULES = 100
@@ -45,7 +46,7 @@ def _matches(pattern: str, text: str) -> bool:
 def parse_cors(body: bytes) -> tuple[CorsRule, ...]:
     """Parses the rules of a bucket. Raises S3Error."""
     rules = tuple(
-        _parse_rule(node) for node in parse_xml(body, "CORSConfiguration").all("CORSRule")
+        _parse_rule(node) for node in parse_document(body, "CORSConfiguration").all("CORSRule")
     )
     if not 1 <= len(rules) <= _MAX_RULES:
         raise S3Error("MalformedXML")

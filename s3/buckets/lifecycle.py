@@ -11,20 +11,18 @@ import msgspec
 
 from cluster.objects.model import Version
 from s3.dates import LAST, parse_date
+from s3.documents import boolean_text, parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.object_meta import decode, size_of
 from s3.request import parse_count
-from s3.xml import Element, element, parse_xml
+from s3.tags import MAX_OBJECT_TAGS, parse_tag_set
+from s3.xml import Element, element
 
 DAY_SECONDS = 86_400.0
 _LAST_MIDNIGHT = LAST // DAY_SECONDS * DAY_SECONDS  # what is due later is due then
 _MAX_RULES = 1000
 _MAX_ID = 255
-_FILTERS = frozenset({"Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"})
-_ACTIONS = frozenset(
-    {"Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"}
-)
-_KNOWN = frozenset({"ID", "Prefix", "Filter", "Status", *_ACTIONS})
+_ACTIONS = ("Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload")
 
 
 class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -38,11 +36,14 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     below: int | None = None
     days: int | None = None
     date: int | None = None  # seconds since 1970
-    marker: bool = False  # a delete marker goes when it is the only version left
+    marker: bool | None = None  # a delete marker goes when it is the only version left
     old_days: int | None = None  # after another version took its place
     old_kept: int = 0  # so many old versions stay in any case
     upload_days: int | None = None
-    is_filtered: bool = True  # False: written with the older Prefix
+    # How the rule was written, so that it reads back the same: the elements around its conditions, from the outside
+    # in, and whether it had a Prefix even if that was empty.
+    wrappers: tuple[str, ...] = ("Filter",)
+    has_prefix: bool = False
 
     def is_about(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
         """Whether the rule is about such an object."""
@@ -133,7 +134,7 @@ def _drops_marker(
     if not (rule.enabled and rule.is_about(key, 0, {})):
         return False
     is_old = rule.days is not None and due_at(marker.modified, rule.days, day_seconds) <= now
-    return rule.marker or is_old
+    return bool(rule.marker) or is_old
 
 
 def expired_upload(
@@ -160,7 +161,7 @@ def expired_upload(
 
 def parse_lifecycle(body: bytes) -> tuple[LifecycleRule, ...]:
     """Parses the rules of a bucket. Raises S3Error."""
-    nodes = parse_xml(body, "LifecycleConfiguration").all("Rule")
+    nodes = parse_document(body, "LifecycleConfiguration").all("Rule")
     if not 1 <= len(nodes) <= _MAX_RULES:
         raise S3Error("MalformedXML")
     rules = tuple(_parse_rule(node, number) for number, node in enumerate(nodes, 1))
@@ -172,57 +173,65 @@ def parse_lifecycle(body: bytes) -> tuple[LifecycleRule, ...]:
 
 
 def _parse_rule(node: Element, number: int) -> LifecycleRule:
-    names = {child.name for child in node.children}
-    for name in names - _KNOWN:  # to ignore a transition would keep what is to be archived
-        raise S3Error("NotImplemented", f"{name} of a lifecycle rule is not supported.")
     status, rule_id = node.get("Status"), node.get("ID") or f"rule-{number}"
-    if (
-        status not in {"Enabled", "Disabled"}
-        or not names & _ACTIONS
-        or {"Prefix", "Filter"} <= names
-    ):
+    actions = [child for child in node.children if child.name in _ACTIONS]
+    if status not in {"Enabled", "Disabled"} or not actions or not all(a.children for a in actions):
         raise S3Error("MalformedXML")
     if len(rule_id) > _MAX_ID:
         raise S3Error("InvalidArgument", "ID length should not exceed allowed limit of 255")
-    filters = _filters(node)
-    expiration = _only(node, "Expiration")
-    old = _only(node, "NoncurrentVersionExpiration")
-    uploads = _only(node, "AbortIncompleteMultipartUpload")
+    wrappers, filters = _filters(node)
+    expiration, old, uploads = map(node.child, _ACTIONS)
     date, marker = expiration.get("Date"), expiration.get("ExpiredObjectDeleteMarker")
-    return LifecycleRule(
+    rule = LifecycleRule(
         rule_id=rule_id,
         enabled=status == "Enabled",
-        prefix=next((one.text for one in filters if one.name == "Prefix"), ""),
-        tags={one.get("Key") or "": one.get("Value") or "" for one in filters if one.name == "Tag"},
+        prefix=filters.child("Prefix").text,
+        tags=parse_tag_set(filters, MAX_OBJECT_TAGS),
         above=_size(filters, "ObjectSizeGreaterThan"),
         below=_size(filters, "ObjectSizeLessThan"),
         days=_days(expiration, "Days"),
         date=None if date is None else _midnight(date),
-        marker=marker == "true",
+        marker=parse_boolean(marker, "ExpiredObjectDeleteMarker"),
         old_days=_days(old, "NoncurrentDays"),
         old_kept=_days(old, "NewerNoncurrentVersions") or 0,
         upload_days=_days(uploads, "DaysAfterInitiation"),
-        is_filtered="Filter" in names,
+        wrappers=wrappers,
+        has_prefix=bool(filters.all("Prefix")),
     )
+    _refuse_ineffective(rule)
+    return rule
 
 
-def _filters(node: Element) -> list[Element]:
-    """Finds the elements that say which objects a rule is about. Raises S3Error."""
-    chosen = node.all("Filter")
-    if not chosen:
-        return node.all("Prefix")
-    inner = chosen[0].children
-    if len(inner) == 1 and inner[0].name == "And":
-        inner = inner[0].children
-    elif len(inner) > 1:
+def _filters(rule: Element) -> tuple[tuple[str, ...], Element]:
+    """Finds the element whose children say which objects a rule is about, and the path to it. Raises S3Error."""
+    if not rule.all("Filter"):
+        return (), rule
+    outer = rule.child("Filter")
+    if rule.all("Prefix") or len(outer.children) > 1:
         raise S3Error("MalformedXML")
-    if any(one.name not in _FILTERS for one in inner):
-        raise S3Error("MalformedXML")
-    return inner
+    return (("Filter", "And"), outer.child("And")) if outer.all("And") else (("Filter",), outer)
 
 
-def _only(node: Element, name: str) -> Element:
-    return next(iter(node.all(name)), Element(name))
+def _refuse_ineffective(rule: LifecycleRule) -> None:
+    """Raises S3Error, as S3 does, for a rule with a part that could have no effect."""
+    if rule.old_kept and rule.old_days is None:
+        raise S3Error("InvalidRequest", "NewerNoncurrentVersions needs NoncurrentDays.")
+    if rule.above is not None and rule.below is not None and rule.above >= rule.below:
+        raise S3Error(
+            "InvalidRequest", "ObjectSizeGreaterThan must be less than ObjectSizeLessThan."
+        )
+    # Open uploads and delete markers have neither tags nor a size.
+    if rule.tags or rule.above is not None or rule.below is not None:
+        if rule.upload_days is not None:
+            raise S3Error(
+                "InvalidRequest",
+                "AbortIncompleteMultipartUpload cannot be specified with tags or sizes.",
+            )
+        if rule.marker:
+            raise S3Error(
+                "InvalidRequest",
+                "ExpiredObjectDeleteMarker cannot be specified with tags or sizes.",
+            )
 
 
 def _days(node: Element, name: str) -> int | None:
@@ -237,13 +246,13 @@ def _days(node: Element, name: str) -> int | None:
     return days
 
 
-def _size(filters: Sequence[Element], name: str) -> int | None:
-    texts = [one.text.strip() for one in filters if one.name == name]
-    if not texts:
+def _size(filters: Element, name: str) -> int | None:
+    text = filters.get(name)
+    if text is None:
         return None
-    if not (texts[0].isascii() and texts[0].isdecimal() and len(texts[0]) < 18):
-        raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=texts[0])
-    return int(texts[0])
+    if not (text.isascii() and text.isdecimal() and len(text) < 18):
+        raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=text)
+    return int(text)
 
 
 def _midnight(text: str) -> int:
@@ -262,24 +271,21 @@ def lifecycle_xml(rules: Iterable[LifecycleRule]) -> str:
 
 
 def _rule_xml(rule: LifecycleRule) -> str:
-    prefix = element("Prefix", rule.prefix)
-    more = [
-        *(f"<Tag>{element('Key', k)}{element('Value', v)}</Tag>" for k, v in rule.tags.items()),
-        *([element("ObjectSizeGreaterThan", rule.above)] if rule.above is not None else []),
-        *([element("ObjectSizeLessThan", rule.below)] if rule.below is not None else []),
-    ]
-    if not rule.is_filtered:
-        about = prefix
-    elif more and (rule.prefix or len(more) > 1):
-        about = f"<Filter><And>{prefix if rule.prefix else ''}{''.join(more)}</And></Filter>"
-    else:
-        about = f"<Filter>{more[0] if more else prefix}</Filter>"
+    about = element("Prefix", rule.prefix if rule.prefix or rule.has_prefix else None)
+    about += "".join(
+        f"<Tag>{element('Key', k)}{element('Value', v)}</Tag>" for k, v in rule.tags.items()
+    )
+    about += element("ObjectSizeGreaterThan", rule.above) + element(
+        "ObjectSizeLessThan", rule.below
+    )
+    for name in reversed(rule.wrappers):
+        about = f"<{name}>{about}</{name}>"
     date = (
         None
         if rule.date is None
         else datetime.fromtimestamp(rule.date, UTC).strftime("%Y-%m-%dT00:00:00.000Z")
     )
-    marker = element("ExpiredObjectDeleteMarker", "true" if rule.marker else None)
+    marker = element("ExpiredObjectDeleteMarker", boolean_text(rule.marker))
     actions = {
         "Expiration": element("Days", rule.days) + element("Date", date) + marker,
         "NoncurrentVersionExpiration": element("NoncurrentDays", rule.old_days)

@@ -15,14 +15,12 @@ from s3.acl import (
     without_groups,
 )
 from s3.buckets.cors import CorsRule
+from s3.buckets.encryption import BucketEncryption
 from s3.buckets.lifecycle import LifecycleRule
-from s3.encryption.customer_keys import has_customer_key
-from s3.encryption.master_keys import kms_encryption, refuse_kms_headers
-from s3.encryption.segments import AES256, CUSTOMER, KMS, Encryption
 from s3.errors import S3Error
 from s3.messages import Headers
 from s3.object_lock import Lock, LockDefaults, lock_of_headers
-from s3.object_meta import ENCRYPTION, ObjectMeta
+from s3.object_meta import ObjectMeta
 from s3.policies.conditions import PolicyError
 from s3.policies.language import Statement, is_public, parse_policy
 from s3.request import Context
@@ -48,8 +46,11 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     block: PublicBlock = PublicBlock()
     lifecycle: tuple[LifecycleRule, ...] = ()
     lock: LockDefaults = LockDefaults()
-    encryption: str = ""  # of new objects: an algorithm
-    master_key: str = ""  # the cluster's key for that, if the bucket names one
+    encryption: BucketEncryption = BucketEncryption()
+    # x-amz-transition-default-minimum-object-size of the lifecycle configuration
+    transition_minimum: str = ""
+    shows_mfa_delete: bool = False  # whether the versioning configuration said that it is disabled
+    location: str = ""  # the LocationConstraint with which the bucket was created
 
     def in_force(self, acl: Acl) -> Acl:
         """Returns what an ACL of the bucket, or of an object in it, gives: nothing where ACLs are turned off."""
@@ -104,26 +105,6 @@ def change_settings(
     return lambda attributes: encode_settings(change(decode_settings(attributes)))
 
 
-def _wanted_encryption(headers: Headers, settings: BucketSettings) -> Encryption:
-    """Returns how a request wants a new object to be encrypted, or else the bucket. Raises S3Error."""
-    algorithm = headers.get(ENCRYPTION)
-    if has_customer_key(headers):
-        if algorithm is not None:
-            raise S3Error(
-                "InvalidArgument",
-                "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
-            )
-        return Encryption(algorithm=CUSTOMER)
-    if algorithm == KMS:
-        return kms_encryption(headers)
-    refuse_kms_headers(headers)
-    if algorithm is None:
-        return Encryption(algorithm=settings.encryption, master=settings.master_key)
-    if algorithm != AES256:
-        raise S3Error("NotImplemented", f"Encryption by {algorithm} is not supported.")
-    return Encryption(algorithm=AES256)
-
-
 async def check_grantees(context: Context, acl: Acl) -> None:
     """Raises S3Error where an ACL gives something to an account that does not exist."""
     for account in granted_accounts(acl):
@@ -136,9 +117,9 @@ async def in_bucket(
 ) -> ObjectMeta:
     """Returns the attributes of a new object as its bucket wants them. Raises S3Error for a refused ACL or lock."""
     settings = settings_of(bucket)
-    if headers.are_plain and not settings.encryption:
+    if headers.are_plain and not settings.encryption.algorithm:
         return meta
-    encryption = _wanted_encryption(headers, settings)
+    encryption = settings.encryption.choose(headers)
     if encryption.algorithm:
         meta = msgspec.structs.replace(meta, encryption=encryption)
     acl = acl_of_headers(headers, bucket.owner)

@@ -32,6 +32,7 @@ class Encryption(msgspec.Struct, frozen=True, array_like=True):
     context: bytes = (
         b""  # the client's encryption context, without which the object's key cannot be decrypted
     )
+    bucket_key: bool = False  # whether the client or the bucket asked for an S3 Bucket Key
 
     @property
     def bound(self) -> bytes | None:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from cluster.objects.model import Bucket
 from s3.acl import ENFORCED, OWNERSHIPS, Acl, acl_of_headers, acl_xml, parse_acl
 from s3.buckets.settings import BucketSettings, change_settings, check_grantees, settings_of
+from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.object_meta import decode, encode
@@ -12,7 +13,7 @@ from s3.ops.objects import find_for_request
 from s3.ops.settings import write_settings
 from s3.request import Context, S3Request, find_bucket
 from s3.versions import asked_version, version_headers
-from s3.xml import element, parse_xml, xml_response
+from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 64 * 1024
 
@@ -76,7 +77,7 @@ async def get_ownership_controls(context: Context, request: S3Request) -> Respon
 
 async def put_ownership_controls(context: Context, request: S3Request) -> Response:
     """PutBucketOwnershipControls."""
-    rules = parse_xml(await request.body().read_all(_MAX_BODY_BYTES), "OwnershipControls").all(
+    rules = parse_document(await request.body().read_all(_MAX_BODY_BYTES), "OwnershipControls").all(
         "Rule"
     )
     ownership = rules[0].get("ObjectOwnership") if len(rules) == 1 else None

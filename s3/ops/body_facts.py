@@ -9,10 +9,10 @@ from collections.abc import Mapping
 import attrs
 from msgspec.structs import replace
 
+from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import RequestBody
 from s3.request import S3Request
-from s3.xml import parse_xml
 
 _MAX_BYTES = 64 * 1024
 _FRAMED_BYTES = 4 * _MAX_BYTES  # with signatures between very short chunks
@@ -56,7 +56,7 @@ async def with_body_facts(request: S3Request) -> S3Request:
         parsing = replace(request, raw_body=_Received(data, length))
         body = await parsing.body().read_all(_MAX_BYTES)
         if body.strip():
-            found = parse_xml(body, root)
+            found = parse_document(body, root)
             told = {key: found.get(name) or "" for name, key in names.items()}
     except S3Error:
         pass  # the operation meets the same error

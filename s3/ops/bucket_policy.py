@@ -3,13 +3,14 @@
 from msgspec.structs import replace
 
 from s3.buckets.settings import BucketSettings, PublicBlock, settings_of
+from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.ops.settings import write_settings
 from s3.policies.conditions import PolicyError
 from s3.policies.language import is_public, named_accounts, parse_policy
 from s3.request import Context, S3Request, find_bucket
-from s3.xml import element, parse_xml, xml_response
+from s3.xml import element, xml_response
 
 _MAX_BYTES = 20 * 1024
 _MAX_BLOCK_BYTES = 4096
@@ -80,15 +81,12 @@ async def get_public_access_block(context: Context, request: S3Request) -> Respo
 
 async def put_public_access_block(context: Context, request: S3Request) -> Response:
     """PutPublicAccessBlock."""
-    root = parse_xml(
+    root = parse_document(
         await request.body().read_all(_MAX_BLOCK_BYTES), "PublicAccessBlockConfiguration"
     )
-    if not {child.name for child in root.children} <= _BLOCKS.keys():
-        raise S3Error("MalformedXML")
-    chosen = {field: (root.get(name) or "false").lower() for name, field in _BLOCKS.items()}
-    if not set(chosen.values()) <= {"true", "false"}:
-        raise S3Error("MalformedXML")
-    block = PublicBlock(**{field: value == "true" for field, value in chosen.items()})
+    block = PublicBlock(
+        **{field: bool(parse_boolean(root.get(name), name)) for name, field in _BLOCKS.items()}
+    )
     return await write_settings(
         context, request, lambda settings: replace(settings, block=block), 200
     )

@@ -1,22 +1,30 @@
 """Operations on buckets, and answers for the configurations that no bucket can have."""
 
+import re
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
-from cluster.objects.model import Versioning
+from cluster.objects.model import Bucket, Versioning
 from s3.acl import ENFORCED, OWNERSHIPS, account_xml, acl_of_headers
-from s3.buckets.settings import BucketSettings, check_grantees, encode_settings
+from s3.buckets.settings import BucketSettings, check_grantees, encode_settings, settings_of
+from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.names import check_bucket_name
 from s3.object_lock import LockDefaults
 from s3.policies.language import bucket_arn
 from s3.request import FIRST_REGION, Context, S3Request, find_bucket, parse_count
-from s3.xml import XML_TYPE, element, parse_xml, timestamp, xml_response
+from s3.tags import MAX_BUCKET_TAGS, parse_tag_set
+from s3.xml import XML_TYPE, element, timestamp, xml_response
 
 LIST_BUCKETS = "s3:ListAllMyBuckets"
 _MAX_CONFIGURATION_BYTES = 64 * 1024
+_LOCK = b"x-amz-bucket-object-lock-enabled"
+_REGION = re.compile(r"[A-Za-z0-9._:-]{0,64}")
 _MAX_BUCKETS = 10_000
 _END_OF_LIST = "<IsTruncated>false</IsTruncated>"
 
@@ -50,20 +58,19 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
     limit = parse_count(limit_text, "max-buckets") if limit_text else _MAX_BUCKETS
     if not 1 <= limit <= _MAX_BUCKETS:
         raise S3Error("InvalidArgument", ArgumentName="max-buckets", ArgumentValue=limit_text)
-    found = []
-    region = request.region(context)
-    if query.get("bucket-region") in {None, "", region}:
-        found = [
-            bucket
-            for bucket in await context.objects.list_buckets()
-            if bucket.owner == owner
-            and bucket.name > after
-            and bucket.name.startswith(prefix or "")
-            and may(LIST_BUCKETS, bucket_arn(bucket.name))
-        ]
+    region = partial(_region_of, context, request)
+    found = [
+        bucket
+        for bucket in await context.objects.list_buckets()
+        if bucket.owner == owner
+        and bucket.name > after
+        and bucket.name.startswith(prefix or "")
+        and query.get("bucket-region") in {None, "", region(bucket)}
+        and may(LIST_BUCKETS, bucket_arn(bucket.name))
+    ]
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
-        f"{element('BucketRegion', region)}</Bucket>"
+        f"{element('BucketRegion', region(bucket))}</Bucket>"
         for bucket in found[:limit]
     ]
     xml = f"<Owner>{account_xml(owner)}</Owner><Buckets>{''.join(rows)}</Buckets>"
@@ -76,10 +83,10 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
 async def create_bucket(context: Context, request: S3Request) -> Response:
     """CreateBucket.
 
-    In S3's first region it succeeds, too, where the caller has that bucket already, and changes nothing.
+    In S3's first region it succeeds, too, where the caller has that bucket already with the settings that it asks for.
     """
     check_bucket_name(request.bucket)
-    has_lock = (request.headers.get(b"x-amz-bucket-object-lock-enabled") or "").lower() == "true"
+    has_lock = bool(parse_boolean(request.headers.get(_LOCK), _LOCK.decode(), "InvalidArgument"))
     ownership = request.headers.get(b"x-amz-object-ownership") or ""
     if ownership and ownership not in OWNERSHIPS:
         raise S3Error(
@@ -91,13 +98,14 @@ async def create_bucket(context: Context, request: S3Request) -> Response:
     await check_grantees(context, acl)
     settings = BucketSettings(acl=acl, ownership=ownership, lock=LockDefaults(enabled=has_lock))
     if request.raw_body.length != 0:
-        _check_location(await request.body().read_all(_MAX_CONFIGURATION_BYTES), context.region)
+        body = await request.body().read_all(_MAX_CONFIGURATION_BYTES)
+        settings = _with_configuration(settings, body, context.region)
     if not await _create(context, request, settings):
         # Not by find_bucket, which refuses those of other accounts.
         known = await context.objects.get_bucket(request.bucket)
         if known.owner != request.identity.owner:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
-        if request.region(context) != FIRST_REGION:
+        if request.region(context) != FIRST_REGION or not _has_settings(known, settings):
             raise S3Error("BucketAlreadyOwnedByYou", BucketName=request.bucket)
     return Response(status=200, headers=[(b"Location", f"/{request.bucket}".encode())])
 
@@ -115,24 +123,36 @@ async def _create(context: Context, request: S3Request, settings: BucketSettings
     return True
 
 
-def _check_location(body: bytes, region: str) -> None:
-    """Raises S3Error for another region than the operator has set, and for settings that a bucket cannot have."""
+def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> BucketSettings:
+    """Adds what a CreateBucketConfiguration says. Raises S3Error, also for another region than the operator's."""
     if not body.strip():
-        return
-    root = parse_xml(body, "CreateBucketConfiguration")
-    for node in root.children:
-        if node.name != "LocationConstraint":
-            raise S3Error("NotImplemented", f"{node.name} of a bucket is not supported.")
-    location = root.get("LocationConstraint")
-    if location and region and location != region:
+        return settings
+    root = parse_document(body, "CreateBucketConfiguration")
+    location = root.get("LocationConstraint") or ""
+    if not _REGION.fullmatch(location) or (location and region and location != region):
         raise S3Error("InvalidLocationConstraint", LocationConstraint=location)
+    tags = parse_tag_set(root.child("Tags"), MAX_BUCKET_TAGS)
+    return replace(settings, tags=tags, location="" if location == FIRST_REGION else location)
+
+
+def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:
+    """Whether a bucket has every setting in which `wanted` differs from the default."""
+    fields = zip(
+        astuple(wanted), astuple(BucketSettings()), astuple(settings_of(bucket)), strict=True
+    )
+    return all(value in (default, present) for value, default, present in fields)
+
+
+def _region_of(context: Context, request: S3Request, bucket: Bucket) -> str:
+    """The region that the operator has set, else the one of the bucket's creation, else the one of the signature."""
+    return context.region or settings_of(bucket).location or request.region(context)
 
 
 async def head_bucket(context: Context, request: S3Request) -> Response:
     """HeadBucket."""
-    await find_bucket(context, request)
+    bucket = await find_bucket(context, request)
     headers = [
-        (b"x-amz-bucket-region", request.region(context).encode()),
+        (b"x-amz-bucket-region", _region_of(context, request, bucket).encode()),
         (b"x-amz-access-point-alias", b"false"),
         XML_TYPE,
     ]
@@ -151,8 +171,7 @@ async def delete_bucket(context: Context, request: S3Request) -> Response:
 
 async def get_bucket_location(context: Context, request: S3Request) -> Response:
     """GetBucketLocation. In S3's first region the answer is empty, as in AWS."""
-    await find_bucket(context, request)
-    region = request.region(context)
+    region = _region_of(context, request, await find_bucket(context, request))
     named = "" if region == FIRST_REGION else region
     return xml_response("LocationConstraint", named)
 

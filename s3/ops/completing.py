@@ -14,6 +14,7 @@ from cluster.objects.model import Bucket, Part, PartChoice, Seal, Upload
 from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.buckets.settings import protected_by
 from s3.conditions import etags, write_conditions
+from s3.documents import parse_document
 from s3.encrypted_objects import (
     codec_to_write,
     digest_cipher,
@@ -40,7 +41,7 @@ from s3.ops.multipart import upload_id, upload_meta
 from s3.ops.objects import MAX_PARTS
 from s3.request import Context, S3Request, find_bucket, parse_long
 from s3.versions import version_headers
-from s3.xml import element, parse_xml, xml_response
+from s3.xml import element, xml_response
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread
@@ -56,7 +57,7 @@ class _Listed(msgspec.Struct, frozen=True):
 
 def parse_complete(body: bytes) -> list[_Listed]:
     """Parses the list of parts. Raises S3Error."""
-    root = parse_xml(body, "CompleteMultipartUpload")
+    root = parse_document(body, "CompleteMultipartUpload")
     listed = []
     for node in root.all("Part"):
         number, etag = node.get("PartNumber"), node.get("ETag")

@@ -8,6 +8,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Bucket, Precondition, Version
 from s3.conditions import match, size_condition, time_condition
+from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.names import check_key
@@ -16,7 +17,7 @@ from s3.policies.language import object_arn
 from s3.request import Context, S3Request, find_bucket, parse_long
 from s3.translate import Subject, translate
 from s3.versions import parse_version_id, version_text
-from s3.xml import Element, element, parse_xml, xml_response
+from s3.xml import Element, element, xml_response
 
 DELETE, DELETE_VERSION = "s3:DeleteObject", "s3:DeleteObjectVersion"
 _MAX_KEYS = 1000
@@ -34,37 +35,32 @@ class _Entry(msgspec.Struct, frozen=True, kw_only=True):
     key: str
     version_id: str | None
     conditions: Mapping[str, str]  # by the name of their element
-    unsupported: str | None = (
-        None  # name of an unknown condition: to ignore it would delete too much
-    )
 
 
 def parse_delete(body: bytes) -> tuple[list[_Entry], bool]:
     """Parses the keys, and whether the answer leaves out successes. Raises S3Error."""
-    root = parse_xml(body, "Delete")
+    root = parse_document(body, "Delete")
     entries = [_parse_entry(node) for node in root.all("Object")]
     if not entries or len(entries) > _MAX_KEYS:
         raise S3Error("MalformedXML")
-    return entries, (root.get("Quiet") or "").lower() == "true"
+    return entries, bool(parse_boolean(root.get("Quiet"), "Quiet"))
 
 
 def _parse_entry(node: Element) -> _Entry:
     """Parses one of up to a thousand keys: so it goes through the elements once."""
-    key = version_id = unsupported = None
+    key = version_id = None
     conditions = {}
     for child in node.children:
         name = child.name
         if name == "Key":
-            key = child.text if key is None else key
+            key = child.text
         elif name == "VersionId":
-            version_id = child.text.strip() if version_id is None else version_id
-        elif name in _CONDITIONS:
+            version_id = child.text.strip()
+        else:
             conditions[name] = child.text.strip()
-        elif unsupported is None:
-            unsupported = name
     if not key:
         raise S3Error("MalformedXML")
-    return _Entry(key=key, version_id=version_id, conditions=conditions, unsupported=unsupported)
+    return _Entry(key=key, version_id=version_id, conditions=conditions)
 
 
 async def delete_objects(context: Context, request: S3Request) -> Response:
@@ -135,8 +131,6 @@ async def _delete_one(
     try:
         key = entry.key.encode("utf-8", "surrogateescape")
         check_key(key)
-        if entry.unsupported is not None:
-            return S3Error("NotImplemented", f"{entry.unsupported} of an object is not supported.")
         version_id = parse_version_id(entry.version_id, "VersionId") if entry.version_id else None
         expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
         return await remove(context, request, bucket, key, expect, version_id)

@@ -11,23 +11,37 @@ from s3.request import Context, S3Request, find_bucket, parse_long
 from s3.xml import xml_response
 
 _MAX_BODY_BYTES = 1 << 20
+# The size below which objects make no transition. It is kept and reported, and it holds: no rule has a transition.
+_MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
+_DEFAULT_MINIMUM = "all_storage_classes_128K"
+_MINIMUMS = frozenset({_DEFAULT_MINIMUM, "varies_by_storage_class"})
 
 
 async def get_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """GetBucketLifecycleConfiguration."""
-    rules = settings_of(await find_bucket(context, request)).lifecycle
-    if not rules:
+    settings = settings_of(await find_bucket(context, request))
+    if not settings.lifecycle:
         raise S3Error("NoSuchLifecycleConfiguration", BucketName=request.bucket)
-    return xml_response("LifecycleConfiguration", lifecycle_xml(rules))
+    minimum = (_MINIMUM_SIZE, settings.transition_minimum.encode())
+    return xml_response("LifecycleConfiguration", lifecycle_xml(settings.lifecycle), minimum)
 
 
 async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """PutBucketLifecycleConfiguration."""
+    minimum = request.headers.get(_MINIMUM_SIZE) or _DEFAULT_MINIMUM
+    if minimum not in _MINIMUMS:
+        raise S3Error("InvalidArgument", ArgumentName=_MINIMUM_SIZE.decode(), ArgumentValue=minimum)
     body = await request.body().read_all(_MAX_BODY_BYTES)
     rules = await parse_long(context, parse_lifecycle, body)
-    return await write_settings(context, request, lambda s: replace(s, lifecycle=rules), 200)
+    response = await write_settings(
+        context, request, lambda s: replace(s, lifecycle=rules, transition_minimum=minimum), 200
+    )
+    response.headers.append((_MINIMUM_SIZE, minimum.encode()))
+    return response
 
 
 async def delete_bucket_lifecycle(context: Context, request: S3Request) -> Response:
     """DeleteBucketLifecycle."""
-    return await write_settings(context, request, lambda s: replace(s, lifecycle=()), 204)
+    return await write_settings(
+        context, request, lambda s: replace(s, lifecycle=(), transition_minimum=""), 204
+    )

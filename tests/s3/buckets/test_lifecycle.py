@@ -4,13 +4,11 @@ import random
 
 import pytest
 import trio
-from hypothesis import given, strategies as st
 
 from cluster.base.errors import UnavailableError
 from cluster.objects.model import Quota
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
-    LifecycleRule,
     StoredVersion,
     expired_upload,
     expired_versions,
@@ -25,6 +23,11 @@ from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.ops.test_versioning import configuration
 
 NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
+TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
+BELOW = "<ObjectSizeLessThan>9</ObjectSizeLessThan>"
+NEWER = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
+MARKER = "<Expiration><ExpiredObjectDeleteMarker>{}</ExpiredObjectDeleteMarker></Expiration>"
+ABORT = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
 
 
 def document(*rules):
@@ -148,6 +151,12 @@ def test_uploads_are_given_up():
         (document(rule(name=f"<ID>{'x' * 256}</ID>")), "InvalidArgument"),
         (document(rule(name="<ID>x</ID>"), rule(name="<ID>x</ID>")), "InvalidArgument"),
         (document(rule("<Transition><Days>1</Days><StorageClass>GLACIER</StorageClass></Transition>")), "NotImplemented"),
+        (document(rule("<Expiration/>")), "MalformedXML"),
+        (document(rule("<Expiration><ExpiredObjectDeleteMarker>yes</ExpiredObjectDeleteMarker></Expiration>")), "MalformedXML"),
+        (document(rule(f"<NoncurrentVersionExpiration>{NEWER}</NoncurrentVersionExpiration>")), "InvalidRequest"),
+        (document(rule(ABORT, f"<Filter>{TAG}</Filter>")), "InvalidRequest"),
+        (document(rule(MARKER.format("true"), f"<Filter>{BELOW}</Filter>")), "InvalidRequest"),
+        (document(rule(about=f"<Filter><And>{TAG}{TAG}</And></Filter>")), "InvalidTag"),
         (document(rule() * 1001), "MalformedXML"),
     ],
 )  # fmt: skip
@@ -157,23 +166,24 @@ def test_rules_that_are_refused(body, code):
     assert caught.value.code == code
 
 
-COUNTS = st.none() | st.integers(1, 9)
-
-
-@given(
-    st.lists(
-        st.builds(
-            LifecycleRule, rule_id=st.uuids().map(str), enabled=st.booleans(), prefix=st.sampled_from(["", "a&b"]),
-            tags=st.dictionaries(st.sampled_from("ab"), st.sampled_from("ab")), above=COUNTS, below=COUNTS,
-            days=st.integers(1, 9), date=st.none() | st.just(86_400 * 7), marker=st.booleans(), old_days=COUNTS,
-            old_kept=st.integers(0, 3), upload_days=COUNTS,
-        ),
-        min_size=1,
-        max_size=3,
-    )
+@pytest.mark.parametrize(
+    "about",
+    [
+        "", "<Prefix></Prefix>", "<Prefix>a&amp;b</Prefix>", "<Filter></Filter>", "<Filter><Prefix></Prefix></Filter>",
+        f"<Filter>{TAG}</Filter>", f"<Filter>{BELOW}</Filter>", "<Filter><And><Prefix>a</Prefix></And></Filter>",
+        f"<Filter><And><Prefix></Prefix>{TAG}<ObjectSizeGreaterThan>0</ObjectSizeGreaterThan>{BELOW}</And></Filter>",
+    ],
 )  # fmt: skip
-def test_rules_are_written_as_they_were_read(rules):
-    assert parse_lifecycle(document(lifecycle_xml(rules))) == tuple(rules)
+def test_rules_are_written_as_they_were_read(about):
+    actions = [
+        "<Expiration><Date>1970-01-08T00:00:00.000Z</Date></Expiration>",
+        MARKER.format("false"),
+        f"<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{NEWER}</NoncurrentVersionExpiration>",
+    ]
+    if TAG not in about and BELOW not in about:
+        actions.append(MARKER.format("true") + ABORT)
+    rules = "".join(rule(action, about, name=f"<ID>{n}</ID>") for n, action in enumerate(actions))
+    assert lifecycle_xml(parse_lifecycle(document(rules))) == rules
 
 
 def expirer(objects, now, events, *, doubt=str, hybrid=None, **settings):

@@ -139,7 +139,7 @@ def configuration(algorithm, key_id=""):
 async def test_a_bucket_names_the_key_of_its_objects(client):
     await client("PUT", "/bkt", "encryption", body=configuration("aws:kms", "alias/shop"))
     shown = await client("GET", "/bkt", "encryption")
-    assert shown.text("Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID") == "shop"
+    assert shown.text("Rule/ApplyServerSideEncryptionByDefault/KMSMasterKeyID") == "alias/shop"
     assert (await client("PUT", "/bkt/k", body=b"x")).headers[KEY_ID] == "shop"
     own = {"x-amz-server-side-encryption": "AES256"}
     assert KEY_ID not in (await client("PUT", "/bkt/k", body=b"x", headers=own)).headers

@@ -74,7 +74,7 @@ async def test_names_that_are_refused(client: Client, name: str) -> None:
         (b"<CreateBucketConfiguration><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>", None),
         (b"<CreateBucketConfiguration><LocationConstraint>mars</LocationConstraint></CreateBucketConfiguration>",
          "InvalidLocationConstraint"),
-        (b"<CreateBucketConfiguration><Tags/></CreateBucketConfiguration>", "NotImplemented"),
+        (b"<CreateBucketConfiguration><Location/></CreateBucketConfiguration>", "NotImplemented"),
         (b"<Other/>", "MalformedXML"),
         (b"<Crea", "MalformedXML"),
     ],

@@ -168,8 +168,8 @@ async def test_each_key_has_its_own_outcome(client: Client) -> None:
 async def test_a_condition_that_is_not_known_deletes_nothing(client: Client) -> None:
     await client("PUT", "/bkt/a", body=b"x")
     body = listing("a", inner="<Colour>red</Colour>")
-    done = await client("POST", "/bkt", "delete", body=body, headers=md5_header(body))
-    assert done.texts("Error/Code") == ["NotImplemented"]
+    error = await client.refused("POST", "/bkt", "delete", body=body, headers=md5_header(body))
+    assert error.code == "MalformedXML"
     assert (await client("GET", "/bkt/a")).body == b"x"
 
 

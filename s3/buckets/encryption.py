@@ -1,0 +1,103 @@
+"""The encryption configuration of a bucket, and the encryption that it gives a new object. Pure.
+
+Source: "Setting default server-side encryption behavior for Amazon S3 buckets" and "Blocking or unblocking SSE-C for a
+general purpose bucket", S3 User Guide.
+"""
+
+import msgspec
+
+from s3.documents import boolean_text, parse_boolean, parse_document
+from s3.encryption.customer_keys import has_customer_key
+from s3.encryption.master_keys import kms_encryption, master_key, refuse_kms_headers
+from s3.encryption.segments import AES256, CUSTOMER, KMS, Encryption
+from s3.errors import S3Error
+from s3.messages import Headers
+from s3.object_meta import BUCKET_KEY, ENCRYPTION
+from s3.xml import element
+
+_SSE_C = "SSE-C"
+_BLOCKABLE = frozenset({"NONE", _SSE_C})
+
+
+class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
+    """The rule of a ServerSideEncryptionConfiguration as it was given. The default means that there is none."""
+
+    algorithm: str = ""  # of new objects that ask for no other; "": they are not encrypted
+    key_id: str = ""  # a name, an alias or an ARN
+    # In AWS a bucket key saves calls to the KMS. Here every named key works that way, so this is only reported.
+    bucket_key: bool = False
+    blocked: tuple[str, ...] = ()
+
+    def choose(self, headers: Headers) -> Encryption:
+        """Returns the encryption that a request asks for, or else that of the bucket. Raises S3Error."""
+        chosen = self._choose_key(headers)
+        wanted = parse_boolean(headers.get(BUCKET_KEY), BUCKET_KEY.decode(), "InvalidArgument")
+        if wanted and chosen.algorithm not in {AES256, KMS}:
+            raise S3Error("InvalidArgument", "A bucket key needs encryption by AES256 or aws:kms.")
+        if wanted or (wanted is None and self.bucket_key and chosen.algorithm == KMS):
+            return msgspec.structs.replace(chosen, bucket_key=True)
+        return chosen
+
+    def _choose_key(self, headers: Headers) -> Encryption:
+        algorithm = headers.get(ENCRYPTION)
+        if algorithm != KMS:
+            refuse_kms_headers(headers)
+        if has_customer_key(headers):
+            if algorithm is not None:
+                raise S3Error(
+                    "InvalidArgument",
+                    "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
+                )
+            if _SSE_C in self.blocked:
+                raise S3Error("AccessDenied", "The bucket blocks uploads that use SSE-C.")
+            return Encryption(algorithm=CUSTOMER)
+        if algorithm is None:
+            master = master_key(self.key_id) if self.algorithm == KMS else ""
+            return Encryption(algorithm=self.algorithm, master=master)
+        _check_algorithm(algorithm)
+        return kms_encryption(headers) if algorithm == KMS else Encryption(algorithm=AES256)
+
+
+def _check_algorithm(algorithm: str) -> None:
+    if algorithm not in {AES256, KMS}:
+        raise S3Error("NotImplemented", f"Encryption by {algorithm} is not supported.")
+
+
+def parse_bucket_encryption(body: bytes) -> BucketEncryption:
+    """Parses a ServerSideEncryptionConfiguration. Raises S3Error."""
+    rule = parse_document(body, "ServerSideEncryptionConfiguration").child("Rule")
+    default = rule.child("ApplyServerSideEncryptionByDefault")
+    types = rule.child("BlockedEncryptionTypes").children
+    found = BucketEncryption(
+        algorithm=default.get("SSEAlgorithm") or "",
+        key_id=default.get("KMSMasterKeyID") or "",
+        bucket_key=bool(parse_boolean(rule.get("BucketKeyEnabled"), "BucketKeyEnabled")),
+        blocked=tuple(node.text.strip() for node in types),
+    )
+    if not (found.algorithm or found.blocked) or not _BLOCKABLE.issuperset(found.blocked):
+        raise S3Error("MalformedXML")
+    if len(set(found.blocked)) > 1:
+        raise S3Error("InvalidArgument", "NONE cannot be combined with another encryption type.")
+    if found.algorithm:
+        _check_algorithm(found.algorithm)
+    if found.key_id and found.algorithm != KMS:
+        raise S3Error(
+            "InvalidArgument",
+            "a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms",
+        )
+    return found
+
+
+def bucket_encryption_xml(rule: BucketEncryption) -> str:
+    """Writes the content of the document that `parse_bucket_encryption` reads."""
+    xml = ""
+    if rule.algorithm:
+        default = element("SSEAlgorithm", rule.algorithm) + element(
+            "KMSMasterKeyID", rule.key_id or None
+        )
+        xml += f"<ApplyServerSideEncryptionByDefault>{default}</ApplyServerSideEncryptionByDefault>"
+    xml += element("BucketKeyEnabled", boolean_text(rule.bucket_key))
+    if rule.blocked:
+        types = "".join(element("EncryptionType", name) for name in rule.blocked)
+        xml += f"<BlockedEncryptionTypes>{types}</BlockedEncryptionTypes>"
+    return f"<Rule>{xml}</Rule>"
