@@ -26,7 +26,7 @@ NOON = 1_700_000_000 // 86_400 * 86_400 + 43_200
 TAG = "<Tag><Key>a</Key><Value> b</Value></Tag>"
 BELOW = "<ObjectSizeLessThan>9</ObjectSizeLessThan>"
 NEWER = "<NewerNoncurrentVersions>2</NewerNoncurrentVersions>"
-MARKER = "<Expiration><ExpiredObjectDeleteMarker>{}</ExpiredObjectDeleteMarker></Expiration>"
+ANY_MARKER = "<Expiration><ExpiredObjectDeleteMarker>{}</ExpiredObjectDeleteMarker></Expiration>"
 ABORT = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>"
 
 
@@ -99,7 +99,7 @@ def test_an_object_goes_at_the_first_midnight_after_its_days():
 
 OLD = "<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{}</NoncurrentVersionExpiration>"
 KEPT = OLD.format("<NewerNoncurrentVersions>2</NewerNoncurrentVersions>")
-MARKER = "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>"
+MARKER = ANY_MARKER.format("true")
 
 
 @pytest.mark.parametrize(
@@ -155,7 +155,7 @@ def test_uploads_are_given_up():
         (document(rule("<Expiration><ExpiredObjectDeleteMarker>yes</ExpiredObjectDeleteMarker></Expiration>")), "MalformedXML"),
         (document(rule(f"<NoncurrentVersionExpiration>{NEWER}</NoncurrentVersionExpiration>")), "InvalidRequest"),
         (document(rule(ABORT, f"<Filter>{TAG}</Filter>")), "InvalidRequest"),
-        (document(rule(MARKER.format("true"), f"<Filter>{BELOW}</Filter>")), "InvalidRequest"),
+        (document(rule(ANY_MARKER.format("true"), f"<Filter>{BELOW}</Filter>")), "InvalidRequest"),
         (document(rule(about=f"<Filter><And>{TAG}{TAG}</And></Filter>")), "InvalidTag"),
         (document(rule() * 1001), "MalformedXML"),
     ],
@@ -177,11 +177,11 @@ def test_rules_that_are_refused(body, code):
 def test_rules_are_written_as_they_were_read(about):
     actions = [
         "<Expiration><Date>1970-01-08T00:00:00.000Z</Date></Expiration>",
-        MARKER.format("false"),
+        ANY_MARKER.format("false"),
         f"<NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>{NEWER}</NoncurrentVersionExpiration>",
     ]
     if TAG not in about and BELOW not in about:
-        actions.append(MARKER.format("true") + ABORT)
+        actions.append(ANY_MARKER.format("true") + ABORT)
     rules = "".join(rule(action, about, name=f"<ID>{n}</ID>") for n, action in enumerate(actions))
     assert lifecycle_xml(parse_lifecycle(document(rules))) == rules
 
