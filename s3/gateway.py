@@ -98,7 +98,7 @@ class Gateway:
     ) -> None:
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
-        self._browsers = Browsers(self._bucket_lookup)
+        self._browsers = Browsers(self._bucket_lookup, context.objects)
         self._settings = settings
         self._credentials = credentials
         self._health = health
@@ -143,6 +143,8 @@ class Gateway:
             # Also a request that is cancelled now returns its response, because the body has to be closed.
             with trio.move_on_after(_SECONDS_FOR_CORS, shield=True):
                 response.headers += await self._browsers.headers_for(head, trail.route.bucket)
+        elif trail.identity is not None:
+            response.headers += self._browsers.vary_for(trail.route.bucket)
         return self._finish(
             response, request_id, began, trail, code, remote=head.remote, method=head.method
         )

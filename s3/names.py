@@ -1,8 +1,8 @@
 """Checks bucket names and object keys ("Bucket naming rules" and "Naming Amazon S3 objects", S3 User Guide)."""
 
-import functools
 import re
 
+from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
 
 MAX_KEY_BYTES = 1024
@@ -10,7 +10,7 @@ _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ADDRESS = re.compile(r"\d{1,3}(\.\d{1,3}){3}")
 
 
-@functools.lru_cache(maxsize=256)
+@memoize(MIB)
 def is_bucket_name(name: str) -> bool:
     """Accepts 3 to 63 lower-case letters, digits, hyphens and dots, but no IP address.
 

@@ -3,8 +3,6 @@
 Format: docs/formats/records.md. Fields are encoded by position, so that the attributes of a small object stay small.
 """
 
-import functools
-
 import msgspec
 
 from cluster.objects.model import VersionOutline
@@ -85,9 +83,8 @@ def encode(meta: ObjectMeta | PartMeta) -> bytes:
     return _encoder.encode(meta)
 
 
-@functools.lru_cache(maxsize=4096)
 def decode(attributes: bytes) -> ObjectMeta:
-    """Decodes attributes. Results are cached, because many objects have the same."""
+    """Decodes attributes."""
     return _decoder.decode(attributes) if attributes else _PLAIN
 
 

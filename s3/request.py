@@ -29,6 +29,13 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     owner: str  # the account that owns what this identity creates
     grants: Grants
     user: str = ""  # "": the account itself
+    # Grants are bound to ids, because a name can be used again. Without an id, the name is the id.
+    owner_id: str = ""
+    user_id: str = ""
+
+    def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
+        msgspec.structs.force_setattr(self, "user_id", self.user_id or self.user)
 
 
 ANONYMOUS = Identity(access_key="", owner="", grants=NO_GRANTS)
@@ -87,8 +94,8 @@ EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
 LARGE_COPIES, SMALL_COPIES = 4, 16
 
 
-async def _is_default(account: str) -> bool:
-    return account == DEFAULT_ACCOUNT
+async def _name_as_id(account: str, user: str) -> str | None:
+    return (user or account) if account == DEFAULT_ACCOUNT else None
 
 
 def _slots(count: int) -> Callable[[], trio.CapacityLimiter]:
@@ -109,7 +116,8 @@ class Context:
     offload: Offload
     clock_doubt: Callable[[], str] = str  # why `now` must not end a retention period; empty: it may
     data_keys: KeySource | None = None  # None: nothing can be encrypted
-    has_account: Callable[[str], Awaitable[bool]] = _is_default  # Raises UnavailableError
+    # Returns the id of an account's user ("": of the account), or None if there is none. Raises UnavailableError.
+    find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
     # Parsing holds the GIL, so a second thread would gain nothing, and would be missed by the coding of uploads.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))

@@ -78,8 +78,9 @@ def _is_allowed(text: str, longest: int) -> bool:
 
 
 def tagging_xml(tags: Mapping[str, str]) -> str:
-    """Writes the content of a tagging document."""
+    """Writes the content of a tagging document, sorted by key."""
     rows = "".join(
-        f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>" for key, value in tags.items()
+        f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>"
+        for key, value in sorted(tags.items())
     )
     return f"<TagSet>{rows}</TagSet>"

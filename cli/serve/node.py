@@ -271,8 +271,9 @@ class _NodeCredentials:
 @functools.lru_cache(maxsize=1024)
 def _credential(access_key: str, holder: Holder) -> Credential:
     identity = Identity(
-        access_key=access_key, owner=holder.account, grants=_grants(holder), user=holder.user
-    )
+        access_key=access_key, owner=holder.account, grants=_grants(holder), user=holder.user,
+        owner_id=holder.account_id, user_id=holder.user_id,
+    )  # fmt: skip
     return Credential(identity=identity, secret=holder.secret)
 
 
@@ -293,7 +294,7 @@ def _gateway(config: Config, node: Node, machine: Machine, log: Log) -> Gateway:
             clock_doubt=node.core.clock_watch.doubt,
             offload=machine.offload,
             data_keys=node.core.data_keys,
-            has_account=node.directory.has_account,
+            find_id=node.directory.find_id,
         ),
         settings=_gateway_settings(config),
         credentials=_NodeCredentials(node),

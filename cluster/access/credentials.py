@@ -1,12 +1,22 @@
 """Looks up access keys: in memory within the lease, and by one round of quorum reads after it."""
 
+import hmac
 from collections.abc import Iterable
 
 import attrs
 import trio
 
 from cluster.access.leases import Kept, KnownKey, KnownRecord, Leases, LeaseSettings
-from cluster.access.records import KEYS, ROOT, USERS, AccessKey, Policy, RecordError, User
+from cluster.access.records import (
+    KEYS,
+    ROOT,
+    USERS,
+    AccessKey,
+    Policy,
+    RecordError,
+    User,
+    tag_key_id,
+)
 from cluster.access.registers import read_record, read_stamp
 from cluster.access.resolve import Holder, Resolved, resolve_key
 from cluster.base.clock import Ballot
@@ -17,7 +27,7 @@ from cluster.state.secrets import KeyPair, Vault
 
 _MAX_ROUNDS = 8  # of reads: key, user, policies, and again what changes meanwhile
 MAX_ANSWERS = 10_000
-MAX_UNKNOWN = 32  # concurrent reads of registers that are not known to hold anything
+MAX_UNKNOWN = 32  # concurrent reads for key ids that are probably made up
 
 
 @attrs.define(eq=False)
@@ -92,13 +102,23 @@ class AccessKeyLookup:
         read = self._reads.get(name)
         if read is None:
             kept = self.leases.find(name)
-            is_unknown = name != ROOT and (kept is None or kept.known is None)
+            is_unknown = (kept is None or kept.known is None) and self._looks_made_up(name)
             if is_unknown and self._unknown >= MAX_UNKNOWN:
                 raise OverloadedError("too many unknown access keys are being looked up")
             self._unknown += is_unknown
             read = self._reads[name] = _Read()
             self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
         return read
+
+    def _looks_made_up(self, name: bytes) -> bool:
+        """Whether a register is that of a key id which was not issued under the current master key."""
+        if not name.startswith(KEYS):
+            return False  # only the record of a real key leads to users and policies
+        key_id = name.removeprefix(KEYS).decode()
+        try:
+            return not hmac.compare_digest(key_id, tag_key_id(key_id, self._vault.key))
+        except SealedError:
+            return True
 
     async def _run_read(
         self, name: bytes, read: _Read, kept: Kept | None, is_unknown: bool

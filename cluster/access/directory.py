@@ -31,8 +31,10 @@ from cluster.access.records import (
     check_account_name,
     check_name,
     document_name,
+    is_name,
     key_name,
     policy_name,
+    tag_key_id,
     user_name,
 )
 from cluster.access.registers import list_records, read_record, remove_record, write_record
@@ -45,7 +47,7 @@ from cluster.base.errors import (
     PreconditionError,
     UnavailableError,
 )
-from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.base.runtime import Runtime
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.metadata.table import Table
@@ -106,7 +108,11 @@ class Directory:
         exists = f"account {name} exists"
         if name == DEFAULT_ACCOUNT:
             raise ExistsError(exists)
-        account = Account(name=check_account_name(name), created_ms=self._runtime.wall_ms())
+        account = Account(
+            name=check_account_name(name),
+            created_ms=self._runtime.wall_ms(),
+            account_id=self._runtime.rng.randbytes(16),
+        )
         await self._create(account, exists)
 
     async def accounts(self) -> Sequence[Account]:
@@ -115,9 +121,21 @@ class Directory:
 
     async def has_account(self, name: str) -> bool:
         """Finds out whether there is an account of that name."""
-        return name == DEFAULT_ACCOUNT or (
-            await read_record(self._table, account_name(name), Account) is not None
-        )
+        return await self.find_id(name, "") is not None
+
+    async def find_id(self, account: str, user: str) -> str | None:
+        """Returns the id of an account's user ("": of the account itself), or None if there is none."""
+        if not is_name(user or account):
+            return None
+        if user:
+            member = await read_record(self._table, user_name(user), User)
+            if member is None or member[0].account != account:
+                return None
+            return principal_id(user, member[0].user_id)
+        if account == DEFAULT_ACCOUNT:
+            return account
+        found = await read_record(self._table, account_name(account), Account)
+        return None if found is None else principal_id(account, found[0].account_id)
 
     async def remove_account(self, name: str) -> None:
         """Removes an account, which the caller has seen to have no bucket. Raises NotFoundError("account"), ConfigError.
@@ -141,11 +159,13 @@ class Directory:
 
         The kinds of NotFoundError are "policy" and "account".
         """
-        if not await self.has_account(account):
-            raise NotFoundError("account", account)
+        account_id = b""
+        if account != DEFAULT_ACCOUNT:
+            account_id = (await self._read(account_name(account), Account))[0].account_id
         user = User(
             name=check_name("user", name), user_id=self._runtime.rng.randbytes(16), disabled=False,
             policies=_policies(policies), created_ms=self._runtime.wall_ms(), account=account,
+            account_id=account_id,
         )  # fmt: skip
         for policy in user.policies:
             await self._require_policy(policy)
@@ -200,6 +220,9 @@ class Directory:
         """Creates a key pair, whose secret is never shown again. Raises NotFoundError("user")."""
         found, _ = await self._read(user_name(user), User)
         pair = draw_key_pair(self._runtime.rng)
+        pair = KeyPair(
+            access_key=tag_key_id(pair.access_key, self._vault.key), secret_key=pair.secret_key
+        )
         key = AccessKey(
             key_id=pair.access_key, sealed=self._vault.seal(pair, self._runtime.rng), user=found.name,
             user_id=found.user_id, disabled=False, created_ms=self._runtime.wall_ms(),

@@ -3,6 +3,8 @@
 Format: docs/formats/access.md.
 """
 
+import base64
+import hmac
 import re
 from typing import TypeVar
 
@@ -41,6 +43,7 @@ class Account(_Record, frozen=True, tag="account"):
 
     name: str
     created_ms: int
+    account_id: bytes  # new at every creation, so that a name used again is another account
 
 
 class User(_Record, frozen=True, tag="user"):
@@ -55,6 +58,7 @@ class User(_Record, frozen=True, tag="user"):
     policies: tuple[str, ...]  # names, in order
     created_ms: int
     account: str = DEFAULT_ACCOUNT
+    account_id: bytes = b""  # empty for DEFAULT_ACCOUNT
 
 
 class AccessKey(_Record, frozen=True, tag="key"):
@@ -108,9 +112,14 @@ def document_name(record: Record) -> bytes:
     return _PREFIXES[type(record)] + own.encode()
 
 
+def is_name(text: str) -> bool:
+    """Whether a text can be the name of a user, a policy or an account."""
+    return _NAME.fullmatch(text) is not None
+
+
 def check_name(what: str, name: str) -> str:
     """Returns the name of a user, policy or account unchanged. Raises ConfigError for one that cannot be used."""
-    if not _NAME.fullmatch(name):
+    if not is_name(name):
         raise ConfigError(f"{what} {name!r}: 1 to 64 letters, digits and ._+=@-")
     return name
 
@@ -127,6 +136,17 @@ def check_account_name(name: str) -> str:
 def is_key_id(text: str) -> bool:
     """Decides whether a text can be a user's access key. No register is read for others."""
     return _KEY_ID.fullmatch(text) is not None
+
+
+def tag_key_id(key_id: str, master_key: bytes) -> str:
+    """Replaces the last 8 characters of a key id by a MAC of the others (HMAC-SHA256, truncated to 40 bits).
+
+    A node can thus tell a made-up id from one that the cluster has issued, without a read. The tag gives a lookup
+    priority during a flood of made-up ids; it authenticates nobody.
+    """
+    stem = key_id[:-8]
+    tag = hmac.digest(master_key, b"access key id " + stem.encode(), "sha256")
+    return stem + base64.b32encode(tag[:5]).decode()
 
 
 def encode_record(record: Record) -> bytes:

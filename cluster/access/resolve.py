@@ -14,7 +14,7 @@ from cluster.access.records import (
     policy_name,
     user_name,
 )
-from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.state.secrets import KeyPair
 
 
@@ -24,6 +24,8 @@ class Holder:
 
     user: str  # empty: the root key pair's, which may do everything
     account: str = DEFAULT_ACCOUNT
+    user_id: str = ""  # see principal_id
+    account_id: str = DEFAULT_ACCOUNT
     secret: str = attrs.field(repr=False)
     documents: tuple[str, ...] = ()  # of the policies that are stored
     built_in: tuple[str, ...] = ()  # names of the others
@@ -88,6 +90,7 @@ def _follow(access_key: str, leases: Leases) -> tuple[Holder | None, dict[bytes,
         documents, built_in = (), ()
     holder = Holder(
         user=user.name, account=user.account, secret=key.secret, documents=documents, built_in=built_in,
-        lacks_policy=len(documents) < len(stored),
+        lacks_policy=len(documents) < len(stored), user_id=principal_id(user.name, user.user_id),
+        account_id=principal_id(user.account, user.account_id),
     )  # fmt: skip
     return holder, found

@@ -24,6 +24,11 @@ DEFAULT_ACCOUNT = "root"
 SYSTEM_BUCKET = BucketId(bytes(16))
 
 
+def principal_id(name: str, unique: bytes) -> str:
+    """Returns the id of a user or an account, to which grants are bound: "NAME:HEX", or "root" for that account."""
+    return f"{name}:{unique.hex()}" if unique else name
+
+
 def new_data_id(hlc_ms: int, node: NodeId, rng: Random) -> DataId:
     """A data id whose first six bytes are the hybrid clock in ms, so that ids sort by time."""
     return DataId(hlc_ms.to_bytes(6, "big") + node.to_bytes(4, "big") + rng.randbytes(6))

@@ -70,13 +70,13 @@ class RecentReads:
         cost = _cost_of(reading)
         if self._count(ref.row) >= _HOT:
             self._put(ref.row, _Kept(stamp, reading, cost))
-        elif stamp is not None and cost <= self._left:
+        elif stamp is not None and cost + len(ref.row) <= self._left:
             self._put(ref.row, _Kept(stamp, reading, cost))
             self._kept.move_to_end(ref.row, last=False)  # the first to go
 
     def clear(self) -> None:
         """Forgets all readings."""
-        self._left += sum(map(_cost, self._kept.values()))
+        self._left += sum(_cost(*entry) for entry in self._kept.items())
         self._kept.clear()
 
     def _count(self, row: RowKey) -> int:
@@ -87,18 +87,20 @@ class RecentReads:
         return reads
 
     def _put(self, row: RowKey, kept: _Kept | int) -> None:
-        self._left += _cost(self._kept.pop(row, None)) - _cost(kept)
+        self._left += _cost(row, self._kept.pop(row, None)) - _cost(row, kept)
         self._kept[row] = kept
         while self._left < 0 and self._kept:
-            self._left += _cost(self._kept.popitem(last=False)[1])
+            self._left += _cost(*self._kept.popitem(last=False))
 
 
 def _cost_of(reading: Reading) -> int:
-    versions = _VERSION_BYTES * (1 + len(reading.state.versions))
-    return versions + sum(map(len, reading.bodies.values()))
+    state = reading.state
+    versions = sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
+    uploads = sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
+    return _VERSION_BYTES + versions + uploads + sum(map(len, reading.bodies.values()))
 
 
-def _cost(kept: _Kept | int | None) -> int:
+def _cost(row: RowKey, kept: _Kept | int | None) -> int:
     if kept is None:
         return 0
-    return kept.cost if isinstance(kept, _Kept) else _ENTRY_BYTES
+    return len(row) + (kept.cost if isinstance(kept, _Kept) else _ENTRY_BYTES)

@@ -1,109 +1,109 @@
-"""Reads a multipart/form-data body (RFC 7578): first its fields, then the bytes of its file as they come.
+"""Reads a multipart/form-data body (RFC 7578): first its fields, then the bytes of its file as they arrive.
 
-S3 wants the file to be the last field, and ignores what follows it.
+S3 requires the file to be the last field, and ignores what follows it.
 """
 
 import re
+from collections.abc import Iterator
+
+from multipart import (
+    MultipartError,
+    MultipartSegment,
+    ParserLimitReached,
+    PushMultipartParser,
+    parse_options_header,
+)
 
 from s3.errors import S3Error
 from s3.messages import RequestBody
 
-MAX_FIELD_BYTES = 64 * 1024  # of all fields together, with their heads
-_READ_BYTES = 64 * 1024
+MAX_FIELD_BYTES = 64 * 1024  # of everything before the file's content
+_MAX_BOUNDARY = 70  # RFC 2046, 5.1.1
+_FIELD_READ_BYTES = 16 * 1024
 _FILE_READ_BYTES = 256 * 1024
-_BOUNDARY = re.compile(
-    r"""multipart/form-data\s*;(?:.*;)?\s*boundary=(?:"([^"]{1,70})"|([^\s;"]{1,70}))""",
-    re.IGNORECASE,
-)
-_PARAMETER = re.compile(r''';\s*([a-z*]+)="((?:[^"\\]|\\.)*)"''', re.IGNORECASE)
+# A field's head, a piece of its content, or None for its end.
+_Event = MultipartSegment | bytes | bytearray | None
 
 
 def boundary_of(content_type: str) -> bytes | None:
-    """Finds the boundary between the fields; None: the body is no form with a file."""
-    found = _BOUNDARY.match(content_type)
-    return (found[1] or found[2]).encode() if found is not None else None
+    """Returns the boundary between the fields, or None if the body is not a form that can carry a file."""
+    kind, options = parse_options_header(content_type)  # type: ignore[no-untyped-call]
+    boundary: str = options.get("boundary", "")
+    is_form = kind == "multipart/form-data" and 0 < len(boundary) <= _MAX_BOUNDARY
+    return boundary.encode() if is_form else None
 
 
 class Form:
-    """A form on its way in. After `read_fields` it is the body of the file, as a RequestBody of unknown length."""
+    """A form that is being received. After `read_fields`, it is a RequestBody with the content of the file."""
 
     length: int | None = None
 
     def __init__(self, raw: RequestBody, boundary: bytes) -> None:
         self._raw = raw
-        self._delimiter = b"\r\n--" + boundary
-        # A line break before the first boundary makes it look like the others.
-        self._pending = bytearray(b"\r\n")
-        self._clear = 0  # bytes at the start of `_pending` that belong to the file
-        self._is_last = False  # the delimiter follows them
-        self._room = MAX_FIELD_BYTES  # for the rest of the fields
+        self._parser = PushMultipartParser(boundary)
+        self._events: Iterator[_Event] = iter(())
+        self._field_bytes_left = MAX_FIELD_BYTES
+        self._is_at_file = False
+        self._is_exhausted = False  # the request's body has ended
+        self._unread: memoryview | None = memoryview(b"")  # of the file; None after its end
         self.filename = ""
 
     async def read_fields(self) -> dict[str, str]:
-        """Reads the fields up to the file, by their names in lower case. Raises S3Error, BodyError."""
+        """Reads the fields before the file, by their names in lower case. Raises S3Error, BodyError."""
         fields: dict[str, str] = {}
-        await self._until(self._delimiter)
-        while not (await self._until(b"\r\n")).startswith(b"--"):
-            name, filename = _parse_head(await self._until(b"\r\n\r\n"))
+        while isinstance(head := await self._next_event(), MultipartSegment):
+            name = (head.name or "").lower()
             if name == "file":
-                self.filename = filename
-                self._look_for_end(0)
+                # Some browsers send the whole path of the file.
+                self.filename = re.split(r"[/\\]", head.filename or "")[-1]
+                self._is_at_file = True
                 return fields
-            value = (await self._until(self._delimiter)).decode("utf-8", "replace")
+            if not name:
+                raise S3Error("MalformedPOSTRequest")
             if name in fields:
                 raise S3Error("InvalidArgument", f"The form has several fields named {name}.")
-            fields[name] = value
+            value = bytearray()
+            while isinstance(piece := await self._next_event(), bytes | bytearray):
+                value += piece
+            fields[name] = value.decode("utf-8", "replace")
         raise S3Error("InvalidArgument", "POST requires exactly one file upload per request.")
 
-    async def _until(self, end: bytes) -> bytes:
-        """Takes everything before the next `end`, and that. Raises S3Error."""
-        start = 0
-        while (at := self._pending.find(end, start, self._room)) < 0:
-            start = max(0, len(self._pending) - len(end))
-            if len(self._pending) >= self._room:
-                raise S3Error("MaxPostPreDataLengthExceeded")
-            scratch = memoryview(bytearray(_READ_BYTES))
-            count = await self._raw.readinto(scratch)
-            if not count:
-                raise S3Error("MalformedPOSTRequest")
-            self._pending += scratch[:count]
-        taken = bytes(self._pending[:at])
-        self._room -= at + len(end)
-        del self._pending[: at + len(end)]
-        return taken
-
     async def readinto(self, buffer: memoryview) -> int:
-        """Reads bytes of the file; 0: its end. See RequestBody."""
-        while not self._clear:
-            if self._is_last:
-                return 0
-            scratch = memoryview(bytearray(_FILE_READ_BYTES))
-            count = await self._raw.readinto(scratch)
-            if not count:
-                raise S3Error("IncompleteBody")
-            known = len(self._pending)
-            self._pending += scratch[:count]
-            self._look_for_end(max(0, known - len(self._delimiter)))
-        count = min(self._clear, len(buffer))
-        buffer[:count] = self._pending[:count]
-        del self._pending[:count]  # at the start of a bytearray that moves nothing
-        self._clear -= count
+        """Reads bytes of the file, and returns 0 at its end. Raises S3Error, BodyError."""
+        if self._unread is not None and not self._unread:
+            piece = await self._next_event()
+            self._unread = memoryview(piece) if isinstance(piece, bytes | bytearray) else None
+        if self._unread is None:
+            return 0
+        count = min(len(self._unread), len(buffer))
+        buffer[:count] = self._unread[:count]
+        self._unread = self._unread[count:]
         return count
 
-    def _look_for_end(self, start: int) -> None:
-        at = self._pending.find(self._delimiter, start)
-        self._is_last = at >= 0
-        self._clear = at if at >= 0 else max(0, len(self._pending) - len(self._delimiter) + 1)
+    async def _next_event(self) -> _Event:
+        """Returns the parser's next event, or None at the end of the form."""
+        while True:
+            try:
+                return next(self._events)
+            except StopIteration:
+                if self._parser.closed:
+                    return None
+            except ParserLimitReached:
+                raise S3Error("MaxPostPreDataLengthExceeded") from None
+            except MultipartError:
+                is_cut_off = self._is_at_file and self._is_exhausted
+                raise S3Error("IncompleteBody" if is_cut_off else "MalformedPOSTRequest") from None
+            chunk = await self._read_chunk()
+            self._is_exhausted = not chunk
+            self._events = self._parser.parse(chunk)
 
-
-def _parse_head(head: bytes) -> tuple[str, str]:
-    """Parses the name of a field in lower case, and the name of its file. Raises S3Error."""
-    for line in head.decode("utf-8", "replace").split("\r\n"):
-        name, _, value = line.partition(":")
-        if name.strip().lower() == "content-disposition":
-            parameters = {key.lower(): text for key, text in _PARAMETER.findall(value)}
-            if "name" in parameters:
-                # Some browsers send the whole path of the file.
-                filename = re.split(r"[/\\]", parameters.get("filename", ""))[-1]
-                return parameters["name"].lower(), filename
-    raise S3Error("MalformedPOSTRequest")
+    async def _read_chunk(self) -> bytes:
+        size = _FILE_READ_BYTES
+        if not self._is_at_file:
+            size = min(_FIELD_READ_BYTES, self._field_bytes_left)
+            if not size:
+                raise S3Error("MaxPostPreDataLengthExceeded")
+        scratch = memoryview(bytearray(size))
+        count = await self._raw.readinto(scratch)
+        self._field_bytes_left -= count
+        return bytes(scratch[:count])

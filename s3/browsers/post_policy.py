@@ -7,7 +7,9 @@ conditions are about the fields as sent, with ${filename} replaced. Each field n
 import base64
 import binascii
 import json
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -17,6 +19,8 @@ from s3.errors import S3Error
 
 _FREE = frozenset({"policy", "file", "x-amz-signature", "signature", "awsaccesskeyid"})
 _IGNORED = "x-ignore-"
+# ISO 8601 in UTC. Python's parser alone also accepts other separators, other zones, and dates without a time.
+_EXPIRATION = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|\+00:?00)", re.ASCII)
 
 
 class SizeRange(msgspec.Struct, frozen=True):
@@ -73,17 +77,23 @@ def _expiration(document: Mapping[str, Any]) -> float:
     text = document.get("expiration")
     if not isinstance(text, str):
         raise _malformed("Policy missing expiration.")
-    try:
-        return parse_date(text)
-    except ValueError:
-        raise _malformed(f"Invalid 'expiration' value: '{text}'") from None
+    if _EXPIRATION.fullmatch(text):
+        with suppress(ValueError):
+            return parse_date(text)
+    raise _malformed(f"Invalid 'expiration' value: '{text}'")
 
 
 def _check(how: str, name: str, wanted: str, fields: Mapping[str, str], condition: object) -> None:
     value = fields.get(name, "")
     if how not in {"eq", "starts-with"}:
         raise _malformed(f"Invalid condition: {json.dumps(condition)}")
-    if not (value == wanted if how == "eq" else value.startswith(wanted)):
+    if how == "eq":
+        holds = value == wanted
+    elif name == "content-type":  # a list, of which browsers use the last member
+        holds = all(member.strip().startswith(wanted) for member in value.split(","))
+    else:
+        holds = value.startswith(wanted)
+    if not holds:
         raise _failure(f"Policy Condition failed: {json.dumps(condition)}")
 
 

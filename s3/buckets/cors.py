@@ -14,7 +14,10 @@ from s3.xml import Element, element
 
 _METHODS = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
 _MAX_RULES = 100
-_VARY = (b"Vary", b"Origin, Access-Control-Request-Headers, Access-Control-Request-Method")
+# A preflight request compares each header that it names with each pattern such as x-amz-*, so both have a limit.
+_MAX_HEADER_PATTERNS = 100  # in all rules together; "*" and names without a wildcard do not count
+_MAX_REQUESTED_HEADERS = 100
+VARY = (b"Vary", b"Origin, Access-Control-Request-Headers, Access-Control-Request-Method")
 
 
 class CorsRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
@@ -29,11 +32,13 @@ class CorsRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
     def allows(self, origin: str, method: str, headers: Sequence[str]) -> bool:
         """Whether a page of that origin may send such a request."""
-        return (
-            method in self.methods
-            and any(_matches(pattern, origin) for pattern in self.origins)
-            and all(any(_matches(p.lower(), h) for p in self.headers) for h in headers)
-        )
+        if method not in self.methods or not any(_matches(p, origin) for p in self.origins):
+            return False
+        if not headers or "*" in self.headers:
+            return True
+        allowed = {name.lower() for name in self.headers}
+        patterns = [name for name in allowed if "*" in name]
+        return all(h in allowed or any(_matches(p, h) for p in patterns) for h in headers)
 
 
 def _matches(pattern: str, text: str) -> bool:
@@ -50,6 +55,11 @@ def parse_cors(body: bytes) -> tuple[CorsRule, ...]:
     )
     if not 1 <= len(rules) <= _MAX_RULES:
         raise S3Error("MalformedXML")
+    if sum("*" in h and h != "*" for rule in rules for h in rule.headers) > _MAX_HEADER_PATTERNS:
+        raise S3Error(
+            "InvalidRequest",
+            f"At most {_MAX_HEADER_PATTERNS} AllowedHeader values can combine text with a wildcard.",
+        )
     return rules
 
 
@@ -108,6 +118,8 @@ def cors_headers(
 
     `headers` are the names, in lower case, that a preflight request asks for.
     """
+    if len(headers) > _MAX_REQUESTED_HEADERS:
+        return []
     rule = next((rule for rule in rules if rule.allows(origin, method, headers)), None)
     if rule is None:
         return []
@@ -115,7 +127,6 @@ def cors_headers(
     made = [
         (b"Access-Control-Allow-Origin", b"*" if everybody else origin.encode()),
         (b"Access-Control-Allow-Methods", ", ".join(rule.methods).encode()),
-        _VARY,
     ]
     if not everybody:
         made.append((b"Access-Control-Allow-Credentials", b"true"))

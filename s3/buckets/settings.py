@@ -1,10 +1,11 @@
 """Encodes S3's settings of a bucket, which the cluster stores with the bucket's record as opaque bytes."""
 
-import functools
 from collections.abc import Callable, Sequence
 
+import attrs
 import msgspec
 
+from cluster.base.cache import MIB, memoize
 from cluster.objects.model import Bucket
 from s3.acl import (
     ENFORCED,
@@ -22,7 +23,8 @@ from s3.messages import Headers
 from s3.object_lock import Lock, LockDefaults, lock_of_headers
 from s3.object_meta import ObjectMeta
 from s3.policies.conditions import PolicyError
-from s3.policies.language import Statement, is_public, parse_policy
+from s3.policies.language import PrincipalIds, Statement, parse_policy
+from s3.policies.public import is_public
 from s3.request import Context
 
 
@@ -32,7 +34,7 @@ class PublicBlock(msgspec.Struct, frozen=True, array_like=True):
     acls: bool = False  # refuses public ACLs
     ignore_acls: bool = False  # public ACLs have no effect
     policy: bool = False  # refuses public policies
-    restrict: bool = False  # a public policy allows nothing to those who have not signed
+    restrict: bool = False  # a public policy allows nothing outside the bucket's account
 
 
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
@@ -51,6 +53,8 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     transition_minimum: str = ""
     shows_mfa_delete: bool = False  # whether the versioning configuration said that it is disabled
     location: str = ""  # the LocationConstraint with which the bucket was created
+    policy_ids: PrincipalIds = ()
+    has_block: bool = False  # `block` was set, perhaps to all false
 
     def in_force(self, acl: Acl) -> Acl:
         """Returns what an ACL of the bucket, or of an object in it, gives: nothing where ACLs are turned off."""
@@ -75,11 +79,11 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
         if not self.policy:
             return ()
         try:
-            statements = parse_policy(self.policy, of_bucket=bucket)
+            statements = parse_policy(self.policy, of_bucket=bucket, ids=self.policy_ids)
         except PolicyError:  # of a later version: it may deny anything
             raise S3Error("AccessDenied", "The policy of the bucket cannot be read.") from None
         if self.block.restrict and is_public(statements):
-            return [s for s in statements if not s.allow]
+            return [attrs.evolve(s, own_account_only=s.allow) for s in statements]
         return statements
 
 
@@ -87,7 +91,7 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(BucketSettings)
 
 
-@functools.lru_cache(maxsize=1024)
+@memoize(32 * MIB)
 def decode_settings(attributes: bytes) -> BucketSettings:
     """Decodes settings; every new bucket has the default ones."""
     return _decoder.decode(attributes) if attributes else BucketSettings()
@@ -108,7 +112,7 @@ def change_settings(
 async def check_grantees(context: Context, acl: Acl) -> None:
     """Raises S3Error where an ACL gives something to an account that does not exist."""
     for account in granted_accounts(acl):
-        if not await context.has_account(account):
+        if await context.find_id(account, "") is None:
             raise unknown_account(account)
 
 

@@ -5,12 +5,12 @@ Deny of the bucket can still refuse them: `refuse_denied` looks for one when the
 others the bucket is read first, among them everything that nobody has signed.
 """
 
-import functools
 from collections.abc import Mapping, Sequence
 
 import attrs
 from msgspec.structs import replace
 
+from cluster.base.cache import MIB, memoize
 from cluster.objects.model import Bucket
 from s3.acl import Acl, allows
 from s3.buckets.lookup import BucketLookup
@@ -21,9 +21,9 @@ from s3.ops.copying import parse_source
 from s3.ops.delete_many import DELETE
 from s3.ops.existing_tags import existing_tags
 from s3.ops.permissions import COPY_OPERATIONS, SOURCE, is_allowed
-from s3.policies.conditions import compile_pattern
 from s3.policies.facts import RequestFacts
 from s3.policies.language import Grants, Statement, Statements, bucket_arn
+from s3.policies.patterns import compile_pattern
 from s3.request import Context, Identity, S3Request
 from s3.router import Route
 from s3.translate import RETRY_AFTER
@@ -131,7 +131,7 @@ async def _is_at_home(request: S3Request, buckets: BucketLookup, context: Contex
     return not grants.statements.ask_tags
 
 
-@functools.lru_cache(maxsize=1024)  # each request to the bucket asks
+@memoize(32 * MIB)  # each request to the bucket asks
 def _asks_tags(bucket: str, attributes: bytes) -> bool:
     return any(s.asks_tags for s in decode_settings(attributes).statements(bucket))
 
@@ -186,7 +186,7 @@ def refuse_denied(request: S3Request, bucket: Bucket, context: Context) -> None:
             raise S3Error("AccessDenied")
 
 
-@functools.lru_cache(maxsize=1024)
+@memoize(32 * MIB)
 def _denying(bucket: str, attributes: bytes) -> Statements:
     return Statements(s for s in decode_settings(attributes).statements(bucket) if not s.allow)
 
@@ -195,15 +195,14 @@ def _with_facts(request: S3Request, context: Context, buckets: Sequence[Bucket] 
     """Adds the facts of a request to its author. Without `buckets` these belong to the author's account."""
     identity = request.identity
     facts = _facts(request, context, buckets[0].owner if buckets else identity.owner)
-    return Identity(
-        access_key=identity.access_key, owner=identity.owner, grants=identity.grants.knowing(facts), user=identity.user,
-    )  # fmt: skip
+    return replace(identity, grants=identity.grants.knowing(facts))
 
 
 def _facts(request: S3Request, context: Context, resource_owner: str) -> RequestFacts:
     identity = request.identity
     return RequestFacts(
         access_key=identity.access_key, user=identity.user, owner=identity.owner,
+        user_id=identity.user_id, owner_id=identity.owner_id,
         resource_owner=resource_owner, verified=request.verified,
         headers=request.headers, query=request.query, remote=request.head.remote,
         operation=request.route.operation, told=request.body_facts, tls=request.head.tls,

@@ -8,7 +8,9 @@ from s3.errors import S3Error
 from s3.messages import Response
 from s3.ops.settings import write_settings
 from s3.policies.conditions import PolicyError
-from s3.policies.language import is_public, named_accounts, parse_policy
+from s3.policies.language import parse_policy
+from s3.policies.principals import named_principals, with_removed_as_ids
+from s3.policies.public import is_public
 from s3.request import Context, S3Request, find_bucket
 from s3.xml import element, xml_response
 
@@ -21,8 +23,12 @@ _BLOCKS = {
 
 
 async def get_bucket_policy(context: Context, request: S3Request) -> Response:
-    """GetBucketPolicy."""
-    policy = await _policy(context, request)
+    """GetBucketPolicy. A principal that has been removed since the policy was written appears as its id."""
+    settings = await _settings_with_policy(context, request)
+    removed = {
+        name: bound for name, bound in settings.policy_ids if await context.find_id(*name) != bound
+    }
+    policy = with_removed_as_ids(settings.policy, removed)
     return Response(
         status=200, headers=[(b"Content-Type", b"application/json")], body=policy.encode()
     )
@@ -30,35 +36,40 @@ async def get_bucket_policy(context: Context, request: S3Request) -> Response:
 
 async def get_bucket_policy_status(context: Context, request: S3Request) -> Response:
     """GetBucketPolicyStatus."""
-    public = is_public(parse_policy(await _policy(context, request), of_bucket=request.bucket))
+    public = is_public((await _settings_with_policy(context, request)).statements(request.bucket))
     return xml_response("PolicyStatus", element("IsPublic", str(public).lower()))
 
 
-async def _policy(context: Context, request: S3Request) -> str:
-    policy = settings_of(await find_bucket(context, request)).policy
-    if not policy:
+async def _settings_with_policy(context: Context, request: S3Request) -> BucketSettings:
+    settings = settings_of(await find_bucket(context, request))
+    if not settings.policy:
         raise S3Error("NoSuchBucketPolicy", BucketName=request.bucket)
-    return policy
+    return settings
 
 
 async def put_bucket_policy(context: Context, request: S3Request) -> Response:
-    """PutBucketPolicy."""
+    """PutBucketPolicy. The principals that it names must exist, and it is bound to their ids."""
     text = (await request.body().read_all(_MAX_BYTES)).decode("utf-8", "replace")
     try:
         statements = parse_policy(text, of_bucket=request.bucket)
     except PolicyError as error:
         raise S3Error("MalformedPolicy", str(error)) from None
-    for account in named_accounts(statements):
-        if not await context.has_account(account):
+    ids = []
+    for name in named_principals(text):
+        found = await context.find_id(*name)
+        if found is None:
+            missing = f"user {name.user} in account" if name.user else "account"
             raise S3Error(
-                "MalformedPolicy", f"Invalid principal in policy: there is no account {account}"
+                "MalformedPolicy",
+                f"Invalid principal in policy: there is no {missing} {name.account}",
             )
+        ids.append((name, found))
     public = is_public(statements)
 
     def change(settings: BucketSettings) -> BucketSettings:
         if public and settings.block.policy:
             raise S3Error("AccessDenied", "The bucket blocks public policies.")
-        return replace(settings, policy=text)
+        return replace(settings, policy=text, policy_ids=tuple(ids))
 
     return await write_settings(context, request, change, 204)
 
@@ -66,14 +77,15 @@ async def put_bucket_policy(context: Context, request: S3Request) -> Response:
 async def delete_bucket_policy(context: Context, request: S3Request) -> Response:
     """DeleteBucketPolicy."""
     return await write_settings(
-        context, request, lambda settings: replace(settings, policy=""), 204
+        context, request, lambda settings: replace(settings, policy="", policy_ids=()), 204
     )
 
 
 async def get_public_access_block(context: Context, request: S3Request) -> Response:
     """GetPublicAccessBlock."""
-    block = settings_of(await find_bucket(context, request)).block
-    if block == PublicBlock():
+    settings = settings_of(await find_bucket(context, request))
+    block = settings.block
+    if not settings.has_block:
         raise S3Error("NoSuchPublicAccessBlockConfiguration", BucketName=request.bucket)
     rows = [element(name, str(getattr(block, field)).lower()) for name, field in _BLOCKS.items()]
     return xml_response("PublicAccessBlockConfiguration", "".join(rows))
@@ -88,12 +100,15 @@ async def put_public_access_block(context: Context, request: S3Request) -> Respo
         **{field: bool(parse_boolean(root.get(name), name)) for name, field in _BLOCKS.items()}
     )
     return await write_settings(
-        context, request, lambda settings: replace(settings, block=block), 200
+        context, request, lambda settings: replace(settings, block=block, has_block=True), 200
     )
 
 
 async def delete_public_access_block(context: Context, request: S3Request) -> Response:
     """DeletePublicAccessBlock."""
     return await write_settings(
-        context, request, lambda settings: replace(settings, block=PublicBlock()), 204
+        context,
+        request,
+        lambda settings: replace(settings, block=PublicBlock(), has_block=False),
+        204,
     )

@@ -1,11 +1,11 @@
 """PutObject, GetObject, HeadObject, DeleteObject, GetObjectAttributes."""
 
-import functools
 import re
 from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
+from cluster.base.cache import MIB, memoize
 from cluster.base.errors import SupersededError
 from cluster.objects.model import (
     Bucket,
@@ -292,7 +292,7 @@ def _common_headers(
     ]
 
 
-@functools.lru_cache(maxsize=1024)
+@memoize(4 * MIB)
 def _headers_of(
     attributes: bytes, overrides: tuple[tuple[str, str], ...]
 ) -> tuple[tuple[bytes, bytes], ...]:

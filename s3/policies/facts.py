@@ -10,6 +10,7 @@ from s3.dates import parse_date
 from s3.errors import S3Error
 from s3.messages import Headers
 from s3.policies.language import REQUEST_TAG
+from s3.policies.principals import ACCOUNT_ID
 from s3.router import QueryString
 from s3.signatures.sigv4 import Verified
 from s3.tags import parse_tagging_header
@@ -31,6 +32,8 @@ class RequestFacts(msgspec.Struct, frozen=True, kw_only=True):
     access_key: str  # "": nobody has signed
     user: str  # "": the account itself
     owner: str  # the caller's account; "": nobody has signed
+    user_id: str
+    owner_id: str
     resource_owner: str  # the account that has the bucket
     verified: Verified
     headers: Headers
@@ -140,7 +143,8 @@ _FACTS: Mapping[str, Callable[[RequestFacts], str | None]] = {
     "aws:resourceaccount": lambda facts: facts.resource_owner or None,
     "aws:securetransport": lambda facts: str(facts.is_encrypted).lower(),
     "aws:sourceip": lambda facts: facts.remote,
-    "aws:userid": lambda facts: (facts.user or facts.owner) if facts.access_key else None,
+    "aws:userid": lambda facts: (facts.user_id or facts.owner_id) if facts.access_key else None,
+    ACCOUNT_ID: lambda facts: facts.owner_id if facts.access_key else None,
     "aws:principalisawsservice": lambda _: "false",
     "aws:viaawsservice": lambda _: "false",
     "aws:username": lambda facts: (facts.user or None) if facts.access_key else None,

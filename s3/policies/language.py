@@ -6,27 +6,32 @@ account both must allow it. What this program does not know is refused when a do
 condition would allow too much, or deny too little.
 """
 
-import functools
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, TypeAlias
 
 import attrs
 import msgspec
 
-from cluster.base.ids import DEFAULT_ACCOUNT
-from s3.policies.conditions import (
-    NO_FACTS,
-    Condition,
-    Facts,
-    Pattern,
-    PolicyError,
-    compile_pattern,
-    expand,
-    parse_conditions,
+from cluster.base.cache import MIB, memoize
+from s3.policies.conditions import Condition, PolicyError, parse_condition
+from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
+from s3.policies.principals import (
+    ACCOUNT_ID,
+    PrincipalName,
+    Principals,
+    facts_for_conditions,
+    normalize_condition_value,
+    parse_principals,
 )
 
+# The ids that the principals of a bucket policy had when it was written.
+PrincipalIds: TypeAlias = tuple[tuple[PrincipalName, str], ...]
+
+# The most that the patterns and conditions of a bucket policy may cost, in the unit of Pattern.cost. Tenants write these
+# policies, and anybody can have them evaluated.
+MAX_COST = 4096
 ARN = "arn:aws:s3:::"
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
 _ACTION = re.compile(r"\*|s3:[A-Za-z0-9*?]+")
@@ -35,8 +40,6 @@ _STATEMENT_FIELDS = frozenset(
     {"Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"}
 )
 _PRINCIPAL_FIELDS = frozenset({"Principal", "NotPrincipal"})
-_USER = re.compile(r"arn:aws:iam::([^:*]*):user/(?:.*/)?([^/*]+)")
-_ACCOUNT = re.compile(r"arn:aws:iam::([^:*]*):root|([0-9]{12})")
 # Condition keys that s3.policies.facts answers.
 KEYS = frozenset({
     "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn", "aws:principalisawsservice",
@@ -57,10 +60,6 @@ EXISTING_TAG = "s3:existingobjecttag/"
 RESOURCE_ACCOUNT = frozenset({"aws:resourceaccount", "s3:resourceaccount"})
 
 
-def _is_known(key: str) -> bool:
-    return key in KEYS or key.startswith((REQUEST_TAG, EXISTING_TAG))
-
-
 def _allow(*actions: str) -> str:
     statement: dict[str, Any] = {"Effect": "Allow", "Action": list(actions), "Resource": ["*"]}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
@@ -71,23 +70,6 @@ BUILT_IN: Mapping[str, str] = {
     "readonly": _allow("s3:Get*", "s3:List*"),
     "readwrite": _allow("s3:*"),
 }
-
-
-class Principals(msgspec.Struct, frozen=True):
-    """The callers that a statement of a bucket policy is about."""
-
-    everybody: bool = False
-    users: frozenset[tuple[str, str]] = frozenset()  # account and name
-    accounts: frozenset[str] = frozenset()
-    excluded: bool = False  # NotPrincipal: all others
-
-    def include(self, facts: Facts, *, with_users: bool) -> bool:
-        """Whether the caller is among them. `with_users`: an account stands for its users, too."""
-        (account,) = facts.get("aws:principalaccount") or ("",)
-        (user,) = facts.get("aws:username") or ("",)
-        is_named = (account, user) in self.users
-        of_account = bool(account) and account in self.accounts and (with_users or not user)
-        return (self.everybody or is_named or of_account) is not self.excluded
 
 
 @attrs.frozen
@@ -102,12 +84,14 @@ class Statement:
     conditions: tuple[Condition, ...] = ()
     principals: Principals | None = None  # None: a policy of the caller's own
     bucket: str = ""  # whose policy it is: it says nothing about other buckets, also by NotResource
+    ids: Mapping[PrincipalName, str] = attrs.field(factory=dict, eq=False)  # see PrincipalIds
+    own_account_only: bool = False  # it is only about callers of the bucket's account
     needs_facts: bool = attrs.field(init=False, repr=False, eq=False)
     asks_tags: bool = attrs.field(init=False, repr=False, eq=False)  # that an object has
 
     @needs_facts.default
     def _find_need(self) -> bool:
-        return bool(self.conditions) or any("${" in p.text for p in self.resources)
+        return bool(self.conditions) or any(p.has_variables for p in self.resources)
 
     @asks_tags.default
     def _find_question(self) -> bool:
@@ -115,10 +99,7 @@ class Statement:
 
     def names(self, action: str) -> bool:
         """Whether the statement is about this action."""
-        for pattern in self.actions:  # in each request of a user: any() would cost twice as much
-            if pattern.regex.fullmatch(action):
-                return not self.not_action
-        return self.not_action
+        return any(pattern.matches(action) for pattern in self.actions) is not self.not_action
 
     @property
     def everywhere(self) -> bool:
@@ -131,10 +112,16 @@ class Statement:
         What a bucket allows its own account it leaves to that to allow its users. Those of another account need a
         policy of their own anyway. What a bucket denies an account it denies all its users.
         """
+        if self.own_account_only and (is_foreign or not facts.get(ACCOUNT_ID)):
+            return False
         if self.principals is not None:
             with_users = is_foreign or not self.allow
             if not self.principals.include(facts, with_users=with_users):
                 return False
+        if not self.conditions:
+            return True
+        if self.ids:
+            facts = facts_for_conditions(facts, self.ids)
         return all(condition.holds(facts) for condition in self.conditions)
 
     def covers(
@@ -148,16 +135,9 @@ class Statement:
         if self.bucket and bucket_in(resource) != self.bucket:
             return False
         for pattern in self.resources:
-            if _matches(pattern, resource, facts):
+            if pattern.matches(resource, facts):
                 return not self.not_resource and self.applies(facts, is_foreign=is_foreign)
         return self.not_resource and self.applies(facts, is_foreign=is_foreign)
-
-
-def _matches(pattern: Pattern, resource: str, facts: Facts) -> bool:
-    if "${" not in pattern.text:
-        return pattern.regex.fullmatch(resource) is not None
-    text = expand(pattern.text, facts)
-    return text is not None and compile_pattern(text).matches(resource)
 
 
 class _FactsOfResource(msgspec.Struct, frozen=True):
@@ -255,7 +235,7 @@ NO_GRANTS = Grants()  # a bucket may still allow something
 DENIED = Grants((Statement(False, (compile_pattern("*"),), (compile_pattern("*"),)),))
 
 
-@functools.lru_cache(maxsize=256)
+@memoize(16 * MIB)
 def grants_of(documents: tuple[str, ...]) -> Grants:
     """Combines policies. If one cannot be parsed everything is denied, because it may have denied anything."""
     try:
@@ -279,27 +259,13 @@ def object_arn(bucket: str, key: bytes) -> str:
     return f"{ARN}{bucket}/{key.decode()}"
 
 
-_FIXED = frozenset(
-    {"aws:sourceip", "aws:principalarn", "aws:principalaccount", "aws:userid", "aws:username"}
-)
-
-
-def is_public(statements: Iterable[Statement]) -> bool:
-    """Whether the policy of a bucket allows something to everybody ("The meaning of public", S3 User Guide)."""
-    return any(
-        s.allow
-        and s.principals is not None
-        and (s.principals.everybody or s.principals.excluded)
-        and not any(c.key in _FIXED and not c.is_negated and not c.if_exists for c in s.conditions)
-        for s in statements
-    )
-
-
-@functools.lru_cache(maxsize=256)
-def parse_policy(text: str, *, of_bucket: str = "") -> tuple[Statement, ...]:
+@memoize(32 * MIB)
+def parse_policy(
+    text: str, *, of_bucket: str = "", ids: PrincipalIds = ()
+) -> tuple[Statement, ...]:
     """Parses the statements of a document. Raises PolicyError.
 
-    That of a bucket says who may do what, and is only about the bucket and its objects.
+    The policy of a bucket names principals, is only about the bucket and its objects, and may cost at most MAX_COST.
     """
     try:
         document = json.loads(text, object_pairs_hook=_no_doubles)
@@ -315,7 +281,19 @@ def parse_policy(text: str, *, of_bucket: str = "") -> tuple[Statement, ...]:
         statements = [statements]
     if not isinstance(statements, list) or not statements:
         raise PolicyError("Statement must be a list of statements")
-    return tuple(_statement(s, f"statement {n}", of_bucket) for n, s in enumerate(statements, 1))
+    bound = dict(ids)
+    parsed = tuple(
+        _statement(statement, f"statement {number}", of_bucket, bound)
+        for number, statement in enumerate(statements, 1)
+    )
+    cost = sum(pattern.cost for s in parsed for pattern in (*s.actions, *s.resources))
+    cost += sum(condition.cost for s in parsed for condition in s.conditions)
+    if of_bucket and cost > MAX_COST:
+        raise PolicyError(
+            f"the policy is too expensive to evaluate (cost {cost}, limit {MAX_COST}): "
+            "use fewer variables, and less text and fewer question marks between two stars"
+        )
+    return parsed
 
 
 def _no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -334,7 +312,7 @@ def _fields(value: Any, where: str, known: frozenset[str]) -> Mapping[str, Any]:
     return value
 
 
-def _statement(value: Any, where: str, bucket: str) -> Statement:
+def _statement(value: Any, where: str, bucket: str, ids: Mapping[PrincipalName, str]) -> Statement:
     fields = _fields(
         value, where, _STATEMENT_FIELDS | (_PRINCIPAL_FIELDS if bucket else frozenset())
     )
@@ -354,13 +332,14 @@ def _statement(value: Any, where: str, bucket: str) -> Statement:
             raise PolicyError(f"{where}: Resource {resource!r} is not in bucket {bucket}")
     return Statement(
         allow=fields["Effect"] == "Allow",
-        actions=tuple(compile_pattern(action, re.IGNORECASE) for action in actions),
+        actions=tuple(compile_pattern(action, ignore_case=True) for action in actions),
         resources=tuple(compile_pattern(resource) for resource in resources),
         not_action=not_action,
         not_resource=not_resource,
-        conditions=parse_conditions(fields.get("Condition", {}), where, _is_known),
-        principals=_principals(fields, where) if bucket else None,
+        conditions=_conditions(fields.get("Condition", {}), where),
+        principals=_principals(fields, where, ids) if bucket else None,
         bucket=bucket,
+        ids=ids,
     )
 
 
@@ -380,40 +359,46 @@ def _list(value: Any, where: str) -> Sequence[str]:
     return texts
 
 
-def _principals(fields: Mapping[str, Any], where: str) -> Principals:
-    names = [name for name in ("Principal", "NotPrincipal") if name in fields]
-    if len(names) != 1:
-        raise PolicyError(f"{where}: there must be a Principal, or a NotPrincipal")
-    value, excluded = fields[names[0]], names[0] == "NotPrincipal"
-    if value == "*":
-        return Principals(everybody=True, excluded=excluded)
-    if not isinstance(value, dict) or not value or not set(value) <= {"AWS", "CanonicalUser"}:
-        raise PolicyError(f'{where}: {names[0]} must be "*" or {{"AWS": …}}')
-    users, accounts, everybody = set[tuple[str, str]](), set[str](), False
-    for text in _list(value["AWS"], f"{where}: {names[0]}") if "AWS" in value else ():
-        user, account = _USER.fullmatch(text), _ACCOUNT.fullmatch(text)
-        if user is not None:
-            users.add((_account_named(user[1]), user[2]))
-        elif text == "*":
-            everybody = True
-        elif account is not None:
-            accounts.add(_account_named(account[1] or ""))
-        else:
-            raise PolicyError(f"{where}: {names[0]} {text!r} is no user and no account")
-    if "CanonicalUser" in value:
-        accounts |= set(_list(value["CanonicalUser"], f"{where}: {names[0]}"))
-    return Principals(everybody, frozenset(users), frozenset(accounts), excluded)
+def _conditions(value: Any, where: str) -> tuple[Condition, ...]:
+    if not isinstance(value, dict):
+        raise PolicyError(f"{where}: Condition must be a JSON object")
+    conditions = []
+    for operator, comparisons in value.items():
+        if not isinstance(comparisons, dict):
+            raise PolicyError(f"{where}: Condition {operator} must be a JSON object")
+        try:
+            conditions += [_condition(operator, key, given) for key, given in comparisons.items()]
+        except PolicyError as error:
+            raise PolicyError(f"{where}: {error}") from None
+    return tuple(conditions)
 
 
-def _account_named(text: str) -> str:
-    """Returns the account that an ARN names. A number, as AWS gives accounts, stands for the one of every cluster."""
-    return DEFAULT_ACCOUNT if not text or text.isdecimal() else text
+def _condition(operator: str, name: str, given: Any) -> Condition:
+    key = name.lower()
+    if key not in KEYS and not key.startswith((REQUEST_TAG, EXISTING_TAG)):
+        raise PolicyError(f"condition key {name} is not supported")
+    texts = []
+    for value in given if isinstance(given, list) else [given]:
+        if not isinstance(value, str | int | float):
+            raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")
+        text = str(value).lower() if isinstance(value, bool) else str(value)
+        texts.append(normalize_condition_value(key, text))
+    return parse_condition(operator, key, texts)
 
 
-def named_accounts(statements: Iterable[Statement]) -> Sequence[str]:
-    """Lists the accounts that the policy of a bucket names."""
-    named = [s.principals for s in statements if s.principals is not None]
-    return sorted({a for p in named for a in (*p.accounts, *(account for account, _ in p.users))})
+def _principals(
+    fields: Mapping[str, Any], where: str, ids: Mapping[PrincipalName, str]
+) -> Principals:
+    excluded = "NotPrincipal" in fields
+    if excluded == ("Principal" in fields):
+        raise PolicyError(f"{where}: there must be either a Principal or a NotPrincipal")
+    if excluded and fields["Effect"] == "Allow":
+        raise PolicyError(f'{where}: NotPrincipal can only be used with Effect "Deny"')
+    name = "NotPrincipal" if excluded else "Principal"
+    try:
+        return parse_principals(fields[name], ids, excluded=excluded)
+    except PolicyError as error:
+        raise PolicyError(f"{where}: {name} {error}") from None
 
 
 def without_effect(statements: Sequence[Statement], actions: Iterable[str]) -> Sequence[str]:

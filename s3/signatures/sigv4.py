@@ -6,7 +6,6 @@ Pure: `now` and the secret are passed in. S3 encodes a path once and normalises 
 the size of the request head, because it is done before the caller is known.
 """
 
-import functools
 import hmac
 import re
 import string
@@ -20,6 +19,7 @@ from urllib.parse import quote, unquote_to_bytes
 import msgspec
 from msgspec.structs import replace
 
+from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, decode_header
 
@@ -361,7 +361,7 @@ def check_skew(text: str, made: float, now: float) -> None:
         )
 
 
-@functools.lru_cache(maxsize=256)
+@memoize(MIB)
 def _seconds(amz_date: str) -> float:
     """Parses YYYYMMDDTHHMMSSZ to seconds since 1970; cached, because many requests have the same. Raises S3Error."""
     try:
@@ -370,7 +370,7 @@ def _seconds(amz_date: str) -> float:
         raise S3Error("AccessDenied", "The request's date is no date.") from None
 
 
-@functools.lru_cache(maxsize=256)
+@memoize(MIB)
 def signing_key(secret: str, date: str, region: str) -> bytes:
     """Derives the key of a day and region by four HMACs, and caches it."""
     key = ("AWS4" + secret).encode()

@@ -79,6 +79,8 @@ async def test_a_flood_of_strangers_is_bounded_and_does_not_keep_holders_out(wor
     node = make()
     pair = await with_key(node)
     await node.credentials.find(pair.access_key)
+    await node.directory.add_user("bob")
+    uncached = await node.directory.create_key("bob")
     await trio.sleep(2.5)
     for drive in world.drives:
         drive.faults.hung = True
@@ -97,7 +99,9 @@ async def test_a_flood_of_strangers_is_bounded_and_does_not_keep_holders_out(wor
         assert outcomes.count(OverloadedError) == 1000 - MAX_UNKNOWN
         restore_drives(world)
         nursery.start_soon(look, pair.access_key)
+        nursery.start_soon(look, uncached.access_key)
     assert any(getattr(o, "user", None) == "ann" for o in outcomes)
+    assert outcomes.count(OverloadedError) == 1000 - MAX_UNKNOWN  # so bob's key was looked up
 
 
 @over_drives()
@@ -472,3 +476,19 @@ async def test_a_user_belongs_to_an_account_which_stays_as_long_as_it_has_users(
     for name, error in (("sales", NotFoundError), ("root", ConfigError)):
         with pytest.raises(error):
             await one.directory.remove_account(name)
+
+
+@over_drives()
+async def test_a_name_that_is_used_again_has_another_id(world, make):
+    node, seen = make(), set()
+    for _ in range(2):
+        await node.directory.create_account("sales")
+        await node.directory.add_user("ann", account="sales")
+        holder = await node.credentials.find((await node.directory.create_key("ann")).access_key)
+        assert await node.directory.find_id("sales", "") == holder.account_id
+        assert await node.directory.find_id("sales", "ann") == holder.user_id
+        assert await node.directory.find_id("root", "ann") is None
+        seen |= {holder.account_id, holder.user_id}
+        await node.directory.remove_user("ann")
+        await node.directory.remove_account("sales")
+    assert len(seen) == 4

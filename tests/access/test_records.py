@@ -23,12 +23,12 @@ KEY = AccessKey(
     key_id="SK" + "A" * 18, sealed=b"x", user="ann", user_id=b"u" * 16, disabled=True, created_ms=8
 )
 POLICY = Policy(name="mine", document="{}")
-ACCOUNT = Account(name="sales", created_ms=9)
+ACCOUNT = Account(name="sales", created_ms=9, account_id=b"a" * 16)
 PINNED = {
-    USER: "534341430197a475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74",
+    USER: "534341430198a475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c400",
     KEY: "534341430197a36b6579b4534b" + "41" * 18 + "c40178a3616e6ec410" + "75" * 16 + "c308",
     POLICY: "534341430193a6706f6c696379a46d696e65a27b7d",
-    ACCOUNT: "534341430193a76163636f756e74a573616c657309",
+    ACCOUNT: "534341430194a76163636f756e74a573616c657309c410" + "61" * 16,
 }  # fmt: skip
 
 

@@ -75,7 +75,7 @@ def test_keys_that_are_read_once_take_no_room_of_hot_ones():
 
 
 def test_the_budget_holds():
-    memory = Memory(20_000)
+    memory = Memory(21_000)  # four entries of 5,000 bytes, and their keys
     for number in range(50):
         for _ in range(4):
             memory.read(b"key %d" % number)

@@ -28,18 +28,27 @@ class Store:
 
     def __init__(self):
         self.objects = FakeObjects()
-        self.gateway = gateway(self.objects, [])
-        self.gateway._context = attrs.evolve(self.gateway._context, has_account=self.has_account)
+        self.events = []
+        self.ids = {"root": "root"} | {name: f"{name}:1" for name in ("sales", "rob", "ann", "bob")}
+        self.gateway = gateway(self.objects, self.events)
+        self.gateway._context = attrs.evolve(self.gateway._context, find_id=self.find_id)
 
-    async def has_account(self, name):
-        return name in {"root", "sales"}
+    async def find_id(self, account, user):
+        return self.ids.get(user or account) if account in self.ids else None
 
     async def ask(self, who, method, target, body=b"", **headers):
         account, user, statements = CALLERS[who]
         grants = EVERYTHING if statements is None else grants_of((policy(*statements).decode(),))
         if statements == []:
             grants = grants_of(())
-        identity = Identity(access_key=ACCESS, owner=account, grants=grants, user=user)
+        identity = Identity(
+            access_key=ACCESS,
+            owner=account,
+            grants=grants,
+            user=user,
+            owner_id=self.ids.get(account, ""),
+            user_id=self.ids.get(user, ""),
+        )
         self.gateway._credentials.credential = Credential(identity=identity, secret=SECRET)
         more = [
             (name.replace("_", "-").encode(), value.encode()) for name, value in headers.items()
@@ -176,9 +185,75 @@ async def test_grants_to_accounts_that_do_not_exist_are_refused(store, target):
 
 
 async def test_a_policy_names_accounts_that_exist(store):
-    wrong = policy(allow({"AWS": "arn:aws:iam::slaes:user/ann"}, "GetObject"))
-    answer = await store.ask("rob", "PUT", "/bkt?policy", wrong)
-    assert (answer.status, b"no account slaes" in answer.body) == (400, True)
+    for principal, missing in (
+        ("slaes:root", b"no account slaes"),
+        ("sales:user/an", b"no user an"),
+    ):
+        wrong = policy(allow({"AWS": f"arn:aws:iam::{principal}"}, "GetObject"))
+        answer = await store.ask("rob", "PUT", "/bkt?policy", wrong)
+        assert (answer.status, missing in answer.body) == (400, True)
+
+
+ANN = "arn:aws:iam::sales:user/ann"
+ALL_BUT_ANN = {
+    "Effect": "Deny", "NotPrincipal": {"AWS": [ANN, SALES["AWS"]]}, "Action": "s3:GetObject",
+    "Resource": "arn:aws:s3:::bkt/*",
+}  # fmt: skip
+
+
+def only_if(key, value):
+    return allow("*", "GetObject", Condition={"StringLike": {key: value}})
+
+
+@pytest.mark.parametrize(
+    ("name", "statements"),
+    [
+        ("ann", [allow({"AWS": ANN}, "GetObject")]),
+        ("ann", [allow("*", "GetObject"), ALL_BUT_ANN]),
+        ("sales", [allow(SALES, "GetObject")]),
+        ("sales", [allow({"CanonicalUser": "sales"}, "GetObject")]),
+        ("sales", [only_if("aws:PrincipalAccount", "sales")]),
+        ("sales", [only_if("aws:PrincipalArn", "arn:aws:iam::sales:user/*")]),
+    ],
+)
+async def test_a_name_that_is_used_again_inherits_nothing_from_a_policy(store, name, statements):
+    text = policy(*statements)
+    assert await store.status("rob", "PUT", "/bkt?policy", text) == 204
+    assert await store.status("ann", "GET", "/bkt/k") == 200
+    store.ids[name] = f"{name}:2"
+    assert await store.status("ann", "GET", "/bkt/k") == 403
+    shown = (await store.ask("rob", "GET", "/bkt?policy")).body
+    assert f'"{name}:1"'.encode() in shown
+    await store.ask("rob", "PUT", "/bkt?policy", shown)
+    assert await store.status("ann", "GET", "/bkt/k") == 403
+    assert await store.status("rob", "PUT", "/bkt?policy", text) == 204
+    assert await store.status("ann", "GET", "/bkt/k") == 200
+
+
+async def test_the_user_id_is_not_the_name(store):
+    assert (
+        await store.status("rob", "PUT", "/bkt?policy", policy(only_if("aws:userid", "ann:1")))
+        == 204
+    )
+    assert await store.status("ann", "GET", "/bkt/k") == 200
+    store.ids["ann"] = "ann:2"
+    assert await store.status("ann", "GET", "/bkt/k") == 403
+
+
+async def test_a_denial_of_a_user_holds_where_her_own_policy_allows(store):
+    deny = allow({"AWS": "arn:aws:iam::root:user/rob"}, "GetObject", effect="Deny")
+    assert await store.status("root", "PUT", "/bkt?policy", policy(deny)) == 204
+    assert await store.status("rob", "GET", "/bkt/k") == 403
+    assert (
+        await store.status(
+            "root",
+            "PUT",
+            "/bkt?policy",
+            policy(ALL_BUT_ANN | {"NotPrincipal": {"AWS": "123456789012"}}),
+        )
+        == 204
+    )
+    assert [await store.status(who, "GET", "/bkt/k") for who in ("root", "rob")] == [200, 403]
 
 
 async def test_the_root_key_pair_takes_back_a_policy_that_locks_an_account_out(store):

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from s3.buckets.settings import BucketSettings, encode_settings
 from s3.policies.conditions import PolicyError
 from s3.policies.facts import RequestFacts
-from s3.policies.language import KEYS, REQUEST_TAG, grants_of, is_public, parse_policy
+from s3.policies.language import KEYS, REQUEST_TAG, grants_of, parse_policy
+from s3.policies.public import is_public
 from s3.request import Credential, Identity
 from s3.router import QueryString
 from tests.s3.client import Client, Raw, md5_header
@@ -295,6 +296,7 @@ async def test_a_block_keeps_a_bucket_from_being_public(client):
     await client("PUT", "/bkt/open", headers={"x-amz-acl": "public-read"})
     await client("PUT", "/bkt", "publicAccessBlock", body=block(RestrictPublicBuckets=True))
     assert await ask(client, "GET", "/bkt/k", None) == 403
+    assert await ask(client, "GET", "/bkt/k", "ann") == 200  # of the bucket's own account
     assert await ask(client, "GET", "/bkt/open", None) == 200
     await client(
         "PUT",
@@ -311,6 +313,8 @@ async def test_a_block_keeps_a_bucket_from_being_public(client):
     error = await client.refused("PUT", "/bkt/open", headers={"x-amz-acl": "public-read"})
     assert error.code == "AccessDenied"
     assert await ask(client, "GET", "/bkt/k", None) == 200
+    await client("PUT", "/bkt", "publicAccessBlock", body=block(BlockPublicAcls=False))
+    assert (await client("GET", "/bkt", "publicAccessBlock")).text("BlockPublicAcls") == "false"
     assert (await client("DELETE", "/bkt", "publicAccessBlock")).status == 204
     assert (await client("PUT", "/bkt", "policy", body=public)).status == 204
     for wrong in (block(BlockAll=True), block(BlockPublicAcls="yes")):
@@ -346,8 +350,9 @@ def test_principals(principal, who):
     assert covered("Allow") == who.split()
     of_account = who == "root"
     assert covered("Deny") == (["ann", "bob", "root"] if of_account else who.split())
-    left = [name for name in callers if name not in covered("Deny")]
-    assert covered("Deny", "NotPrincipal") == left
+    assert covered("Deny", "NotPrincipal") == [name for name in callers if name not in who.split()]
+    with pytest.raises(PolicyError, match="NotPrincipal can only be used"):
+        covered("Allow", "NotPrincipal")
 
 
 def facts(access_key="AK", user="ann", **headers):
@@ -361,7 +366,7 @@ def facts(access_key="AK", user="ann", **headers):
         access_key=access_key, payload="", presigned=False, signature="", region="us-east-1", amz_date="20130524T000000Z", scope="x"
     )  # fmt: skip
     return RequestFacts(
-        access_key=access_key, user=user, owner="root", resource_owner="root", verified=verified, headers=head.headers, query=QueryString([("prefix", "a")]),
+        access_key=access_key, user=user, user_id=user, owner="root", owner_id="root", resource_owner="root", verified=verified, headers=head.headers, query=QueryString([("prefix", "a")]),
         remote="10.0.0.1", operation="GetObject", told=None, tls="1.3", is_form=False, is_encrypted=True, now=NOW + 2,
     )  # fmt: skip
 
@@ -398,11 +403,27 @@ def test_principals_that_are_refused(principal):
         parse_policy(policy(statement("Allow", principal, "GetObject")).decode(), of_bucket="bkt")
 
 
-def test_what_is_public():
-    for more, public in (
-        ({}, True),
-        ({"Condition": {"IpAddress": {"aws:SourceIp": "10.0.0.0/8"}}}, False),
-        ({"Condition": {"StringLike": {"aws:Referer": "https://shop.example/*"}}}, True),
-    ):
-        text = policy(statement("Allow", "*", "GetObject", **more)).decode()
-        assert is_public(parse_policy(text, of_bucket="bkt")) is public
+@pytest.mark.parametrize(
+    ("operator", "key", "values", "public"),
+    [
+        ("IpAddress", "aws:SourceIp", ["10.0.0.0/8", "2001:db8::/32", "fd00::/8"], False),
+        ("IpAddress", "aws:SourceIp", ["10.0.0.0/8", "8.0.0.0/7"], True),
+        ("IpAddress", "aws:SourceIp", "2000::/31", True),
+        ("IpAddressIfExists", "aws:SourceIp", "10.0.0.0/8", True),
+        ("NotIpAddress", "aws:SourceIp", "10.0.0.0/8", True),
+        ("StringLike", "aws:SourceIp", "*", True),
+        ("StringLike", "aws:username", "ann", False),
+        ("StringLike", "aws:username", "an?", True),
+        ("StringEquals", "aws:username", "${aws:username}", True),
+        ("StringEquals", "aws:PrincipalAccount", "sales", False),
+        ("ForAnyValue:StringEquals", "aws:PrincipalAccount", "sales", False),
+        ("ForAllValues:StringEquals", "aws:PrincipalAccount", "sales", True),
+        ("ArnEquals", "aws:PrincipalArn", "arn:aws:iam::*:root", True),
+        ("Null", "aws:username", "true", True),
+        ("Null", "aws:username", "false", True),
+        ("StringEquals", "aws:Referer", "https://shop.example/", True),
+    ],
+)
+def test_what_is_public(operator, key, values, public):
+    text = policy(statement("Allow", "*", "GetObject", Condition={operator: {key: values}}))
+    assert is_public(parse_policy(text.decode(), of_bucket="bkt")) is public

@@ -8,6 +8,7 @@ from typing import TypeVar
 import attrs
 import msgspec
 
+from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
 from cluster.base.errors import (
     BucketDeletedError,
@@ -41,7 +42,8 @@ from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
 from cluster.topology.set_usage import UseSets
 
-KNOWN_BUCKETS = 10_000
+_CACHE_BYTES = 64 * MIB
+_BUCKET_BYTES = 1000  # of a cached bucket without its attributes, roughly
 MAX_FENCES = 8  # refused deletions, one after the other, that one operation gets past
 _MAX_TRIES = 8
 _T = TypeVar("_T")
@@ -71,7 +73,7 @@ class Buckets:
         self._table, self._runtime, self._layout = table, runtime, layout
         self._use_sets, self._writes = use_sets, writes
         self._deletions = Deletions(table)
-        self._known: dict[str, _KnownBucket] = {}  # by name
+        self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
         self._reads: SharedReads[Reading] = SharedReads()
         self._era = 0  # in force before any record is read from now on
 
@@ -148,9 +150,8 @@ class Buckets:
             record, stamp = await self._find(name)
             if not record.deleting:
                 bucket = _bucket(name, record, era)
-                if len(self._known) >= KNOWN_BUCKETS:
-                    self._known.clear()
-                self._known[name] = _KnownBucket(stamp, bucket, writes)
+                size = _BUCKET_BYTES + len(bucket.attributes)
+                self._known.put(name, _KnownBucket(stamp, bucket, writes), size)
                 return bucket
             if await self._deletions.finish(name, record, stamp):
                 raise BucketDeletedError(name)
@@ -164,7 +165,7 @@ class Buckets:
     async def renew(self, bucket: Bucket) -> Bucket:
         """Looks up a bucket again whose epoch or era a drive has refused as too old. Raises NotFoundError("bucket")."""
         self._era = max(self._era, await read_era(self._table))
-        self._known.pop(bucket.name, None)
+        self._known.discard(bucket.name)
         found = await self.get(bucket.name)
         if found.bucket_id != bucket.bucket_id:
             raise NotFoundError("bucket", bucket.name)
@@ -273,7 +274,7 @@ class Buckets:
         try:
             return await read_bucket(self._table, name)
         except NotFoundError:
-            self._known.pop(name, None)
+            self._known.discard(name)
             raise
 
 

@@ -109,6 +109,9 @@ def allowing(*conditions, **changes):
     return POLICY | {"conditions": [*POLICY["conditions"], *conditions]} | changes
 
 
+IMAGES = allowing(["starts-with", "$Content-Type", "image/"])
+
+
 @pytest.mark.parametrize(
     ("policy", "fields", "file", "answer"),
     [
@@ -136,6 +139,12 @@ def allowing(*conditions, **changes):
         ({"conditions": []}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
         ({"expiration": LATER}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
         ({"expiration": "soon", "conditions": []}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
+        (POLICY | {"expiration": "2013-06-01 00:00:00+00:00"}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
+        (POLICY | {"expiration": "2013-06-01"}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
+        (POLICY | {"expiration": "2013-13-01T00:00:00Z"}, {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
+        (POLICY | {"expiration": "2013-06-01T00:00:00.000Z"}, {"key": "in/k"}, b"content", "204"),
+        (IMAGES, {"key": "in/k", "Content-Type": "image/png, image/gif"}, b"content", "204"),
+        (IMAGES, {"key": "in/k", "Content-Type": "image/png,text/html"}, b"content", "403 AccessDenied"),
         ([], {"key": "in/k"}, b"content", "400 InvalidPolicyDocument"),
     ],
 )  # fmt: skip

@@ -108,6 +108,19 @@ async def test_answers_to_pages_can_be_read_also_when_they_are_errors(client):
     assert await ask(client, request("GET", "/bkt/k")) == (200, {})
 
 
+async def test_every_response_of_a_bucket_with_rules_varies_by_origin(client):
+    async def varies(*more):
+        answer = await gateway(client.objects, []).handle(
+            request("GET", "/bkt/k", more=more), Empty()
+        )
+        return [value.split(b",")[0] for name, value in answer.headers if name == b"Vary"]
+
+    origins = [(), [(b"origin", PAGE.encode())], [(b"origin", b"https://else.where")]]
+    assert [await varies(*origin) for origin in origins] == [[]] * 3
+    await client("PUT", "/bkt", "cors", body=RULES)
+    assert [await varies(*origin) for origin in origins] == [[b"Origin"]] * 3
+
+
 async def test_without_an_origin_nobody_looks_for_rules():
     answer = await gateway(Untouchable(), []).handle(
         request("GET", "/bkt/k", "unknown key"), Empty()

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given, strategies as st
 
 from cluster.access.records import BUILT_IN_POLICIES
-from s3.policies.conditions import NO_FACTS, PolicyError, compile_pattern, expand
+from s3.policies.conditions import PolicyError
 from s3.policies.language import (
     BUILT_IN,
     DENIED,
@@ -20,6 +20,8 @@ from s3.policies.language import (
     parse_policy,
     without_effect,
 )
+from s3.policies.patterns import compile_pattern
+from s3.policies.principals import ACCOUNT_ID
 
 STATEMENT = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*"}
 
@@ -56,6 +58,7 @@ def changed(**fields):
         (changed(Condition={"DateLessThan": {"aws:CurrentTime": ["2026-12-17", "soon"]}}), "cannot compare"),
         (changed(Condition={"Bool": {"aws:SecureTransport": "maybe"}}), "cannot compare"),
         (changed(Condition={"Null": {"aws:username": {}}}), "cannot compare"),
+        (changed(Condition={"NumericEquals": {"s3:max-keys": "${s3:prefix}"}}), "cannot compare"),
         (changed(effect="Allow"), "effect is not supported"),
         (changed(Sid=5), "Sid"),
         (changed(Effect="allow"), "Effect"),
@@ -121,7 +124,7 @@ def test_many_stars_cost_no_more_than_the_text_is_long():
 def test_variables_without_an_end_cost_no_more_than_the_text_is_long():
     text = "${" * 200_000
     began = time.process_time()
-    assert expand(text, NO_FACTS) == text
+    assert compile_pattern(text).matches(text)
     assert time.process_time() - began < 0.5
 
 
@@ -193,13 +196,13 @@ def test_the_evaluator_agrees_with_the_reference(one, two, action, resource):
 # -- callers and buckets of several accounts
 
 
-def slow_names(principal, account, user, owner, effect):
+def slow_names(principal, account, user, owner, effect, *, excluded):
     """Whether a principal is the caller. A bucket's own account decides itself which users it allows something."""
     names = [principal] if isinstance(principal, str) else principal["AWS"]
     wanted = {"*"}
     if account:
         wanted.add(f"arn:aws:iam::{account}:{f'user/{user}' if user else 'root'}")
-        if account != owner or effect == "Deny":
+        if not excluded and (account != owner or effect == "Deny"):
             wanted.add(f"arn:aws:iam::{account}:root")
     return not wanted.isdisjoint(names)
 
@@ -210,7 +213,14 @@ def slow_allow(own, of_bucket, account, user, owner, action, resource):
         s["Effect"]
         for s in of_bucket
         if slow_decide([s | {"Effect": "Allow"}], action, resource)
-        and slow_names(s.get("Principal") or s["NotPrincipal"], account, user, owner, s["Effect"])
+        and slow_names(
+            s.get("Principal") or s["NotPrincipal"],
+            account,
+            user,
+            owner,
+            s["Effect"],
+            excluded="NotPrincipal" in s,
+        )
         is ("Principal" in s)
     ]
     if "Deny" in by_user + by_bucket:
@@ -226,7 +236,7 @@ ARNS = [
 ]  # fmt: skip
 OF_BUCKET = st.lists(
     st.builds(
-        lambda statement, field, who: statement | {field: who},
+        lambda statement, field, who: statement | {field if statement["Effect"] == "Deny" else "Principal": who},
         st.fixed_dictionaries({
             "Effect": st.sampled_from(["Allow", "Allow", "Deny"]),
             "Action": st.sampled_from(["s3:A*", "s3:Ab"]),
@@ -250,7 +260,7 @@ def test_accounts_are_kept_apart_as_by_the_reference(own, of_bucket, caller, own
         own = []
     elif not user:
         own = [{"Effect": "Allow", "Action": "*", "Resource": "*"}]
-    known = Facts({"aws:principalaccount": account, "aws:username": user} if account else {})
+    known = {ACCOUNT_ID: account, "aws:username": user, "aws:userid": user or account}
     known = Facts({name: value for name, value in known.items() if value})
     grants = attrs.evolve(
         grants_of((policy(*own),) if own and user else ()),
@@ -267,6 +277,13 @@ def test_accounts_are_kept_apart_as_by_the_reference(own, of_bucket, caller, own
 @given(st.text("ab*?", max_size=8), st.text("ab", max_size=8))
 def test_patterns_agree_with_the_reference(pattern, text):
     assert compile_pattern(pattern).matches(text) is slow_match(pattern, text)
+
+
+@given(st.text("ab*?V", max_size=8), st.text("ab*", max_size=2), st.text("ab*", max_size=8))
+def test_the_value_of_a_variable_is_literal_text(pattern, value, text):
+    compiled = compile_pattern(pattern.replace("V", "${aws:referer}"))
+    wanted = slow_match(pattern.replace("V", value.replace("*", "S")), text.replace("*", "S"))
+    assert compiled.matches(text, Facts({"aws:referer": value})) is wanted
 
 
 @given(st.recursive(
@@ -291,6 +308,8 @@ class Facts(dict):
 ANN = Facts({
     "aws:username": "ann", "aws:sourceip": "10.1.2.3", "aws:currenttime": "2026-12-17T12:00:00+00:00", "aws:securetransport": "false",
     "s3:max-keys": "100", "s3:prefix": "home/ann/", "s3:requestobjecttagkeys": ("team", "cost"), "aws:useragent": "a*b",
+    "aws:principalarn": "arn:aws:iam::root:user/ann", "aws:principalaccount": "root", "aws:resourceaccount": "root",
+    "s3:resourceaccount": "root",
 })  # fmt: skip
 
 
@@ -323,7 +342,14 @@ ANN = Facts({
         ("DateGreaterThan", "aws:CurrentTime", "2026-12-17T11:59:59Z", True),
         ("DateLessThan", "aws:CurrentTime", "2026-12-17", False),
         ("Bool", "aws:SecureTransport", "false", True),
-        ("ArnLike", "aws:PrincipalArn", "*", False),
+        ("ArnLike", "aws:referer", "*", False),
+        ("ArnEquals", "aws:PrincipalArn", "arn:aws:iam::123456789012:user/team/ann", True),
+        ("ArnLike", "aws:PrincipalArn", "arn:aws:iam::123456789012:user/*", True),
+        ("ArnLike", "aws:PrincipalArn", "arn:aws:iam::123456789012:user/team/*", False),
+        ("ArnNotEquals", "aws:PrincipalArn", "arn:aws:iam::sales:user/ann", True),
+        ("StringEquals", "aws:PrincipalAccount", "123456789012", True),
+        ("StringNotEquals", "aws:ResourceAccount", 123456789012, False),
+        ("StringEquals", "s3:ResourceAccount", "123456789012", True),
         ("ForAllValues:StringEquals", "s3:RequestObjectTagKeys", ["team", "cost", "x"], True),
         ("ForAllValues:StringEquals", "s3:RequestObjectTagKeys", ["team"], False),
         ("ForAnyValue:StringEquals", "s3:RequestObjectTagKeys", ["team"], True),

@@ -1,0 +1,83 @@
+"""Caches with a budget in bytes, for entries whose size a client chooses.
+
+`functools.lru_cache` counts entries, so 4,096 entries of one megabyte each fit into it. Use it only where the arguments
+are numbers; `tests/s3/test_cache_budgets.py` enforces that.
+"""
+
+import functools
+import gc
+import sys
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from typing import Generic, ParamSpec, TypeVar
+
+MIB = 1 << 20
+_ENTRY_BYTES = 200  # the cache's own bookkeeping for one entry
+_K = TypeVar("_K", bound=Hashable)
+_V = TypeVar("_V")
+_P = ParamSpec("_P")
+
+
+class SizedCache(Generic[_K, _V]):
+    """A mapping that evicts its oldest entries when their sizes exceed `budget` bytes. Not thread-safe."""
+
+    def __init__(self, budget: int) -> None:
+        self._budget = budget
+        self._used = 0
+        self._values: OrderedDict[_K, _V] = OrderedDict()
+        self._sizes: dict[_K, int] = {}
+
+    def get(self, key: _K) -> _V | None:
+        """Returns the value of a key, or None if it is not cached."""
+        return self._values.get(key)
+
+    def put(self, key: _K, value: _V, size: int) -> None:
+        """Stores a value that takes `size` bytes together with its key. A value above the budget is not stored."""
+        self.discard(key)
+        size += _ENTRY_BYTES
+        if size > self._budget:
+            return
+        while self._used + size > self._budget:
+            self.discard(next(iter(self._values)))
+        self._values[key], self._sizes[key] = value, size
+        self._used += size
+
+    def discard(self, key: _K) -> None:
+        """Removes a key if it is cached."""
+        self._values.pop(key, None)
+        self._used -= self._sizes.pop(key, 0)
+
+
+def memoize(budget: int) -> Callable[[Callable[_P, _V]], Callable[_P, _V]]:
+    """Caches the results of a pure function within `budget` bytes, arguments included.
+
+    Arguments and results must be immutable trees of plain data. Exceptions and None are not cached.
+    """
+
+    def decorate(function: Callable[_P, _V]) -> Callable[_P, _V]:
+        cache: SizedCache[Hashable, _V] = SizedCache(budget)
+
+        @functools.wraps(function)
+        def memoized(*args: _P.args, **kwargs: _P.kwargs) -> _V:
+            key = (args, *kwargs.items()) if kwargs else args
+            result = cache.get(key)
+            if result is None:
+                result = function(*args, **kwargs)
+                if result is not None:
+                    cache.put(key, result, _deep_size([key, result], budget))
+            return result
+
+        return memoized
+
+    return decorate
+
+
+def _deep_size(objects: list[object], limit: int) -> int:
+    """Estimates the bytes of objects and of all data that they refer to. It stops counting above `limit`."""
+    size = 0
+    while objects and size <= limit:
+        size += sum(map(sys.getsizeof, objects))
+        # The garbage collector does not report the keys of a dict if they are all strings.
+        keys = [key for one in objects if type(one) is dict for key in one]
+        objects = keys + [one for one in gc.get_referents(*objects) if not callable(one)]
+    return size
