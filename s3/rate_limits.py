@@ -4,38 +4,61 @@ Each node counts for itself. A caller may use a second's worth at once, and then
 rate algorithm, ITU-T I.371).
 """
 
-from collections import OrderedDict
+import mmap
 
 import attrs
 
 from s3.errors import S3Error
 
-_CALLERS = 10_000  # whose counts are kept
+_GROUPS, _WAYS = 4096, 4
+
+
+class RateTable:
+    """The theoretical arrival times of recent callers: a set-associative table in memory that forked processes share.
+
+    There is no lock. If two processes count one caller within the same microsecond, one request may go uncounted.
+    """
+
+    def __init__(self) -> None:
+        self.keys = memoryview(mmap.mmap(-1, _GROUPS * _WAYS * 8)).cast("q")
+        self.times = memoryview(mmap.mmap(-1, _GROUPS * _WAYS * 8)).cast("d")
+
+    def find_slot(self, key: int) -> int:
+        """Returns the slot of a key. A new key evicts the entry of its group that is furthest from its limit."""
+        first = key % _GROUPS * _WAYS
+        group = range(first, first + _WAYS)
+        for slot in group:
+            if self.keys[slot] == key:
+                return slot
+        slot = min(group, key=self.times.__getitem__)
+        self.keys[slot], self.times[slot] = key, 0.0
+        return slot
 
 
 class RateLimit:
     """Lets each caller send `rate` requests a second; 0: any number."""
 
-    def __init__(self, rate: float) -> None:
+    def __init__(
+        self, rate: float, table: RateTable | None = None, clock_offset: float = 0.0
+    ) -> None:
+        """`clock_offset`: seconds that turn this process's times into those of all processes that share `table`."""
         self._step = 1 / rate if rate else 0.0
-        self._busy_until: OrderedDict[str, float] = (
-            OrderedDict()
-        )  # when all requests so far would be through
+        self._table, self._clock_offset = table or RateTable(), clock_offset
 
     def check(self, caller: str, now: float) -> None:
-        """Counts a request. Raises S3Error SlowDown where it comes too early; then it does not count."""
+        """Counts a request. Raises S3Error SlowDown if it comes too early; then it does not count."""
         if not self._step:
             return
-        busy = max(self._busy_until.pop(caller, 0.0), now)
-        wait = busy - now - 1 + self._step
-        if wait > 1e-9:
-            self._busy_until[caller] = busy
+        now += self._clock_offset
+        # Python's hash of a string is keyed, so callers cannot evict each other on purpose.
+        slot = self._table.find_slot(hash((caller, self._step)))
+        due = max(self._table.times[slot], now)
+        wait = due - now - max(0.0, 1 - self._step)
+        if wait > 1e-6:
             seconds = b"%d" % max(1, round(wait + 0.5))
             reason = f"{caller} has exceeded its limit of {1 / self._step:g} requests a second"
             raise S3Error("SlowDown", headers=((b"Retry-After", seconds),), reason=reason)
-        self._busy_until[caller] = busy + self._step
-        if len(self._busy_until) > _CALLERS:
-            self._busy_until.popitem(last=False)
+        self._table.times[slot] = due + self._step
 
 
 @attrs.frozen(kw_only=True)

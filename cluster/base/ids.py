@@ -8,7 +8,7 @@ from typing import NewType
 
 # 16 random bytes, new at every creation: a bucket that is created again under the same name has another id.
 BucketId = NewType("BucketId", bytes)
-# 16 bytes: hlc48 ‖ node32 ‖ rand48; one for each body of a PUT or part, never reused.
+# 16 bytes: hlc48 ‖ proposer32 ‖ rand48; one for each body of a PUT or part, never reused.
 DataId = NewType("DataId", bytes)
 OpId = NewType("OpId", bytes)  # 16 random bytes, one per client request
 UploadId = NewType("UploadId", bytes)  # 16 random bytes
@@ -29,9 +29,13 @@ def principal_id(name: str, unique: bytes) -> str:
     return f"{name}:{unique.hex()}" if unique else name
 
 
-def new_data_id(hlc_ms: int, node: NodeId, rng: Random) -> DataId:
-    """A data id whose first six bytes are the hybrid clock in ms, so that ids sort by time."""
-    return DataId(hlc_ms.to_bytes(6, "big") + node.to_bytes(4, "big") + rng.randbytes(6))
+def new_data_id(hlc_ms: int, proposer: int, rng: Random) -> DataId:
+    """A data id whose first six bytes are the hybrid clock in ms, so that ids sort by time.
+
+    `proposer`: the random id of this process. Its low 32 bits keep the ids of different processes apart.
+    """
+    process = (proposer & 0xFFFF_FFFF).to_bytes(4, "big")
+    return DataId(hlc_ms.to_bytes(6, "big") + process + rng.randbytes(6))
 
 
 def data_id_hlc(data_id: DataId) -> int:

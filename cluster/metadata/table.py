@@ -27,7 +27,7 @@ from cluster.metadata.commit import Committer, Revise, TableSettings, date_versi
 from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
-from cluster.metadata.write_locks import WriterTurns
+from cluster.metadata.write_locks import ProcessLocks, WriteLocks
 from cluster.register.keys import system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
 from cluster.register.mutations import Mutation, Precondition, PutVersion
@@ -76,8 +76,12 @@ class Table:
         runtime: Runtime,
         settings: TableSettings | None = None,
         fetch_layout: Callable[[int], Awaitable[None]] = _fetch_nothing,
+        locks: ProcessLocks | None = None,
     ) -> None:
-        """`fetch_layout` returns when the layout of an epoch is here, or could not be fetched for a while."""
+        """`fetch_layout` returns when the layout of an epoch is here, or could not be fetched for a while.
+
+        `locks`: the write locks that the processes of this node share.
+        """
         self.members_of: MembersOf = members_under(layout, drives_of)
         self.clock = clock
         self.wall_ms = runtime.wall_ms  # for the dates that people see
@@ -85,7 +89,7 @@ class Table:
         self._settings = settings if settings is not None else TableSettings()
         self._fetch_layout = fetch_layout
         self.timer = RoundTimer()
-        self._turns = WriterTurns()
+        self._locks = WriteLocks(locks)
         self._committer = Committer(
             timer=self.timer, clock=clock, runtime=runtime, settings=self._settings, fetch_layout=fetch_layout
         )  # fmt: skip
@@ -206,18 +210,20 @@ class Table:
         PreconditionError, NotFoundError("upload") where UploadOpen does not hold, StaleBucketError, QuorumError
         (nothing took effect), OutcomeUnknownError.
         """
-        row, turns = ref.row, self._turns
-        if turns.is_busy(row) and early is not None:
-            early.close()  # the writer before this one outranks these promises
-            early = None
-        # `confirm` waits for no turn: the write that has the turn may need it to fetch the layout.
-        is_ours = await turns.acquire(row, self._settings.round_seconds)
+        row, locks = ref.row, self._locks
+        # `confirm` takes no lock: the write that holds the lock may need it to fetch the layout.
+        is_ours = locks.try_acquire(row)
+        if not is_ours:
+            if early is not None:
+                early.close()  # the writer before this one preempts these promises
+                early = None
+            is_ours = await locks.acquire(row, self._settings.round_seconds)
         try:
             operation = self._new_operation(ref, mutation, expect, bodies, op_id)
             return await self._run_operation(ref, operation, early, revise)
         finally:
             if is_ours:
-                turns.release(row)
+                locks.release(row)
 
     def prepare(self, ref: RegisterRef) -> EarlyPrepare:
         """Asks for promises before the mutation is known. Pass the result to one `commit`, or close it."""

@@ -1,51 +1,112 @@
-"""Queues the writers of one register in this process, since proposers that outrank each other waste round trips.
+"""Queues the writers of one register on this node, because proposers that preempt each other waste round trips.
 
-This is only an optimisation. A writer that has waited too long goes on beside the others, which is as safe, and slower.
+This is only an optimisation (ADR 10). A writer that has waited too long goes on beside the others, which is as safe,
+and slower. The writers of one process form a queue, and the first of each process competes for a lock of the kernel.
 """
 
+import fcntl
+import os
 from collections import OrderedDict
 
 import trio
+import xxhash
 
 from cluster.base.ids import RowKey
 
+_NEXT_POLL_SECONDS, _LATER_POLL_SECONDS = 0.001, 0.005  # of the next writer, and of those after it
 
-class WriterTurns:
-    """The queues of all registers that are being written now."""
+
+class ProcessLocks:
+    """One lock for each register, among processes that are forked after this object was made.
+
+    The locks are POSIX record locks on an empty file, so the kernel releases those of a process that dies. A register
+    has two bytes. The second is the lock itself. The first is held by the process that is next, which keeps the holder
+    from taking the lock again and again.
+    """
 
     def __init__(self) -> None:
+        self._file = os.memfd_create("storectl-write-locks")
+
+    def try_acquire(self, row: RowKey) -> bool:
+        """Takes the lock if no other process holds it or waits for it. Returns whether it did."""
+        offset = _offset_of(row)
+        is_free = self._try_lock(offset, 2)
+        if is_free:
+            self._unlock(offset)
+        return is_free
+
+    async def acquire(self, row: RowKey) -> None:
+        """Waits for the lock. At most one task of a process may wait for a register, or hold its lock."""
+        offset = _offset_of(row)
+        while not self._try_lock(offset):  # noqa: ASYNC110 - the kernel offers only a blocking wait
+            await trio.sleep(_LATER_POLL_SECONDS)
+        try:
+            while not self._try_lock(offset + 1):  # noqa: ASYNC110 - as above
+                await trio.sleep(_NEXT_POLL_SECONDS)
+        finally:
+            self._unlock(offset)
+
+    def release(self, row: RowKey) -> None:
+        """Releases the lock, if this process holds it."""
+        self._unlock(_offset_of(row) + 1)
+
+    def _try_lock(self, offset: int, length: int = 1) -> bool:
+        try:
+            fcntl.lockf(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB, length, offset)
+        except (BlockingIOError, PermissionError):
+            return False
+        return True
+
+    def _unlock(self, offset: int) -> None:
+        fcntl.lockf(self._file, fcntl.LOCK_UN, 1, offset)
+
+
+def _offset_of(row: RowKey) -> int:
+    return xxhash.xxh3_64_intdigest(row) >> 4 << 2
+
+
+class WriteLocks:
+    """The per-key write locks of a process. `shared`: those of the node; None: it has no other processes."""
+
+    def __init__(self, shared: ProcessLocks | None = None) -> None:
+        self._shared = shared
         self._queues: dict[RowKey, OrderedDict[trio.Event, None]] = {}
 
+    def try_acquire(self, row: RowKey) -> bool:
+        """Takes the lock if it is free. True: the caller must release it."""
+        if row in self._queues or (self._shared is not None and not self._shared.try_acquire(row)):
+            return False
+        self._queues[row] = OrderedDict()
+        return True
+
     async def acquire(self, row: RowKey, seconds: float) -> bool:
-        """Waits for a turn. True: the caller has it, and must release it; False: `seconds` have passed first."""
-        queue = self._queues.get(row)
-        if queue is None:
+        """Waits for the lock, for at most `seconds`. True: the caller must release it."""
+        is_first = trio.Event()
+        if row in self._queues:
+            self._queues[row][is_first] = None
+        else:
             self._queues[row] = OrderedDict()
-            return True
-        called = trio.Event()
-        queue[called] = None
+            is_first.set()
+        queue = self._queues[row]
         try:
             with trio.move_on_after(seconds):
-                await called.wait()
+                await is_first.wait()
+                if self._shared is not None:
+                    await self._shared.acquire(row)
         except trio.Cancelled:
-            if (
-                called.is_set()
-            ):  # the turn came in the same moment: the next writer must not wait for it
+            if is_first.is_set():
                 self.release(row)
             raise
         finally:
-            queue.pop(called, None)
-        return called.is_set()
-
-    def is_busy(self, row: RowKey) -> bool:
-        """Whether the register is being written now."""
-        return row in self._queues
+            queue.pop(is_first, None)
+        return is_first.is_set()
 
     def release(self, row: RowKey) -> None:
-        """Ends a turn, and gives the next writer its own."""
+        """Releases the lock, and wakes the next writer of this process."""
+        if self._shared is not None:
+            self._shared.release(row)
         queue = self._queues[row]
         if queue:
-            called, _ = queue.popitem(last=False)
-            called.set()
+            queue.popitem(last=False)[0].set()
         else:
             del self._queues[row]

@@ -27,7 +27,6 @@ from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.drives.remote.peers import Peers
 from cluster.drives.remote.server import DriveServer, ServingSettings
 from cluster.drives.rows.layout_copy import LayoutCopy
-from cluster.drives.rows.write_counts import WriteCounts
 from cluster.healing.background_settings import UpkeepControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.full_sets import FullSets
@@ -46,6 +45,7 @@ from cluster.node.maintenance import Maintenance
 from cluster.node.stop_gate import StopGate
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
+from cluster.objects.write_counts import WriteCounts
 from cluster.state.secrets import Vault
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.history import LayoutAdopted, describe_change

@@ -24,7 +24,6 @@ from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.rows.write_counts import WriteCounts
 from cluster.drives.slots.slots import DriveSlots, open_slots
 from cluster.drives.slots.start_plan import Plan, mark_formed
 from cluster.erasure.codec import CODEC, codec_for
@@ -43,6 +42,7 @@ from cluster.node.preparation import open_state_folder, prepare_drives, write_no
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
+from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import HeadIs
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
 from cluster.state.directory import CLOCK_JUMP_FILE, StateFolder
@@ -375,7 +375,7 @@ def _core_settings(config: Config, plan: Plan) -> CoreSettings:
         objects=ObjectSettings(
             ack=ack,
             buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,
-            recent_bytes=config.row_cache_mib << 20,
+            record_cache_bytes=config.row_cache_mib << 20,
         ),
         access=LeaseSettings(outage=config.outage_seconds),
         healing=HealingSettings(auto_replace=config.auto_replace),

@@ -11,14 +11,14 @@ from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
 from cluster.layout.document import Layout
 from cluster.layout.placement import home_set
-from cluster.metadata.table import Reading, RegisterRef, Table
+from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.buckets.catalog import Buckets
 from cluster.objects.buffers import BufferPool
 from cluster.objects.free_space import FreeSpaceMeter
 from cluster.objects.hedging import ReadTimes
 from cluster.objects.model import Bucket
 from cluster.objects.quotas.enforcement import Quotas
-from cluster.objects.recent_reads import RecentReads
+from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
 from cluster.register.keys import object_row
@@ -42,7 +42,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     read_times: ReadTimes
     free_space: FreeSpaceMeter
     use_sets: UseSets
-    recent: RecentReads
+    records: RecordCache
     quotas: Quotas
     stop_notices: StopNotices
 
@@ -51,26 +51,6 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
         home = home_set(bucket.bucket_id, key, bucket.generation)
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
 
-    async def read_key(self, ref: RegisterRef) -> Reading:
-        """Reads the register of an object key, mostly with the bytes of its newest version, linearizably.
-
-        Raises like Table.read.
-        """
-        recent = self.recent
-        stamp = recent.stamp_of(ref)
-        found = recent.find(ref, stamp)
-        if found is not None:
-            return found
-        known = recent.recall(ref) if stamp is None else None
-        reading = await self.table.read(ref, bodies=known is None)
-        if known is None:
-            recent.keep(ref, stamp, reading)
-        elif reading.ballot == known.ballot:
-            return known
-        else:
-            recent.forget(ref)  # the new bytes are read by whoever needs them
-        return reading
-
     def draw_data_id(self) -> DataId:
         """Draws a data id that was never used."""
-        return new_data_id(self.clock.tick().hlc, self.node_id, self.runtime.rng)
+        return new_data_id(self.clock.tick().hlc, self.clock.proposer, self.runtime.rng)

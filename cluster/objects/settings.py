@@ -18,7 +18,7 @@ class ObjectSettings:
 
     ack: AckPolicy = "shards"
     buffer_budget: int = 64 * 1024 * 1024
-    recent_bytes: int = 8 * 1024 * 1024  # records that were read lately
+    record_cache_bytes: int = 8 * 1024 * 1024
     straggler_min_seconds: float = 0.05  # late shards are waited for at least so long
     straggler_max_seconds: float = (
         1.0  # and at most so long, also for the spread that `ack` asks for

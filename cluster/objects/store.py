@@ -13,7 +13,6 @@ from cluster.base.ids import NodeId, UploadId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background
 from cluster.drives.drive import Drive
-from cluster.drives.rows.write_counts import Stamp, WriteCounts
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.table import RegisterRef, Table
 from cluster.objects import multipart
@@ -41,13 +40,14 @@ from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.quotas.ledger import Ledger
 from cluster.objects.quotas.recount import recount
 from cluster.objects.read.get import find_object
-from cluster.objects.recent_reads import RecentReads
+from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
 from cluster.objects.write.attributes import change_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
+from cluster.objects.write_counts import Stamp, WriteCounts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 from cluster.topology.set_usage import UseSets, find_used_sets
@@ -68,13 +68,11 @@ class ObjectStore:
         settings = settings if settings is not None else ObjectSettings()
         use_sets = use_sets or partial(find_used_sets, layout)
 
-        def system_writes() -> int | None:
-            return None if writes is None else writes.read_system(layout())
-
         def stamp_of(ref: RegisterRef) -> Stamp | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
-        self._buckets = Buckets(table, runtime, layout, use_sets, system_writes)
+        records = RecordCache(table.read, settings.record_cache_bytes, stamp_of)
+        self._buckets = Buckets(table, runtime, layout, use_sets, records)
         self.requests = 0  # of clients, so far: each finds its bucket first
         self.context = StoreContext(
             table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
@@ -83,7 +81,7 @@ class ObjectStore:
             slow_uploads=BufferPool(settings.buffer_budget),
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             free_space=FreeSpaceMeter(), use_sets=use_sets,
-            recent=RecentReads(settings.recent_bytes, stamp_of),
+            records=records,
             quotas=Quotas(table, nursery), stop_notices=StopNotices(),
         )  # fmt: skip
 
@@ -98,7 +96,7 @@ class ObjectStore:
 
     def drop_caches(self) -> None:
         """Frees the memory that only makes requests faster."""
-        self.context.recent.clear()
+        self.context.records.clear()
         self.context.buffers.drop_free_buffers()
         self.context.slow_uploads.drop_free_buffers()
 

@@ -5,7 +5,6 @@ Each connection has a task of its own. One more task checks all of them for thei
 
 import heapq
 import socket
-from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
@@ -16,11 +15,13 @@ import trio
 from cluster.base.listening import address_group
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.connection import Connection
+from s3.http.connection_counts import ConnectionCounts
 from s3.http.proxies import TrustedProxies
 from s3.http.tls import Certificate, carry, plain_pair
 from s3.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before other tasks have their turn
+_YIELD_POLLS, _YIELD_SECONDS = 10, 0.001  # for a process with fewer clients to take a new one
 
 
 @attrs.frozen(kw_only=True)
@@ -56,12 +57,13 @@ class HttpServer:
         *,
         emit: Callable[[object], None],
         certificate: Certificate | None = None,
+        counts: ConnectionCounts | None = None,
     ) -> None:
-        """`certificate`: serves HTTPS with it."""
+        """`certificate`: serves HTTPS with it. `counts`: shared with the other processes that accept on the port."""
         self._handler, self._emit, self._certificate = handler, emit, certificate
         self._settings = settings if settings is not None else ServerSettings()
         self._connections: set[Connection] = set()
-        self._addresses: Counter[str] = Counter()
+        self._counts = counts if counts is not None else ConnectionCounts()
         self._accepting = trio.CancelScope()
         self._refused = 0  # since the last sweep
         self._no_clients = trio.lowlevel.ParkingLot()  # the sweep waits there
@@ -84,8 +86,10 @@ class HttpServer:
                             for listener in listeners:
                                 accept = partial(self._accept, listener, connections)
                                 accepting.start_soon(self._keep, accept)
+                            self._counts.set_accepting(is_accepting=True)
                             task_status.started()
                 finally:
+                    self._counts.set_accepting(is_accepting=False)
                     for listener in listeners:
                         listener.socket.close()
                 connections.cancel_scope.deadline = (
@@ -118,7 +122,10 @@ class HttpServer:
             waiting.setblocking(False)
             while True:
                 await trio.lowlevel.wait_readable(waiting)
+                is_overdue = await self._yield_to_others()
                 for _ in range(_ACCEPTED_AT_ONCE):
+                    if self._counts.is_above_average and not is_overdue:
+                        break
                     try:
                         client, _ = waiting.accept()
                     except (BlockingIOError, ConnectionAbortedError):
@@ -133,18 +140,32 @@ class HttpServer:
                     if not self._admit(sock, connections):
                         break
 
+    async def _yield_to_others(self) -> bool:
+        """Leaves new clients to processes that have fewer. True: these have had their time, and may be stuck.
+
+        The kernel wakes all processes for a new client, and the fastest one would take a whole burst.
+        """
+        for _ in range(_YIELD_POLLS):
+            if not self._counts.is_above_average:
+                return False
+            await trio.sleep(_YIELD_SECONDS)
+        return True
+
     def _admit(self, sock: trio.socket.SocketType, connections: trio.Nursery) -> bool:
         """Serves a client or refuses it. False: all places are taken until other tasks have run."""
         self._no_clients.unpark_all()
         remote = _peer(sock)
         settings = self._settings
-        is_full = len(self._connections) >= settings.max_connections
-        is_at_limit = self._addresses[address_group(remote)] >= settings.max_connections_per_address
+        group = address_group(remote)
+        self._counts.add(group, 1)  # first, so that two processes cannot both take the last slot
+        is_full = self._counts.total > settings.max_connections
+        is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
         if (
             (is_at_limit and remote not in settings.proxies)  # a proxy carries many clients
             or (is_full and not self._make_room())
         ):  # fmt: skip
             self._refused += 1
+            self._counts.add(group, -1)
             sock.close()
             return not is_full
         run = self._run
@@ -152,6 +173,7 @@ class HttpServer:
             try:
                 ours, theirs = plain_pair()
             except OSError:  # out of file descriptors
+                self._counts.add(group, -1)
                 sock.close()
                 return False
             run = partial(self._run_behind_tls, trio.SocketStream(sock), theirs)
@@ -159,7 +181,6 @@ class HttpServer:
         connection = Connection(sock, self._handler, remote, self._emit, self._resolve)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
-        self._addresses[address_group(remote)] += 1
         connections.start_soon(run, connection, sock, remote)
         return not is_full
 
@@ -213,10 +234,7 @@ class HttpServer:
 
     def _forget(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         self._connections.discard(connection)
-        group = address_group(remote)
-        self._addresses[group] -= 1
-        if not self._addresses[group]:
-            del self._addresses[group]
+        self._counts.add(address_group(remote), -1)
         sock.close()
 
     async def _sweep(self) -> None:
@@ -226,7 +244,7 @@ class HttpServer:
             await trio.sleep(self._settings.sweep_seconds)
             settings, now = self._settings, trio.current_time()
             if self._refused:
-                self._emit(ConnectionsRefused(self._refused, open=len(self._connections)))
+                self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
                 self._refused = 0
             for connection in self._connections:
                 spent = now - connection.since

@@ -20,7 +20,6 @@ from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import inspect_folder
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.rows.write_counts import WriteCounts
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
 from cluster.layout.document import ErasureSet, Layout, Position
@@ -28,6 +27,7 @@ from cluster.metadata.table import Table
 from cluster.objects.model import Bucket, Object, PutRequest, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
+from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import Precondition
 
 T = TypeVar("T")

@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import NodeId
-from cluster.drives.rows.write_counts import WriteCounts
+from cluster.layout.document import SYSTEM
 from cluster.objects.model import Versioning
+from cluster.objects.write_counts import WriteCounts
 from cluster.register.keys import object_row, system_row
 from cluster.register.messages import Query
 from tests.objects.faulty_drive import FaultyDrive
@@ -45,7 +46,8 @@ def test_a_known_bucket_is_found_without_asking_drives(tmp_path):
         async with open_store(tmp_path, wrap=counting.wrap) as local:
             await local.store.create_bucket("b", "me", b"")
             await counting.wait_for_writes()
-            found = await local.store.get_bucket("b")
+            for _ in range(2):
+                found = await local.store.get_bucket("b")
             asked.clear()
             assert await local.store.get_bucket("b") == found
             assert not asked
@@ -84,12 +86,12 @@ def test_counts_say_nothing_where_other_nodes_have_the_drives(tmp_path):
             spread = replace(layout, sets=(replace(layout.sets[0], positions=(elsewhere, *rest)),))
             system, row = system_row(b"bucket/b"), object_row(bytes(range(16)), b"key")
             writes = WriteCounts(NodeId(1))
-            before = writes.read_system(layout)
+            before = writes.read(layout, SYSTEM, system)
             writes.add(system)
-            assert writes.read_system(layout) not in {None, before}
+            assert writes.read(layout, SYSTEM, system) not in {None, before}
             before = writes.read(layout, 0, row)
             writes.add(row)
             assert writes.read(layout, 0, row) not in {None, before}
-            assert writes.read_system(spread) is writes.read(spread, 0, row) is None
+            assert writes.read(spread, SYSTEM, system) is writes.read(spread, 0, row) is None
 
     trio.run(main)

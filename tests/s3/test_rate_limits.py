@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from s3.errors import S3Error
-from s3.rate_limits import RateLimit, RateLimits
+from s3.rate_limits import RateLimit, RateLimits, RateTable
 from tests.s3.fake_objects import FakeObjects
 from tests.s3.test_gateway import NOW, Empty, gateway, request
 
@@ -32,6 +32,21 @@ def test_no_caller_gets_more_than_its_rate(rate, pauses):
         now += pause
         passed += allowed(limit, "a", now)
     assert passed <= rate * (now + 1) + 1
+
+
+def test_less_than_a_request_a_second_is_a_rate_too():
+    limit = RateLimit(0.5)
+    assert [allowed(limit, "a", now) for now in (1, 2, 3)] == [True, False, True]
+
+
+def test_processes_with_different_clocks_share_a_limit_that_other_callers_do_not_evict():
+    table = RateTable()
+    one, other = RateLimit(2, table), RateLimit(2, table, clock_offset=-1000)
+    assert allowed(one, "a", 5)
+    assert allowed(other, "a", 1005)
+    assert all(allowed(one, str(number), 5) for number in range(30_000))
+    assert not allowed(one, "a", 5)
+    assert not allowed(other, "a", 1005)
 
 
 def test_without_a_rate_nobody_is_counted():

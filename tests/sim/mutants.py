@@ -5,8 +5,8 @@ import textwrap
 from contextlib import contextmanager
 
 from cluster.drives.rows.register_rows import RegisterRows
-from cluster.drives.rows.write_counts import WriteCounts
 from cluster.objects.buckets import deletion as bucket_deletion
+from cluster.objects.write_counts import WriteCounts
 from cluster.register.messages import Accept, Accepted
 
 

@@ -7,13 +7,13 @@ import trio
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.supervision import Background
-from cluster.drives.rows.write_counts import WriteCounts
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Layout
 from cluster.layout.quorum import Quorum
 from cluster.metadata.table import Table
 from cluster.objects.store import ObjectStore
+from cluster.objects.write_counts import WriteCounts
 from cluster.topology.formation import form_sets
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.nasty import LossyFace, Nasty

@@ -5,7 +5,7 @@ import trio
 import trio.testing
 
 from cluster.base.ids import RowKey
-from cluster.metadata.write_locks import WriterTurns
+from cluster.metadata.write_locks import WriteLocks
 from tests.sim.cluster import NODES
 from tests.sim.contention import contend
 
@@ -27,7 +27,7 @@ def test_writers_of_several_nodes_come_through():
 
 
 async def test_turns_come_in_order(autojump_clock):
-    turns, order = WriterTurns(), []
+    turns, order = WriteLocks(), []
 
     async def write(number):
         await trio.sleep(number)
@@ -40,24 +40,23 @@ async def test_turns_come_in_order(autojump_clock):
         for number in range(5):
             nursery.start_soon(write, number)
     assert order == list(range(5))
-    assert not turns.is_busy(ROW)
+    assert turns.try_acquire(ROW)
 
 
 async def test_whoever_waited_too_long_goes_without(autojump_clock):
-    turns = WriterTurns()
+    turns = WriteLocks()
     assert await turns.acquire(ROW, 1)
     assert not await turns.acquire(ROW, 1)
     with trio.move_on_after(1) as scope:
         await turns.acquire(ROW, 100)
     assert scope.cancelled_caught  # one that gave up is not called
     turns.release(ROW)
-    assert not turns.is_busy(ROW)
     assert await turns.acquire(ROW, 1)
 
 
 async def test_whoever_is_called_when_it_gives_up_calls_the_next(autojump_clock):
     """Both happen in one tick where the writer before it is cancelled by the same scope."""
-    turns, order = WriterTurns(), []
+    turns, order = WriteLocks(), []
 
     async def write(number):
         is_ours = await turns.acquire(ROW, 100)
@@ -80,4 +79,4 @@ async def test_whoever_is_called_when_it_gives_up_calls_the_next(autojump_clock)
         impatient.cancel()
         turns.release(ROW)
     assert order == [(2, True)]
-    assert not turns.is_busy(ROW)
+    assert turns.try_acquire(ROW)

@@ -34,4 +34,4 @@ class DriveSettings:
     scrub_seconds: float = 7 * 86400.0  # within which all data is checked
     limits: Limits = attrs.field(factory=Limits)
     upkeep: UpkeepSwitch = attrs.field(factory=lambda: UpkeepSwitch(UpkeepOrders()))
-    on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.drives.rows.write_counts
+    on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.objects.write_counts

@@ -2,7 +2,6 @@
 
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 from typing import TypeVar
 
 import attrs
@@ -24,7 +23,7 @@ from cluster.base.ids import BucketId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING
 from cluster.layout.document import Layout
-from cluster.metadata.table import Reading, Table
+from cluster.metadata.table import RegisterRef, Table
 from cluster.objects.buckets.deletion import Deletions
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.buckets.records import (
@@ -36,7 +35,7 @@ from cluster.objects.buckets.records import (
     write_bucket,
 )
 from cluster.objects.model import Bucket, Quota, Versioning
-from cluster.objects.shared_reads import SharedReads
+from cluster.objects.record_cache import RecordCache
 from cluster.register.eras import pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
@@ -49,13 +48,13 @@ _MAX_TRIES = 8
 _T = TypeVar("_T")
 
 
-@attrs.define
+@attrs.frozen
 class _KnownBucket:
-    """A bucket as of a ballot, which was its record's newest when `writes` had been counted."""
+    """A bucket as it was decoded from the version of its record that has this ballot."""
 
     stamp: Ballot
     bucket: Bucket
-    writes: int | None
+    ref: RegisterRef
 
 
 class Buckets:
@@ -67,14 +66,12 @@ class Buckets:
         runtime: Runtime,
         layout: Callable[[], Layout],
         use_sets: UseSets,
-        writes: Callable[[], int | None] = lambda: None,
+        records: RecordCache | None = None,
     ) -> None:
-        """`writes`: see WriteCounts.read_system."""
         self._table, self._runtime, self._layout = table, runtime, layout
-        self._use_sets, self._writes = use_sets, writes
+        self._use_sets, self._records = use_sets, records or RecordCache(table.read)
         self._deletions = Deletions(table)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
-        self._reads: SharedReads[Reading] = SharedReads()
         self._era = 0  # in force before any record is read from now on
 
     async def retry_after_fence(
@@ -136,22 +133,20 @@ class Buckets:
 
         Raises NotFoundError("bucket"), BucketDeletedError.
         """
-        known, writes = self._known.get(name), self._writes()
+        known = self._known.get(name)
         if known is not None:
-            if writes is not None and known.writes == writes:
-                return known.bucket
-            read = partial(self._table.read, record_ref(self._table, name))
-            live = (await self._reads.get(name, read)).state.live
+            live = (await self._records.read_shared(known.ref)).state.live
             if live is not None and live.stamp == known.stamp:
-                known.writes = writes
                 return known.bucket
         for _ in range(_MAX_TRIES):
-            era, writes = self._era, self._writes()
+            era = self._era
             record, stamp = await self._find(name)
             if not record.deleting:
                 bucket = _bucket(name, record, era)
                 size = _BUCKET_BYTES + len(bucket.attributes)
-                self._known.put(name, _KnownBucket(stamp, bucket, writes), size)
+                self._known.put(
+                    name, _KnownBucket(stamp, bucket, record_ref(self._table, name)), size
+                )
                 return bucket
             if await self._deletions.finish(name, record, stamp):
                 raise BucketDeletedError(name)

@@ -40,7 +40,7 @@ async def find_object(
     """Finds a version of a key. Raises as Objects.get."""
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_READS):
-        reading = await context.read_key(ref)
+        reading = await context.records.read_object(ref)
         place, state = await find_register(context.table, ref, reading.state, version_id)
         found = StoredObject(context, place, choose_version(state, version_id), reading.bodies)
         try:

@@ -161,7 +161,7 @@ async def test_a_client_without_tls_or_without_a_word_is_dropped(tmp_path):
                     while await stream.receive_some():
                         pass
             assert await ask(await world.connect(), body=b"x") == (200, b"x")
-        assert not world.server._addresses.keys() - {"127.0.0.1"}
+        assert world.server._counts.total == len(world.server._connections)
 
 
 async def test_a_stop_ends_idle_connections_at_once(tmp_path):

@@ -31,24 +31,20 @@ class WriteCounts:
         """Counts a write to a drive of this node. Must be called before any read shows the write."""
         self._counts[_SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS] += 1
 
-    def read_system(self, layout: Layout) -> int | None:
-        """Returns the count of writes to system registers; None: other nodes hold some, so writes may be missed.
+    def read(self, layout: Layout, set_id: int, row: RowKey) -> Stamp | None:
+        """Returns the counters that concern a register; None: other nodes have drives of it, so writes may be missed.
 
-        What a read quorum answers after this call stays true as long as the count is the same: whatever replaces it
-        must first be accepted by a quorum of the same drives.
+        What a read quorum answers after this call stays true as long as the counters are the same: whatever replaces it
+        must first be accepted by a quorum of the same drives. A new layout is a write to a system register, and so
+        changes all stamps.
         """
         if layout is not self._layout:
             self._layout = layout
             self._local_sets = {
-                set_id
-                for set_id in (SYSTEM, *(one.set_id for one in layout.sets))
-                if all(ref.node == self._node for ref in voters_of(layout, set_id).refs)
+                one_id
+                for one_id in (SYSTEM, *(one.set_id for one in layout.sets))
+                if all(ref.node == self._node for ref in voters_of(layout, one_id).refs)
             }
-        return self._counts[_SLOTS] if SYSTEM in self._local_sets else None
-
-    def read(self, layout: Layout, set_id: int, row: RowKey) -> Stamp | None:
-        """The same for a register of a set. A new layout is a write to a system register, and changes all stamps."""
-        system = self.read_system(layout)
-        if system is None or set_id not in self._local_sets:
+        if SYSTEM not in self._local_sets or set_id not in self._local_sets:
             return None
-        return system, self._counts[crc32(row) % _SLOTS]
+        return self._counts[_SLOTS], self._counts[crc32(row) % _SLOTS]

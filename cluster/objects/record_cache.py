@@ -1,0 +1,143 @@
+"""Caches the records of objects and buckets without giving up linearizable reads.
+
+If this node has all drives of a register, a cached record is served until the node's write counters change (see
+cluster.objects.write_counts). Otherwise a read quorum is always asked, and the cache only saves the transfer of a hot
+object's inline data. When the budget is used up, only keys that are read repeatedly get an entry.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Protocol
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.ids import RowKey
+from cluster.metadata.table import Reading, RegisterRef
+from cluster.objects.write_counts import Stamp
+
+_HOT = 3  # reads in a row without a write
+_COUNTER_BYTES = 200  # for a key that is not hot yet
+_VERSION_BYTES = 1000  # for a version without its inline data, roughly
+
+
+class ReadRegister(Protocol):
+    """Reads a register from a quorum: Table.read."""
+
+    async def __call__(self, ref: RegisterRef, *, bodies: bool = False) -> Reading:
+        """With `bodies`, the inline data of the newest version comes along."""
+        ...
+
+
+class _Entry(msgspec.Struct, frozen=True):
+    stamp: Stamp | None  # the write counters from before the read; None: writes are not counted
+    reading: Reading
+    cost: int
+
+
+@attrs.define
+class _SharedRead:
+    has_begun: bool = False
+    done: trio.Event = attrs.field(factory=trio.Event)
+    result: Reading | None = None  # None: it has failed, or was cancelled
+
+
+class RecordCache:
+    """An LRU cache of at most `budget` bytes. All reads raise like Table.read."""
+
+    def __init__(
+        self,
+        read: ReadRegister,
+        budget: int = 0,
+        stamp_of: Callable[[RegisterRef], Stamp | None] = lambda _: None,
+    ) -> None:
+        """`stamp_of`: see WriteCounts.read."""
+        self._read, self._left, self._stamp_of = read, budget, stamp_of
+        self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()  # int: the reads so far
+        self._shared: dict[RowKey, _SharedRead] = {}  # the latest of each register
+
+    async def read_object(self, ref: RegisterRef) -> Reading:
+        """Reads the register of an object key, usually with the inline data of its newest version."""
+        stamp, entry = self._stamp_of(ref), self._find(ref.row)
+        if entry is not None and stamp is not None and entry.stamp == stamp:
+            return entry.reading
+        if entry is None or stamp is not None:
+            reading = await self._read(ref, bodies=True)
+            if stamp is not None or reading.bodies:
+                self._admit(ref.row, _new_entry(stamp, reading))
+            return reading
+        reading = await self._read(ref)
+        if reading.ballot == entry.reading.ballot:
+            return entry.reading
+        self._put(ref.row, 0)  # the caller reads the new data if it needs it
+        return reading
+
+    async def read_shared(self, ref: RegisterRef) -> Reading:
+        """Reads a register that most requests need, such as a bucket's, without its inline data.
+
+        Concurrent callers share a read. Each gets one that began after its call, so that it misses no earlier write.
+        """
+        entry = self._find(ref.row)
+        if entry is not None and entry.stamp == self._stamp_of(ref):
+            return entry.reading
+        earlier = self._shared.get(ref.row)
+        if earlier is not None and not earlier.has_begun:
+            await earlier.done.wait()
+            return earlier.result if earlier.result is not None else await self._read(ref)
+        own = self._shared[ref.row] = _SharedRead()
+        try:
+            if earlier is not None:
+                await earlier.done.wait()  # other callers join meanwhile
+            own.has_begun, stamp = True, self._stamp_of(ref)
+            own.result = await self._read(ref)
+            if stamp is not None:
+                self._put(ref.row, _new_entry(stamp, own.result))
+            return own.result
+        finally:
+            own.done.set()
+            if self._shared.get(ref.row) is own:
+                del self._shared[ref.row]
+
+    def clear(self) -> None:
+        """Drops all entries."""
+        self._left += sum(_cost_of(*item) for item in self._entries.items())
+        self._entries.clear()
+
+    def _find(self, row: RowKey) -> _Entry | None:
+        entry = self._entries.get(row)
+        if not isinstance(entry, _Entry):
+            return None
+        self._entries.move_to_end(row)
+        return entry
+
+    def _admit(self, row: RowKey, entry: _Entry) -> None:
+        """Stores an entry if its key is hot, or if it evicts nothing. Otherwise it only counts the read."""
+        known = self._entries.get(row, 0)
+        if isinstance(known, _Entry) or known + 1 >= _HOT:
+            self._put(row, entry)
+            return
+        self._put(row, known + 1)
+        if entry.stamp is not None and _cost_of(row, entry) <= self._left:
+            self._put(row, entry)
+            self._entries.move_to_end(row, last=False)  # the first to be evicted
+
+    def _put(self, row: RowKey, entry: _Entry | int) -> None:
+        if row in self._entries:
+            self._left += _cost_of(row, self._entries.pop(row))
+        self._entries[row] = entry
+        self._left -= _cost_of(row, entry)
+        while self._left < 0:
+            self._left += _cost_of(*self._entries.popitem(last=False))
+
+
+def _new_entry(stamp: Stamp | None, reading: Reading) -> _Entry:
+    state = reading.state
+    cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
+    cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
+    cost += sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
+    return _Entry(stamp, reading, cost)
+
+
+def _cost_of(row: RowKey, entry: _Entry | int) -> int:
+    return len(row) + (entry.cost if isinstance(entry, _Entry) else _COUNTER_BYTES)

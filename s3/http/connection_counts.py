@@ -1,0 +1,60 @@
+"""Counts the open connections of all processes that share a listening socket, in total and by client address.
+
+The counters lie in shared memory. Each process writes only its own, so no lock is needed, and the counters of a process
+that has died can simply be cleared.
+"""
+
+import copy
+import mmap
+
+# Addresses are hashed into this many counters, by Python's keyed hash, which forked processes inherit. Two addresses
+# that collide share one limit.
+_ADDRESS_SLOTS = 1 << 16
+_TOTAL, _IS_ACCEPTING = _ADDRESS_SLOTS, _ADDRESS_SLOTS + 1
+_STRIDE = _ADDRESS_SLOTS + 2  # counters of one process
+_COUNTER_BYTES = 4
+
+
+class ConnectionCounts:
+    """The counters, as one of the processes uses them. Make them before the processes are forked."""
+
+    def __init__(self, processes: int = 1) -> None:
+        self._counts = memoryview(mmap.mmap(-1, processes * _STRIDE * _COUNTER_BYTES)).cast("i")
+        self._own = self._counts[:_STRIDE]
+
+    def for_process(self, number: int) -> "ConnectionCounts":
+        """Returns the same counters for the process with this number, from 0."""
+        other = copy.copy(self)
+        other._own = self._counts[number * _STRIDE : (number + 1) * _STRIDE]  # noqa: SLF001 - the same class
+        return other
+
+    def add(self, address: str, change: int) -> None:
+        """Counts a connection of this process that was opened (1) or closed (-1)."""
+        self._own[hash(address) % _ADDRESS_SLOTS] += change
+        self._own[_TOTAL] += change
+
+    def clear(self) -> None:
+        """Forgets all connections of this process, which has ended."""
+        self._own.cast("B")[:] = bytes(self._own.nbytes)
+
+    def set_accepting(self, *, is_accepting: bool) -> None:
+        """Notes whether this process takes new connections."""
+        self._own[_IS_ACCEPTING] = is_accepting
+
+    @property
+    def total(self) -> int:
+        """The connections of all processes."""
+        return sum(self._counts[_TOTAL::_STRIDE])
+
+    def of_address(self, address: str) -> int:
+        """Returns the connections that all processes have with one address."""
+        return sum(self._counts[hash(address) % _ADDRESS_SLOTS :: _STRIDE])
+
+    @property
+    def is_above_average(self) -> bool:
+        """Whether this process has more connections than the average of those that take new ones."""
+        counts = zip(
+            self._counts[_TOTAL::_STRIDE], self._counts[_IS_ACCEPTING::_STRIDE], strict=True
+        )
+        totals = [total for total, is_accepting in counts if is_accepting]
+        return self._own[_TOTAL] * len(totals) > sum(totals)
