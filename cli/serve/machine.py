@@ -17,7 +17,6 @@ import trio
 
 from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
-from cluster.base.threads import run_in_thread
 
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for work that needs the processor: drives have their own threads
@@ -191,7 +190,9 @@ async def _run(
     work: Callable[[], _T], limiter: trio.CapacityLimiter, *, abandon_on_cancel: bool = False
 ) -> _T:
     try:
-        return await run_in_thread(work, limiter, abandon_on_cancel=abandon_on_cancel)
+        return await trio.to_thread.run_sync(
+            work, limiter=limiter, abandon_on_cancel=abandon_on_cancel
+        )
     except (RuntimeError, MemoryError) as error:
         if lacks_thread_or_memory(error):
             raise OverloadedError(f"the machine is at its limits: {error!r}") from error

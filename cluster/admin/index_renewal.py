@@ -15,7 +15,6 @@ import trio
 from cluster.admin.replacement import plan_replacement, replace
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
-from cluster.base.timers import sleep_at_most
 from cluster.node.running import Node
 from cluster.topology.changes.positions import position_at
 
@@ -40,7 +39,7 @@ class IndexRenewal:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await sleep_at_most(_CHECK_SECONDS)
+            await trio.sleep(_CHECK_SECONDS)
             await self._node.core.upkeep.switch.wait_running()
             for drive in self._node.slots.find_damaged():
                 if drive not in self._node.slots.by_id:

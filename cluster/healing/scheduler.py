@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId, RowKey
 from cluster.base.supervision import keep_all_running
-from cluster.base.timers import shared_deadline
 from cluster.drives.drive import VOTING, Drive
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
@@ -118,7 +117,7 @@ class Healing:
         driver, longest = self.layout_driver, self._settings.layout_change_seconds
         pause, clients_first = longest, ClientsFirst(self._count_requests)
         while True:
-            with trio.move_on_at(_end_of(pause, longest)) as waiting:
+            with trio.move_on_after(pause) as waiting:
                 await self._agreement.wait_changed()
             begun, layout, pages = trio.current_time(), self._agreement.current, driver.copied_pages
             await driver.step()
@@ -138,7 +137,7 @@ class Healing:
         """
         pause, clients_first = seconds, ClientsFirst(self._count_requests)
         while True:
-            await trio.sleep_until(_end_of(pause, seconds))
+            await trio.sleep(pause)
             begun, wanted = trio.current_time(), None
             with suppress(ClusterError):  # no quorum now: the next round tries again
                 wanted = await work()
@@ -260,9 +259,3 @@ class Healing:
             for drive_id, drive in self._own().items()
             for set_id in sets_of(layout, drive_id)
         ]
-
-
-def _end_of(pause: float, period: float) -> float:
-    """A whole period may end a little early, with those of other tasks. A shorter pause is a rest that clients need."""
-    now = trio.current_time()
-    return now + pause if pause < period else shared_deadline(now, pause)

@@ -14,7 +14,6 @@ import attrs
 import msgspec
 
 from cluster.base.ids import NodeId
-from cluster.base.timers import shared_deadline
 from cluster.membership.messages import MAX_INCARNATION, Heartbeat, Opinion
 from cluster.membership.peers import Peer, PeerInput, PeerState, Report
 
@@ -113,9 +112,9 @@ class Detector:
     def next_deadline(self, now: float) -> float:
         """The time by which `tick` and `due_pings` must be called again."""
         if not self.peers:
-            return shared_deadline(now, 10 * self.settings.tick)
+            return now + 10 * self.settings.tick
         soonest = min(peer.ping_at for peer in self.peers.values())
-        return max(now, min(soonest, shared_deadline(now, self.settings.tick)))
+        return max(now, min(soonest, now + self.settings.tick))
 
     def heartbeat(self, now: float, epoch: int, layout: bytes = b"") -> Heartbeat:
         """Builds a ping, or the answer to one."""

@@ -8,12 +8,12 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+import trio
 
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.base.clock_trust import ClockReading, JumpDetector, describe_problem, is_confirmed
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
-from cluster.base.timers import sleep_at_most
 from cluster.layout.document import Layout
 from cluster.layout.names import name_of
 from cluster.state.secrets import write_private
@@ -103,7 +103,7 @@ class ClockWatch:
         """Run until cancelled."""
         told = ""
         while True:
-            await sleep_at_most(_POLL_SECONDS)
+            await trio.sleep(_POLL_SECONDS)
             own, nodes = self.own(), len(self._layout().nodes)
             if own.jumped_ms and is_confirmed(own, self._others(), nodes):
                 self._detector.accept(own.offset_ms, self._runtime.steady_ms())

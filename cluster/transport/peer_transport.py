@@ -14,7 +14,6 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
-from cluster.base.timers import shared_deadline
 from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
@@ -221,7 +220,7 @@ class PeerTransport:
 
     async def _beat(self) -> None:
         while True:
-            due = shared_deadline(trio.current_time(), self._links.beat_seconds)
+            due = trio.current_time() + self._links.beat_seconds
             await trio.sleep_until(due)
             self._links.beat(is_late=trio.current_time() > due + BEAT_SECONDS)
 

@@ -1,9 +1,7 @@
 """What this machine tells of a process."""
 
 import os
-import re
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import trio
 import trio.testing
@@ -35,11 +33,6 @@ def test_random_bytes_are_never_handed_out_twice():
 def in_new_thread(work):
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(work).result()
-
-
-def has_long_slice():
-    shown = Path("/proc/thread-self/sched")
-    return shown.exists() and bool(re.search(r"se\.slice *: *20000000", shown.read_text()))
 
 
 def test_a_policy_that_the_operator_has_chosen_stays():

@@ -113,6 +113,16 @@ def proposer(mutation, name, op_hlc):
     return Proposer(operation, op_ttl_ms=TTL, ring_kept=8)
 
 
+def test_a_repeated_attempt_that_finds_itself_applied_reports_what_it_replaced():
+    """Quotas subtract what `base` held."""
+    w = Set()
+    before = w.attempt(writer(w, T), Ballot(T, 0, 1)).state
+    delete = proposer(DeleteVersion(), b"d", T + 1)
+    assert isinstance(w.attempt(delete, Ballot(T + 1, 0, 2), accept=[0]), Retry)
+    done = w.attempt(delete, Ballot(T + 2, 0, 2))
+    assert (done.stamp, done.base) == (Ballot(T + 1, 0, 2), before)
+
+
 def slow_writer_after_a_purge(mutant, *, first, buried, again):
     """A PUT takes effect, and its writer hears nothing; the object is read, deleted, purged; the writer tries again.
 

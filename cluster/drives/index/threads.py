@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import TypeAlias, TypeVar
 
 from cluster.base.threads import loop_calls
-from cluster.drives.index.commit_wave import CommitWave, join_wave
 from cluster.drives.index.group_commit import OnCommitted
 from cluster.drives.index.group_read import Deliver, Read, Result
 from cluster.drives.index.rows import Batch
@@ -17,8 +16,7 @@ from cluster.drives.running import RunningCalls
 OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
 # After so long without work a thread frees the pages that its connection has cached.
 _IDLE_SECONDS = 5.0
-_WORTH_A_WAVE = 4  # operations in a batch: fewer writers get their answers at once
-_Commit: TypeAlias = tuple[Batch, OnCommitted, CommitWave | None]
+_Commit: TypeAlias = tuple[Batch, OnCommitted]
 _T = TypeVar("_T")
 
 
@@ -44,12 +42,11 @@ class WriterThread:
 
     def begin(self, batch: Batch, on_committed: OnCommitted) -> None:
         """Hand a batch over; never blocks."""
-        wave = join_wave() if batch.operations >= _WORTH_A_WAVE else None
-        self._handed.put((batch, on_committed, wave))
+        self._handed.put((batch, on_committed))
 
     def _work(self) -> None:
         while (handed := _wait_for_work(self._handed, self._on_idle)) is not None:
-            batch, on_committed, wave = handed
+            batch, on_committed = handed
             error, number = "", self._running.begin("a commit")
             try:
                 self._running.brake.check_write()
@@ -60,9 +57,7 @@ class WriterThread:
                 self._on_error(caught)
             finally:
                 self._running.end(number)
-            self._loop.add(on_committed, batch, error)
-            if wave is None or wave.leave():
-                self._loop.wake()
+            self._loop.soon(on_committed, batch, error)
 
     def stop(self) -> None:
         """End the thread after its present batch; never blocks."""

@@ -10,7 +10,6 @@ import trio
 
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_isolated
-from cluster.base.timers import shared_deadline
 from cluster.drives.drive import ANSWERING, FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.local.directory import DriveFolder
@@ -73,9 +72,7 @@ class Upkeep:
     async def _repeat(self, seconds: float, chore: Chore) -> None:
         while self._health.state in ANSWERING:
             # Spread over the period, so that the drives of a node do not checkpoint at the same moment.
-            due = trio.current_time() + seconds * (0.85 + self._runtime.rng.random() / 2)
-            # But over five moments only: on an idle node a wake-up costs more than the chores that share it.
-            await trio.sleep_until(due - due % (seconds / 5))
+            await trio.sleep(seconds * (0.75 + self._runtime.rng.random() / 2))
             await self._run_chore(chore)
 
     async def _run_chore(self, chore: Chore) -> None:
@@ -117,9 +114,7 @@ class Upkeep:
         Other programs may fill the disk, too: so the space is measured now and then in any case.
         """
         if self._health.state not in FULL and not self._writing:
-            with trio.move_on_at(
-                shared_deadline(trio.current_time(), self._settings.guard_seconds)
-            ):
+            with trio.move_on_after(self._settings.guard_seconds):
                 await self._commits.wait_beyond(self._seen)
         self._seen = self._commits.durable
         await self.measure()

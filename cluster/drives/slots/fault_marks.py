@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
-from cluster.base.threads import run_in_thread
 from cluster.drives.os_errors import INDEX_DAMAGED
 from cluster.state.secrets import write_private
 
@@ -137,7 +136,9 @@ class FaultMarks:
         with trio.move_on_after(_WRITE_SECONDS) as scope:
             scope.shield = True  # a node that is being stopped needs the mark when it starts
             try:
-                await run_in_thread(self._write, self._writer, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(
+                    self._write, limiter=self._writer, abandon_on_cancel=True
+                )
                 return
             except (OSError, RuntimeError, MemoryError) as error:
                 problem = str(error)

@@ -26,7 +26,6 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime, lacks_thread_or_memory
 from cluster.base.supervision import TaskFailed
-from cluster.base.threads import run_in_thread
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.drives.index.sqlite import IndexVersionError
 from cluster.drives.local.directory import NO_ROOM
@@ -350,7 +349,9 @@ class SlotKeeper:
         """Run `work` in the slot's thread, and wait for one if none can be started."""
         while True:
             try:
-                return await run_in_thread(work, self._thread, abandon_on_cancel=True)
+                return await trio.to_thread.run_sync(
+                    work, limiter=self._thread, abandon_on_cancel=True
+                )
             except (RuntimeError, MemoryError) as error:
                 if not lacks_thread_or_memory(error):
                     raise

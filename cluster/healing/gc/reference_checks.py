@@ -21,7 +21,6 @@ from cluster.base.errors import ClusterError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
-from cluster.base.timers import shared_deadline
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.index.rows import CheckKind
@@ -87,7 +86,7 @@ class ReferenceCheckWorker:
             # Spread over the period, so that the nodes do not ask all at once.
             spread = period * (0.75 + self._runtime.rng.random() / 2)
             now = trio.current_time()
-            due = shared_deadline(now, _PAUSE_SECONDS if more else spread)
+            due = now + (_PAUSE_SECONDS if more else spread)
             await trio.sleep_until(max(due, now + clients_first.rest(spent, now)))
             begun = trio.current_time()
             more = await work()

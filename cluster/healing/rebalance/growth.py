@@ -12,7 +12,6 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, NodeId
-from cluster.base.timers import sleep_at_most
 from cluster.drives.drive import VOTING
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.erasure.profile import Profile
@@ -58,7 +57,7 @@ class GrowthDriver:
         """Runs until cancelled. It waits until no more drives come: nodes often join one soon after the other."""
         seen, since = None, 0.0
         while True:
-            await sleep_at_most(_CHECK_SECONDS)
+            await trio.sleep(_CHECK_SECONDS)
             now = self._agreement.current, self._layout_drives.free_drives(), self.find_obstacle()
             if now != seen:
                 seen, since = now, trio.current_time()

@@ -18,7 +18,6 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
-from cluster.base.timers import sleep_at_most
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.healing.rebalance.growth import GrowthDriver
@@ -113,7 +112,7 @@ class SparesDriver:
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
-            await sleep_at_most(_CHECK_SECONDS)
+            await trio.sleep(_CHECK_SECONDS)
             layout = self._agreement.current
             if not (self._settings.auto_replace or _retired_positions(layout)):
                 self._absences = Absences()

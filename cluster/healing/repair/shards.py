@@ -19,7 +19,6 @@ import trio
 from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.base.runtime import Runtime
-from cluster.base.timers import shared_deadline
 from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
 from cluster.healing.clients_first import ClientsFirst
@@ -164,7 +163,7 @@ class ShardRepair:
             is_idle = before == (self.count.shards, self.count.dropped)
             rest = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
             rest *= 1 + self._runtime.rng.random() / 2
-            with trio.move_on_at(shared_deadline(trio.current_time(), rest)):
+            with trio.move_on_after(rest):
                 await wait_for_layout()
 
     async def repair_all(self) -> None:

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import attrs
 import msgspec
+import trio
 
 from cluster.base.runtime import Runtime
-from cluster.base.timers import sleep_at_most
 from cluster.node.join.peer_identity import PeerIdentity
 from cluster.state.directory import CERTIFICATE_FILE
 from cluster.state.secrets import write_private
@@ -41,4 +41,4 @@ async def renew_certificate(
             except OSError as error:
                 problem = str(error)
             runtime.emit(CertificateRenewed(problem))
-        await sleep_at_most(CHECK_SECONDS)
+        await trio.sleep(CHECK_SECONDS)

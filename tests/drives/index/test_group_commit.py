@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError
-from cluster.drives.index import commit_wave
 from cluster.drives.index.group_commit import COMMIT_SEQ, MAX_BATCH_OPERATIONS, GroupCommit
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.threads import ReaderThread, WriterThread
@@ -161,19 +160,6 @@ async def three_drives_commit(operations):
         yield disks.values(), told
 
 
-async def test_commits_that_began_together_are_told_together(monkeypatch):
-    monkeypatch.setattr(commit_wave, "_GATHER_SECONDS", 600)
-    async with three_drives_commit(4) as ((first, second, third), told):
-        first.gate.release()
-        second.gate.release()
-        await until(lambda: first.batches and second.batches)
-        await trio.sleep(0.02)
-        early = list(told)
-        third.gate.release()
-        await until(lambda: len(told) == 12)
-        assert early == []
-
-
 async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
     async with three_drives_commit(4) as ((first, second, _), told):
         first.gate.release()
@@ -181,20 +167,6 @@ async def test_a_drive_that_hangs_does_not_hold_the_answers_of_the_others():
         second.error = apsw.IOError("it is broken")
         second.gate.release()
         await until(lambda: told[4:] == [("b", False)] * 4)
-
-
-def test_a_wave_takes_no_commit_after_one_has_ended():
-    wave = commit_wave.CommitWave()
-    assert wave.join()
-    wave.leave()
-    assert not wave.join()
-
-
-async def test_a_lone_writer_is_told_of_each_commit_at_once(monkeypatch):
-    monkeypatch.setattr(commit_wave, "_GATHER_SECONDS", 600)
-    async with three_drives_commit(1) as ((first, _, _), told):
-        first.gate.release()
-        await until(lambda: told == [("a", True)])
 
 
 async def test_batch_numbers_go_on_after_a_restart(disk):
