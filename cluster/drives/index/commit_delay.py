@@ -2,6 +2,9 @@
 
 A commit costs a drive five times as much CPU as one more object in it. The wait follows the time that commits take: it
 is short on an idle machine, and long where processes wait for cores. One or two writers never wait.
+
+Measured with ten clients that PUT objects of 4 KiB to one node with six drives: the drives write 17 % fewer bytes, and
+the node takes about 15 % less CPU time. With 32 clients, batches are large anyway, and the gain is within the noise.
 """
 
 import math
