@@ -19,7 +19,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, StateFolder
 from cluster.state.secrets import write_private
-from cluster.transport.identity import Authority, make_authority
+from cluster.transport.tls.identity import Authority, make_authority
 
 MIN_PASSPHRASE = 12  # characters
 _KIND = "storectl cluster backup, version 1"

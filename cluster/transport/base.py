@@ -19,6 +19,14 @@ class Traffic(enum.Enum):
     SHARDS = "shards"
 
 
+class Medium(enum.Enum):
+    """What a connection runs over."""
+
+    QUIC = "quic"
+    TCP = "tcp"  # with TLS 1.3
+    UNIX = "unix"  # between processes of one machine
+
+
 class TransportError(Exception):
     """The network failed a call. The peer may have carried it out, unless the error says more."""
 

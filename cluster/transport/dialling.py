@@ -15,22 +15,21 @@ from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
-from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
+from cluster.transport.base import Medium, PeerDownError, RefusedHereError, Traffic
 from cluster.transport.greeting import Hello, say_hello
-from cluster.transport.identity import IdentityError, ValidityError
-from cluster.transport.keyring import Keyring
-from cluster.transport.link import Link, Medium, OnStream
-from cluster.transport.mux_link import MuxLink
-from cluster.transport.pipe import SocketPipe
+from cluster.transport.mux.link import MuxLink, OnStream
+from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.quic.dial import dial_quic
-from cluster.transport.tls_stream import TlsStream
+from cluster.transport.tls.identity import IdentityError, ValidityError
+from cluster.transport.tls.keyring import Keyring
+from cluster.transport.tls.stream import TlsStream
 from cluster.transport.unix import dial_unix, socket_path
 
 DIAL_SECONDS = 2.0  # for each medium between machines
 _DIAL_SECONDS_HERE = 10.0  # a process that accepts nothing has closed its socket, or is busy
 _NOBODY = NodeId(0)  # the id of no node
 Preference = Literal["auto", "quic", "tcp"]
-_Dial = Callable[[Hello, str, OnStream], Awaitable[Link]]
+_Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 
 
 class Dialler:
@@ -55,7 +54,7 @@ class Dialler:
 
     async def dial(
         self, peer: NodeId, traffic: Traffic, address: str, on_stream: OnStream
-    ) -> tuple[Link, Medium]:
+    ) -> tuple[MuxLink, Medium]:
         """Connects to the peer. The connection is up on both sides. Raises PeerDownError.
 
         `address`: empty for a peer that is reached over a unix socket alone.
@@ -80,7 +79,7 @@ class Dialler:
                 errors.append(f"{medium.value}: no answer in {seconds:.0f} s")
         raise PeerDownError("; ".join(errors))
 
-    async def _dial_unix(self, hello: Hello, address: str, on_stream: OnStream) -> Link:
+    async def _dial_unix(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         assert self._sockets is not None
         path = socket_path(self._sockets, hello.caller.cluster, hello.called)
         stream = await dial_unix(path)
@@ -88,7 +87,7 @@ class Dialler:
             await _greet(stream, hello)
         return MuxLink(SocketPipe(stream), on_stream, dialled=True)
 
-    async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> Link:
+    async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)
         try:
             tcp = await trio.open_tcp_stream(host, port)
@@ -100,7 +99,7 @@ class Dialler:
             await self._check_and_greet(stream, stream.peer_certificate, hello, address)
         return MuxLink(SocketPipe(tcp, stream), on_stream, dialled=True)
 
-    async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> Link:
+    async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)
         link = await dial_quic(self._keyring.engine(), host, port, self._background)
         try:

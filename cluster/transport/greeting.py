@@ -15,7 +15,7 @@ from trio.abc import ReceiveStream, Stream
 
 from cluster.base.ids import ClusterId, NodeId
 from cluster.transport.base import PeerDownError, Traffic
-from cluster.transport.identity import PeerName
+from cluster.transport.tls.identity import PeerName
 
 _VERSION: Final = 1
 _HELLO = struct.Struct(">4sBB16sII")

@@ -7,8 +7,8 @@ import attrs
 import msgspec
 
 from cluster.base.ids import NodeId
-from cluster.transport.base import Traffic
-from cluster.transport.link import Link, Medium
+from cluster.transport.base import Medium, Traffic
+from cluster.transport.mux.link import MuxLink
 
 BEAT_SECONDS: Final = 0.4
 RESTING_BEAT_SECONDS: Final = 1.0  # while all connections rest
@@ -32,7 +32,7 @@ class LinkStatus(msgspec.Struct, frozen=True):
 class LinkEntry:
     """One connection, with its peer and its kind of traffic."""
 
-    link: Link
+    link: MuxLink
     peer: NodeId
     traffic: Traffic
     medium: Medium
@@ -98,7 +98,7 @@ class Links:
             if other.peer == entry.peer and not entry.is_given_up:
                 other.doubt()
 
-    def find(self, key: Key) -> Link | None:
+    def find(self, key: Key) -> MuxLink | None:
         """Finds the connection for a new stream. None: one must be dialled."""
         for entry in self._entries.get(key, ()):
             if entry.link.is_up:

@@ -14,18 +14,19 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
-from cluster.transport.base import CallStream, PeerDownError, StreamHandler, Traffic
+from cluster.base.timers import shared_deadline
+from cluster.transport.acceptor import Reception, join_address
+from cluster.transport.base import CallStream, Medium, PeerDownError, StreamHandler, Traffic
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
-from cluster.transport.identity import PeerCredentials
-from cluster.transport.joining import JoinHandler
-from cluster.transport.keyring import EngineName, Keyring
-from cluster.transport.link import Link, Medium, OnStream
+from cluster.transport.join_channel import JoinHandler
 from cluster.transport.links import BEAT_SECONDS, Key, LinkEntry, Links, LinkStatus
+from cluster.transport.mux.link import MuxLink, OnStream
+from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
-from cluster.transport.reception import Reception, join_address
 from cluster.transport.sockets import Sockets, open_sockets
-from cluster.transport.stream import PeerStream
+from cluster.transport.tls.identity import PeerCredentials
+from cluster.transport.tls.keyring import EngineName, Keyring
 
 _Serve = Callable[[trio.SocketStream], Awaitable[None]]
 
@@ -58,10 +59,10 @@ class _Dial:
     """A connection that is being made. All who need it wait for it."""
 
     done: trio.Event = attrs.field(factory=trio.Event)
-    link: Link | None = None
+    link: MuxLink | None = None
     error: PeerDownError = attrs.field(factory=lambda: PeerDownError("the node stops"))
 
-    def finish(self, found: Link | PeerDownError) -> None:
+    def finish(self, found: MuxLink | PeerDownError) -> None:
         if self.done.is_set():
             return
         if isinstance(found, PeerDownError):
@@ -152,7 +153,7 @@ class PeerTransport:
 
     # -- connections
 
-    async def _dial(self, key: Key) -> Link:
+    async def _dial(self, key: Key) -> MuxLink:
         """Waits for a connection, whether this node or the peer makes it. Raises PeerDownError."""
         dial = self._dials.get(key)
         if dial is None:
@@ -203,7 +204,9 @@ class PeerTransport:
         link, medium = await self._dialler.dial(peer, traffic, address, self._streams_of(peer))
         return LinkEntry(link, peer, traffic, medium, address, dialler=self._keyring.name.node)
 
-    async def _keep_accepted(self, link: Link, hello: Hello, medium: Medium, address: str) -> None:
+    async def _keep_accepted(
+        self, link: MuxLink, hello: Hello, medium: Medium, address: str
+    ) -> None:
         peer = hello.caller.node
         await self._keep(LinkEntry(link, peer, hello.traffic, medium, address, dialler=peer))
 

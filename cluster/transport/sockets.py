@@ -11,8 +11,8 @@ from cluster.base.errors import ConfigError
 from cluster.base.listening import open_listeners
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
-from cluster.transport.identity import PeerName
 from cluster.transport.quic.udp import UdpSocket
+from cluster.transport.tls.identity import PeerName
 from cluster.transport.unix import listen_unix, socket_path
 
 _PORT_TRIES = 20  # for a port that is free for both

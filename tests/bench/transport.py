@@ -14,7 +14,9 @@ from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import receive_exactly
-from cluster.transport.identity import (
+from cluster.transport.peer_transport import TransportSettings, open_peer_transport
+from cluster.transport.quic import path
+from cluster.transport.tls.identity import (
     PeerCredentials,
     PeerName,
     issue_certificate,
@@ -22,8 +24,6 @@ from cluster.transport.identity import (
     make_key,
     make_request,
 )
-from cluster.transport.peer_transport import TransportSettings, open_peer_transport
-from cluster.transport.quic import path
 from tests.bench.core import MIB
 from tests.bench.measure import OtherWork, cpu_seconds
 from tests.bench.report import Row

@@ -11,7 +11,7 @@ from cluster.base.errors import ConfigError
 from cluster.node.join.peer_identity import recover_identity
 from cluster.state.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
 from cluster.state.directory import KEY_BYTES, NodeRecord, StateFolder
-from cluster.transport.identity import PeerName
+from cluster.transport.tls.identity import PeerName
 
 CLUSTER, NOW_MS, PASSPHRASE = b"c" * 16, 1_800_000_000_000, "correct horse battery"
 

@@ -14,7 +14,8 @@ import trio.testing
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import Transport
-from cluster.transport.identity import (
+from cluster.transport.peer_transport import TransportSettings, open_peer_transport
+from cluster.transport.tls.identity import (
     Authority,
     PeerCredentials,
     PeerName,
@@ -23,7 +24,6 @@ from cluster.transport.identity import (
     make_key,
     make_request,
 )
-from cluster.transport.peer_transport import TransportSettings, open_peer_transport
 from tests.sim.network import LinkSettings, SimNetwork
 from tests.sim.run import simulate
 

@@ -8,8 +8,8 @@ import trio
 import trio.testing
 
 from cluster.transport.base import Traffic
-from cluster.transport.calls import Call
-from cluster.transport.framing import INITIAL_CREDIT
+from cluster.transport.rpc.calls import Call
+from cluster.transport.rpc.framing import INITIAL_CREDIT
 from tests.transport.networks import ONE, TWO, over_all_transports
 
 

@@ -8,8 +8,7 @@ import pytest
 import trio
 
 from cluster.base.errors import ConfigError
-from cluster.transport.base import PeerDownError, Traffic
-from cluster.transport.link import Medium
+from cluster.transport.base import Medium, PeerDownError, Traffic
 from tests.transport.networks import ONE, TWO, Cluster, Nodes
 from tests.transport.relay import open_relay
 from tests.transport.test_contract import read_all

@@ -5,7 +5,7 @@ import random
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.transport.framing import (
+from cluster.transport.rpc.framing import (
     FRAME_HEADER_BYTES,
     INITIAL_CREDIT,
     MAX_CREDIT,
@@ -19,7 +19,7 @@ from cluster.transport.framing import (
     FramingError,
     Message,
 )
-from cluster.transport.replay import MAX_STARTS, WINDOW, ReplayGuard
+from cluster.transport.rpc.replay import MAX_STARTS, WINDOW, ReplayGuard
 
 words = st.one_of(
     st.builds(Message, st.binary(max_size=300)),

@@ -9,9 +9,10 @@ import trio
 import trio.lowlevel
 from hypothesis import given, strategies as st
 
+from cluster.transport.acceptor import MAX_OF_ADDRESS as MAX_TCP_OF_ADDRESS
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import GreetingError, Hello, say_hello, unpack_hello
-from cluster.transport.mux import (
+from cluster.transport.mux.frames import (
     LINK_WINDOW,
     MAX_PAYLOAD,
     MAX_STREAMS,
@@ -21,8 +22,7 @@ from cluster.transport.mux import (
     MuxError,
 )
 from cluster.transport.quic.listener import MAX_UNPROVEN
-from cluster.transport.reception import MAX_OF_ADDRESS as MAX_TCP_OF_ADDRESS
-from cluster.transport.tls import make_client_context
+from cluster.transport.tls.contexts import make_client_context
 from tests.transport.networks import ONE, TWO, Cluster, issue, open_nodes
 from tests.transport.test_contract import read_all
 from tests.transport.test_faults import over_relay

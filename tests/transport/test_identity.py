@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from hypothesis import example, given, strategies as st
 
 from cluster.base.ids import ClusterId, NodeId
-from cluster.transport.identity import (
+from cluster.transport.tls.identity import (
     IdentityError,
     PeerCredentials,
     PeerName,

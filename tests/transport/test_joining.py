@@ -7,14 +7,14 @@ import pytest
 import trio
 
 from cluster.transport.base import PeerDownError, StreamBrokenError
-from cluster.transport.identity import IdentityError, fingerprint, make_authority
-from cluster.transport.joining import (
+from cluster.transport.join_channel import (
     MAX_JOIN_MESSAGE,
     MAX_JOINING,
     MAX_REPLY_BYTES,
     open_joining,
 )
-from cluster.transport.tls import make_joining_context
+from cluster.transport.tls.contexts import make_joining_context
+from cluster.transport.tls.identity import IdentityError, fingerprint, make_authority
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, Cluster
 from tests.transport.test_peer_transport import in_time, wait_until
 

@@ -2,8 +2,7 @@
 
 import attrs
 
-from cluster.transport.base import Traffic
-from cluster.transport.link import Medium
+from cluster.transport.base import Medium, Traffic
 from cluster.transport.links import BEAT_SECONDS, RESTING_BEAT_SECONDS, LinkEntry, Links
 
 ME, PEER, OTHER = 2, 1, 3

@@ -10,9 +10,8 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
-from cluster.transport.base import PeerDownError, RefusedHereError, Traffic
-from cluster.transport.identity import make_authority
-from cluster.transport.link import Medium
+from cluster.transport.base import Medium, PeerDownError, RefusedHereError, Traffic
+from cluster.transport.tls.identity import make_authority
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
 
 STREAMS_IN_TURN = 60

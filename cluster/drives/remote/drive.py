@@ -25,7 +25,7 @@ from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import PeerDownError, StreamBrokenError
-from cluster.transport.calls import Call
+from cluster.transport.rpc.calls import Call
 
 _STAGE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
 _FAILURE_SECONDS = 1.0  # to receive why the peer ended a stage

@@ -12,9 +12,9 @@ from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import fit_page, pack_reply, unpack_request
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import Failed, Page, Reply, ignore_reply
-from cluster.transport.calls import Call
-from cluster.transport.framing import MAX_MESSAGE, Message
-from cluster.transport.stream import Waiter
+from cluster.transport.mux.stream import Waiter
+from cluster.transport.rpc.calls import Call
+from cluster.transport.rpc.framing import MAX_MESSAGE, Message
 
 
 class Caller(msgspec.Struct, frozen=True):

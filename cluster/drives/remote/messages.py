@@ -39,7 +39,7 @@ from cluster.drives.remote.register_codec import MAX_ROW, ReplyTwin, RequestTwin
 from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.membership.messages import MAX_HEARTBEAT_BYTES
 from cluster.register.remote_bodies import ReferenceCheck
-from cluster.transport.framing import MAX_MESSAGE
+from cluster.transport.rpc.framing import MAX_MESSAGE
 
 MAX_BLOCK = 256 << 10  # bytes of one block
 MAX_RUN = 512 << 10  # bytes of blocks in one announcement: the stream's credit holds two runs

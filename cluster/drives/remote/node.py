@@ -29,9 +29,9 @@ from cluster.transport.base import (
     Transport,
     TransportError,
 )
-from cluster.transport.calls import Call
-from cluster.transport.framing import MAX_MESSAGE, FramingError
-from cluster.transport.stream import Waiter
+from cluster.transport.mux.stream import Waiter
+from cluster.transport.rpc.calls import Call
+from cluster.transport.rpc.framing import MAX_MESSAGE, FramingError
 
 
 class RefusedError(TransportError):

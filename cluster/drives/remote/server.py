@@ -29,9 +29,9 @@ from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_
 from cluster.layout.document import EXCLUDED
 from cluster.membership.messages import HeartbeatError
 from cluster.transport.base import CallStream, TransportError
-from cluster.transport.calls import Call
-from cluster.transport.framing import FramingError
-from cluster.transport.replay import ReplayGuard
+from cluster.transport.rpc.calls import Call
+from cluster.transport.rpc.framing import FramingError
+from cluster.transport.rpc.replay import ReplayGuard
 
 OnGossip = Callable[[NodeId, bytes], Awaitable[bytes]]
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]

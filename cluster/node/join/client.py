@@ -21,8 +21,8 @@ from cluster.node.join.messages import (
 from cluster.node.join.tokens import Token, TokenError, decode_token
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.dialling import split_address
-from cluster.transport.identity import IdentityError, ValidityError
-from cluster.transport.joining import MAX_REPLY_BYTES, open_joining
+from cluster.transport.join_channel import MAX_REPLY_BYTES, open_joining
+from cluster.transport.tls.identity import IdentityError, ValidityError
 
 AGAIN_SECONDS = 1.0
 

@@ -39,8 +39,13 @@ from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
 from cluster.state.directory import KEY_BYTES, StateFolder
 from cluster.transport.dialling import split_address
-from cluster.transport.identity import Authority, key_fingerprint, make_request, request_fingerprint
 from cluster.transport.peer_transport import open_peer_transport
+from cluster.transport.tls.identity import (
+    Authority,
+    key_fingerprint,
+    make_request,
+    request_fingerprint,
+)
 
 
 class ClusterGathers(msgspec.Struct, frozen=True):

@@ -27,8 +27,8 @@ from cluster.state.config import Config
 from cluster.state.directory import StateFolder
 from cluster.topology.changes.members import add_node
 from cluster.transport.dialling import split_address
-from cluster.transport.identity import PeerName, key_fingerprint
 from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
+from cluster.transport.tls.identity import PeerName, key_fingerprint
 
 
 class ClusterMember:

@@ -14,7 +14,7 @@ from cluster.state.directory import (
     StateFolder,
 )
 from cluster.state.secrets import read_private, write_private
-from cluster.transport.identity import (
+from cluster.transport.tls.identity import (
     Authority,
     IdentityError,
     PeerCredentials,

@@ -11,8 +11,8 @@ from cluster.base.runtime import Runtime
 from cluster.node.join.peer_identity import PeerIdentity
 from cluster.state.directory import CERTIFICATE_FILE
 from cluster.state.secrets import write_private
-from cluster.transport.identity import issue_certificate, make_request
 from cluster.transport.peer_transport import PeerTransport
+from cluster.transport.tls.identity import issue_certificate, make_request
 
 CHECK_SECONDS = 3.0  # short, because peers refuse the node until it has followed a corrected clock
 

@@ -30,7 +30,8 @@ from cluster.node.join.tokens import (
     encode_token,
     sign_token,
 )
-from cluster.transport.identity import (
+from cluster.transport.join_channel import JoinChannel
+from cluster.transport.tls.identity import (
     Authority,
     IdentityError,
     PeerName,
@@ -38,7 +39,6 @@ from cluster.transport.identity import (
     issue_certificate,
     request_fingerprint,
 )
-from cluster.transport.joining import JoinChannel
 
 
 class NodeJoins(msgspec.Struct, frozen=True):

@@ -14,8 +14,8 @@ from aioquic.quic.connection import END_STATES, QuicConnection
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from cluster.transport.identity import PeerCredentials
 from cluster.transport.quic.engine import ALPN, IDLE_SECONDS, Address
+from cluster.transport.tls.identity import PeerCredentials
 
 _WINDOW = 256 << 10  # it grows to sixteen times as much, which must fit into the socket's buffer
 

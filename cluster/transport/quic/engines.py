@@ -4,8 +4,8 @@ from collections.abc import Callable
 from importlib import metadata, util
 from typing import Final
 
-from cluster.transport.identity import PeerCredentials
 from cluster.transport.quic.engine import Engine
+from cluster.transport.tls.identity import PeerCredentials
 
 QH3_VERSION: Final = (
     "2.1.2"  # qh3_engine uses private names: another version must pass the tests first

@@ -16,8 +16,8 @@ from qh3.quic.configuration import QuicConfiguration
 from qh3.quic.connection import QuicConnection
 from qh3.quic.tls_bridge import QuicTlsBridge
 
-from cluster.transport.identity import PeerCredentials
 from cluster.transport.quic.engine import ACK_SECONDS, ALPN, IDLE_SECONDS, Address
+from cluster.transport.tls.identity import PeerCredentials
 
 logging.getLogger("quic").setLevel(
     logging.CRITICAL

@@ -29,7 +29,7 @@ from cluster.register.messages import (
 )
 from cluster.register.records import BodyId, BodyRef, KeyState, encode_state
 from cluster.transport.base import StreamBrokenError
-from cluster.transport.calls import Call
+from cluster.transport.rpc.calls import Call
 from tests.contracts.benches import header, inline, stage, version
 from tests.sim.network import LinkSettings
 from tests.transport.pair import (

@@ -14,8 +14,8 @@ from cluster.drives.remote.register_codec import pack_request
 from cluster.drives.remote.server import DriveServer
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import TransportError
-from cluster.transport.calls import Call
-from cluster.transport.framing import FramingError, Message
+from cluster.transport.rpc.calls import Call
+from cluster.transport.rpc.framing import FramingError, Message
 from tests.contracts.benches import LocalBench, MemoryBench
 from tests.drives.remote.test_register_codec import REQUESTS, ROW
 from tests.sim.network import LinkSettings, SimNetwork

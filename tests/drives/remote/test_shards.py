@@ -8,7 +8,7 @@ from cluster.register.messages import (
     Failed,
     Value,
 )
-from cluster.transport.framing import INITIAL_CREDIT
+from cluster.transport.rpc.framing import INITIAL_CREDIT
 from tests.contracts.benches import header, stage
 from tests.sim.network import LinkSettings
 from tests.transport.pair import (

@@ -4,7 +4,7 @@ import os
 import ssl
 from typing import Final
 
-from cluster.transport.identity import PeerCredentials
+from cluster.transport.tls.identity import PeerCredentials
 
 _NO_CHECK_TIME: Final = ssl.VerifyFlags(
     0x200000

@@ -11,17 +11,16 @@ from trio.abc import Stream
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
 from cluster.layout.document import NOT_A_MEMBER
-from cluster.transport.base import PeerDownError
+from cluster.transport.base import Medium, PeerDownError
 from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
-from cluster.transport.identity import IdentityError, PeerName, ValidityError
-from cluster.transport.joining import MAX_JOINING, JoinHandler, serve_joining
-from cluster.transport.keyring import Keyring
-from cluster.transport.link import Link, Medium, OnStream
-from cluster.transport.mux_link import MuxLink
-from cluster.transport.pipe import Pipe, SocketPipe
+from cluster.transport.join_channel import MAX_JOINING, JoinHandler, serve_joining
+from cluster.transport.mux.link import MuxLink, OnStream
+from cluster.transport.mux.pipe import Pipe, SocketPipe
 from cluster.transport.quic.link import QuicLink
-from cluster.transport.tls import JOIN_ALPN, PEER_ALPN
-from cluster.transport.tls_stream import TlsStream
+from cluster.transport.tls.contexts import JOIN_ALPN, PEER_ALPN
+from cluster.transport.tls.identity import IdentityError, PeerName, ValidityError
+from cluster.transport.tls.keyring import Keyring
+from cluster.transport.tls.stream import TlsStream
 from cluster.transport.unix import is_same_user
 
 GREETING_SECONDS = 5.0  # from the first byte until the caller is known
@@ -29,7 +28,7 @@ _REFUSAL_SECONDS = 1.0  # for a caller to read why it is refused
 MAX_GREETINGS = 128  # under way over TCP
 MAX_OF_ADDRESS = 256  # connections over TCP; a machine may run many nodes
 
-Keep = Callable[[Link, Hello, Medium, str], Awaitable[None]]
+Keep = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
 # What a caller's certificate has shown. None: it has none, and the machine vouches for it.
 _Proof = PeerName | ValidityError | None
 _TURNED_AWAY = (
@@ -76,7 +75,7 @@ class Reception:
         else:
             await self._keep(*greeted, Medium.QUIC, join_address(*link.address))
 
-    async def _greet_quic(self, link: QuicLink) -> tuple[Link, Hello]:
+    async def _greet_quic(self, link: QuicLink) -> tuple[MuxLink, Hello]:
         await link.wait_established()
         hello = await self._welcome(link, self._identify(link.core.peer_certificate))
         return MuxLink(link, self._on_stream(hello.caller.node), dialled=False), hello

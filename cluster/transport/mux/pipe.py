@@ -6,8 +6,8 @@ from typing import Final, Protocol
 
 import trio
 
-from cluster.transport.stream import Waiter
-from cluster.transport.tls_stream import TlsStream
+from cluster.transport.mux.stream import Waiter
+from cluster.transport.tls.stream import TlsStream
 
 _READ_BYTES: Final = 256 << 10
 _LOST: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)

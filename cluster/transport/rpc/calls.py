@@ -14,7 +14,7 @@ from cluster.transport.base import (
     Take,
     TransportError,
 )
-from cluster.transport.framing import (
+from cluster.transport.rpc.framing import (
     INITIAL_CREDIT,
     MAX_DATA,
     Cancelled,

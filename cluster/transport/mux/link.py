@@ -1,12 +1,13 @@
 """Drives a Mux over the bytes of one connection: QUIC, TLS over TCP, or a unix socket."""
 
+from collections.abc import Callable
+
 import trio
 
 from cluster.transport.base import PeerDownError
-from cluster.transport.link import OnStream
-from cluster.transport.mux import Frame, Kind, Mux, MuxError
-from cluster.transport.pipe import Pipe
-from cluster.transport.stream import PeerStream, Waiter
+from cluster.transport.mux.frames import Frame, Kind, Mux, MuxError
+from cluster.transport.mux.pipe import Pipe
+from cluster.transport.mux.stream import PeerStream, Waiter
 
 # The end of a stream waits so long for company. Most calls end when the next one is near: a datagram is saved, and its
 # acknowledgement.
@@ -21,8 +22,11 @@ _SMALL_BYTES = (
 _MAX_QUEUE_BYTES = 2 * _QUEUE_BYTES + (1 << 20)
 
 
+OnStream = Callable[[PeerStream], None]
+
+
 class MuxLink:
-    """Implements cluster.transport.link.Link, and carries its streams."""
+    """An authenticated connection that carries streams in both directions. `run` must be running."""
 
     def __init__(self, pipe: Pipe, on_stream: OnStream, *, dialled: bool) -> None:
         """`on_stream` gets each stream that the peer opens."""
@@ -36,22 +40,20 @@ class MuxLink:
         self._scope = trio.CancelScope()
         self._reason = ""
         self._has_heard = True
-        self.is_cut = False
-
-    # -- see Link
+        self.is_cut = False  # nothing passes any more: see PeerTransport.cut_off
 
     @property
     def is_up(self) -> bool:
-        """See Link."""
+        """Whether the connection can open streams."""
         return not self._reason
 
     @property
     def open_streams(self) -> int:
-        """See Link."""
+        """The number of open streams of both sides."""
         return len(self._streams)
 
     async def open_stream(self) -> PeerStream:
-        """See Link."""
+        """Opens a stream. Waits while the peer accepts no more. Raises PeerDownError."""
         while self.is_up and not self._mux.may_open:
             await self._slots.park()
         if not self.is_up:
@@ -61,17 +63,17 @@ class MuxLink:
         return stream
 
     def has_heard(self) -> bool:
-        """See Link."""
+        """Whether anything has come from the peer since the last call."""
         heard, self._has_heard = self._has_heard, False
         return heard
 
     def ping(self) -> None:
-        """See Link."""
+        """Asks the peer for an answer."""
         self._mux.ping()
         self._hurry()
 
     def close(self, reason: str) -> None:
-        """See Link."""
+        """Breaks all streams off, and tells the peer the reason if possible."""
         if self.is_up:
             self._reason = reason
             self._scope.cancel()
@@ -83,7 +85,7 @@ class MuxLink:
             self._pipe.close(reason)
 
     async def run(self) -> None:
-        """See Link."""
+        """Runs the connection until it ends or is cancelled. Raises nothing that a peer could cause."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:

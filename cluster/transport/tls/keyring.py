@@ -4,10 +4,10 @@ import ssl
 from collections.abc import Callable
 from typing import Literal
 
-from cluster.transport.identity import IdentityError, PeerCredentials, PeerName
 from cluster.transport.quic.engine import Engine
 from cluster.transport.quic.engines import has_qh3, load_engine
-from cluster.transport.tls import make_client_context, make_server_context
+from cluster.transport.tls.contexts import make_client_context, make_server_context
+from cluster.transport.tls.identity import IdentityError, PeerCredentials, PeerName
 
 EngineName = Literal["qh3", "aioquic"]
 

@@ -16,9 +16,9 @@ from trio.abc import Stream
 from cluster.layout.document import MAX_LAYOUT_BYTES
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.greeting import receive_exactly
-from cluster.transport.identity import IdentityError, PeerName, to_der, verify_pinned
-from cluster.transport.tls import make_joining_context
-from cluster.transport.tls_stream import TlsStream
+from cluster.transport.tls.contexts import make_joining_context
+from cluster.transport.tls.identity import IdentityError, PeerName, to_der, verify_pinned
+from cluster.transport.tls.stream import TlsStream
 
 MAX_JOIN_MESSAGE: Final = 64 << 10
 MAX_REPLY_BYTES: Final = MAX_JOIN_MESSAGE + MAX_LAYOUT_BYTES  # a seed sends the whole layout

@@ -1,0 +1,1 @@
+"""Multiplexes many streams over one connection, with flow control for each."""
