@@ -102,8 +102,8 @@ bench: $(STAMP)
 # New pins. Needs uv on the PATH; the files name no index, so that every machine installs from its own.
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
-	@$(UV_COMPILE) pyproject.toml requirements.in --extra fast -o requirements.txt
-	@$(UV_COMPILE) pyproject.toml requirements.in --extra fast --group dev -o requirements-dev.txt
+	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
+	@$(UV_COMPILE) pyproject.toml requirements.in --group dev -o requirements-dev.txt
 
 clean:
 	@rm -rf .venv .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

@@ -7,7 +7,6 @@ import click
 
 from cli import exits
 from cli.exits import fail
-from cli.loading import without_full_collections
 from cli.options import CONFIG_FILE, STATE
 
 
@@ -117,8 +116,7 @@ def node_start(
         _run_in_memory(listen or "127.0.0.1:0")
         return
     # The other commands need not wait until a whole node is loaded.
-    with without_full_collections():
-        from cli.serve.start import start_node  # noqa: PLC0415
+    from cli.serve.start import start_node  # noqa: PLC0415
 
     start_node(config_file, flags, bootstrap=bootstrap, seeds=seeds, token_file=token_file)
 

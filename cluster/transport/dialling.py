@@ -101,7 +101,7 @@ class Dialler:
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)
-        link = await dial_quic(self._keyring.engine(), host, port, self._background)
+        link = await dial_quic(self._keyring.credentials, host, port, self._background)
         try:
             await self._check_and_greet(link, link.core.peer_certificate, hello, address)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -110,7 +110,6 @@ class Dialler:
         except BaseException as error:
             link.close(f"the connection was given up: {error}")
             raise
-        # All streams share one of QUIC: its own cost three times as much, and the engine fails where one ends late.
         return MuxLink(link, on_stream, dialled=True)
 
     async def _check_and_greet(

@@ -17,12 +17,12 @@ from cluster.layout.document import MAX_LAYOUT_BYTES
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.greeting import receive_exactly
 from cluster.transport.tls.contexts import make_joining_context
-from cluster.transport.tls.identity import IdentityError, PeerName, to_der, verify_pinned
+from cluster.transport.tls.identity import PeerName, to_der, verify_pinned
 from cluster.transport.tls.stream import TlsStream
 
 MAX_JOIN_MESSAGE: Final = 64 << 10
 MAX_REPLY_BYTES: Final = MAX_JOIN_MESSAGE + MAX_LAYOUT_BYTES  # a seed sends the whole layout
-MAX_JOINING: Final = 16  # at once
+MAX_JOINING: Final = 32  # connections at once
 JOINING_SECONDS: Final = 30.0
 
 
@@ -85,11 +85,7 @@ async def open_joining(
 
 
 async def serve_joining(stream: Stream, authority: bytes, handler: JoinHandler) -> None:
-    """Runs the handler for a new node's channel, for JOINING_SECONDS at most. `authority`: its certificate, PEM."""
-    with trio.move_on_after(JOINING_SECONDS):
-        channel = JoinChannel(stream)
-        try:
-            await channel.send(to_der(authority))
-            await handler(channel)
-        except (StreamBrokenError, IdentityError):
-            pass  # who wanted to join has gone, or was turned away
+    """Sends the authority's certificate (PEM) to a new node, then runs the handler. Raises StreamBrokenError."""
+    channel = JoinChannel(stream)
+    await channel.send(to_der(authority))
+    await handler(channel)

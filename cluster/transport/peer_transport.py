@@ -15,7 +15,7 @@ from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
 from cluster.base.timers import shared_deadline
-from cluster.transport.acceptor import Reception, join_address
+from cluster.transport.acceptor import Acceptor, join_address
 from cluster.transport.base import CallStream, Medium, PeerDownError, StreamHandler, Traffic
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
@@ -26,7 +26,7 @@ from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.sockets import Sockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
-from cluster.transport.tls.keyring import EngineName, Keyring
+from cluster.transport.tls.keyring import Keyring
 
 _Serve = Callable[[trio.SocketStream], Awaitable[None]]
 
@@ -48,7 +48,6 @@ class TransportSettings:
     """The settings of the transport."""
 
     prefer: Preference = "auto"  # QUIC for calls, TCP for shards, or what gets through
-    engine: EngineName | None = None  # of QUIC; None: the fastest that is installed
     sockets: Path | None = (
         None  # folder of the unix sockets of this machine's nodes; None: they are not used
     )
@@ -97,7 +96,7 @@ class PeerTransport:
         self._dialler = Dialler(
             keyring, self._background, prefer=settings.prefer, sockets=settings.sockets
         )
-        self._reception = Reception(
+        self._acceptor = Acceptor(
             keyring, self._background, is_member=is_member, on_stream=self._streams_of,
             keep=self._keep_accepted, why_refused=why_refused,
         )  # fmt: skip
@@ -145,11 +144,11 @@ class PeerTransport:
 
     async def serve_joining(self, handler: JoinHandler) -> None:
         """Lets nodes without a certificate talk to `handler`, and to nothing else, until cancelled."""
-        self._reception.join_handler = handler
+        self._acceptor.join_handler = handler
         try:
             await trio.sleep_forever()
         finally:
-            self._reception.join_handler = None
+            self._acceptor.join_handler = None
 
     # -- connections
 
@@ -249,19 +248,18 @@ class PeerTransport:
 
     async def run(self, sockets: Sockets, rng: Random) -> None:
         """Accepts peers, and pings those that are silent, until cancelled."""
-        reception, network = self._reception, sockets.network
+        acceptor, network = self._acceptor, sockets.network
         services: dict[str, Callable[[], Awaitable[object]]] = {"heartbeat": self._beat}
         if network is not None:
-            serve_tcp = self._alone(reception.serve_tcp)
+            serve_tcp = self._alone(acceptor.serve_tcp)
             self._quic = [
-                QuicListener(udp, self._keyring.engine, rng, reception.accept_quic)
-                for udp in network.udp
+                QuicListener(udp, self._keyring, rng, acceptor.accept_quic) for udp in network.udp
             ]
             for udp, listener in zip(network.udp, self._quic, strict=True):
                 services[f"QUIC at {join_address(*udp.address)}"] = listener.run
             services["TCP"] = partial(trio.serve_listeners, serve_tcp, network.tcp)
         if sockets.unix is not None:
-            serve_unix = self._alone(reception.serve_unix)
+            serve_unix = self._alone(acceptor.serve_unix)
             services["unix sockets"] = partial(trio.serve_listeners, serve_unix, [sockets.unix])
         await keep_all_running(services, self._emit)
 
@@ -302,9 +300,7 @@ async def open_peer_transport(
     `why_refused` may give a reason that a caller who is not a member is told.
     """
     settings = settings if settings is not None else TransportSettings()
-    keyring = Keyring(credentials, runtime.wall_ms, settings.engine)
-    if listen:
-        keyring.engine()  # at the start, and not while a peer waits
+    keyring = Keyring(credentials, runtime.wall_ms)
     sockets = await open_sockets(listen, keyring.name, settings.sockets)
     with sockets:
         async with trio.open_nursery() as nursery:

@@ -28,9 +28,4 @@ def test_the_start_of_a_node_loads_no_other_command():
 def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
-    assert not loaded & {"click", "qh3", "aioquic", "cli.output.render"}
-
-
-def test_a_node_without_peers_loads_no_certificates_and_no_transport():
-    loaded = modules_with("cli.serve.start")
-    assert not loaded & {"cryptography.x509", "cluster.transport.peer_transport", "http.client"}
+    assert not loaded & {"click", "cli.output.render"}

@@ -126,8 +126,7 @@ async def open_nodes(cluster=None, **settings):
 
 REAL = {
     "auto": {"prefer": "auto"},
-    "qh3": {"prefer": "quic", "engine": "qh3"},
-    "aioquic": {"prefer": "quic", "engine": "aioquic"},
+    "quic": {"prefer": "quic"},
     "tcp": {"prefer": "tcp"},
     "unix": {"prefer": "tcp"},
 }

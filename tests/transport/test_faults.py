@@ -16,11 +16,11 @@ from tests.transport.test_peer_transport import ask, in_three_tries, in_time, se
 
 
 @asynccontextmanager
-async def over_relay(*, udp=True, engine=None, prefer="auto", **faults):
+async def over_relay(*, udp=True, prefer="auto", **faults):
     """Two nodes, of which ONE reaches TWO only through the relay, and TWO does not dial."""
     cluster = Cluster()
-    async with cluster.open(ONE, engine=engine, prefer=prefer) as one:
-        async with cluster.open(TWO, engine=engine, prefer=prefer) as two:
+    async with cluster.open(ONE, prefer=prefer) as one:
+        async with cluster.open(TWO, prefer=prefer) as two:
             del cluster.addresses[ONE]
             async with open_relay(cluster.addresses[TWO], udp=udp, **faults) as relay:
                 cluster.addresses[TWO] = relay.address
@@ -31,9 +31,8 @@ async def over_relay(*, udp=True, engine=None, prefer="auto", **faults):
                     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("engine", ["qh3", "aioquic"])
 @in_time
-async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives(engine):
+async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives():
     data = Random(1).randbytes(1_000_000)
     faults = {"loss": 0.02, "duplicate": 0.05, "late": 0.05, "largest": 1500}
 
@@ -41,7 +40,7 @@ async def test_loss_reorder_and_duplicates_change_nothing_of_what_arrives(engine
         await stream.send_all(data)
         await stream.send_eof()
 
-    async with over_relay(engine=engine, prefer="quic", **faults) as (nodes, _):
+    async with over_relay(prefer="quic", **faults) as (nodes, _):
         for traffic in Traffic:
             ours, theirs = await nodes.connect(traffic)
             async with trio.open_nursery() as nursery:
@@ -57,7 +56,7 @@ async def test_datagrams_are_as_large_as_the_path_takes(largest):
     async with over_relay(prefer="quic", largest=largest) as (nodes, _):
         ours, theirs = await nodes.connect(Traffic.SHARDS)
         for stream in (ours, theirs):
-            size = stream._carrier._pipe.core._inner.configuration.max_datagram_size
+            size = stream._carrier._pipe.core.configuration.max_datagram_size
             assert size == {1200: 1200, 1472: 1452, 9000: 8900}[largest]
 
 

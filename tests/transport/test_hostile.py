@@ -9,7 +9,6 @@ import trio
 import trio.lowlevel
 from hypothesis import given, strategies as st
 
-from cluster.transport.acceptor import MAX_OF_ADDRESS as MAX_TCP_OF_ADDRESS
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import GreetingError, Hello, say_hello, unpack_hello
 from cluster.transport.mux.frames import (
@@ -21,7 +20,6 @@ from cluster.transport.mux.frames import (
     Mux,
     MuxError,
 )
-from cluster.transport.quic.listener import MAX_UNPROVEN
 from cluster.transport.tls.contexts import make_client_context
 from tests.transport.networks import ONE, TWO, Cluster, issue, open_nodes
 from tests.transport.test_contract import read_all
@@ -101,12 +99,11 @@ def place(cluster, node):
     return host, int(port)
 
 
-@pytest.mark.parametrize("engine", ["qh3", "aioquic"])
 @in_time
-async def test_datagrams_of_strangers_do_no_harm(engine):
+async def test_datagrams_of_strangers_do_no_harm():
     rng, cluster = Random(1), Cluster()
-    async with cluster.open(ONE, engine=engine, prefer="quic") as one:
-        async with cluster.open(TWO, engine=engine) as two, serving(two):
+    async with cluster.open(ONE, prefer="quic") as one:
+        async with cluster.open(TWO) as two, serving(two):
             with socket.socket(type=socket.SOCK_DGRAM) as stranger:
                 for number in range(3000):
                     data = rng.randbytes(rng.choice([1, 7, 20, 50, 1200, 1452]))
@@ -119,16 +116,14 @@ async def test_datagrams_of_strangers_do_no_harm(engine):
                         await trio.lowlevel.checkpoint()
             assert await ask(one, TWO, Traffic.SHARDS) == b"hello"
             (listener,) = two._quic
-            assert len(listener._links) <= MAX_UNPROVEN + 2
-            await wait_until(lambda: len(listener._links) <= 1)
+            assert len(listener._links) == 1
             assert len(listener._by_id) < 20
-            assert not [name for name in listener._of_address if listener._of_address[name] > 1]
+            assert not listener._handshakes
 
 
-@pytest.mark.parametrize("engine", ["qh3", "aioquic"])
 @in_time
-async def test_handshakes_and_packets_that_were_damaged_do_no_harm(engine):
-    async with over_relay(engine=engine, prefer="quic", damage=0.1, largest=1500) as (nodes, relay):
+async def test_handshakes_and_packets_that_were_damaged_do_no_harm():
+    async with over_relay(prefer="quic", damage=0.1, largest=1500) as (nodes, relay):
         data, heard = bytes(100_000), 0
         for _ in range(15):
             with trio.move_on_after(2), suppress(trio.BrokenResourceError, PeerDownError):
@@ -145,23 +140,19 @@ async def test_handshakes_and_packets_that_were_damaged_do_no_harm(engine):
 
 
 @in_time
-async def test_a_stranger_on_the_tcp_port_is_given_little_time_and_few_connections():
+async def test_junk_on_the_tcp_port_leaves_no_slot_taken():
     rng, cluster = Random(1), Cluster()
     async with cluster.open(ONE, prefer="tcp") as one, cluster.open(TWO, prefer="tcp") as two:
         async with serving(two):
-            streams = [
-                await trio.open_tcp_stream(*place(cluster, TWO))
-                for _ in range(MAX_TCP_OF_ADDRESS + 10)
-            ]
+            streams = [await trio.open_tcp_stream(*place(cluster, TWO)) for _ in range(100)]
             for stream in streams[::2]:
                 try:
                     await stream.send_all(rng.randbytes(300))
                 except trio.BrokenResourceError:
                     pass
-            await wait_until(lambda: two._reception._greetings <= MAX_TCP_OF_ADDRESS)
             for stream in streams:
                 await trio.aclose_forcefully(stream)
-            await wait_until(lambda: two._reception._greetings == 0)
+            await wait_until(lambda: not two._acceptor._handshakes)
             assert await ask(one, TWO) == b"hello"
 
 
@@ -227,20 +218,19 @@ async def test_streams_that_are_opened_and_dropped_leave_nothing():
         )
 
 
-@pytest.mark.parametrize("engine", ["qh3", "aioquic"])
 @in_time
-async def test_an_engine_that_fails_ends_its_connection_and_no_other(engine):
+async def test_an_error_in_aioquic_ends_its_connection_and_no_other():
     """Whatever a crafted packet may do to it."""
 
     def fail(*_):
         raise ZeroDivisionError
 
-    async with open_nodes(prefer="quic", engine=engine) as nodes:
+    async with open_nodes(prefer="quic") as nodes:
         ours, theirs = await nodes.connect(Traffic.SHARDS)
         calls = await nodes.connect()
-        theirs._carrier._pipe.core._inner.receive = fail
+        theirs._carrier._pipe.core.receive_datagram = fail
         await ours.send_all(b"crafted")
-        with pytest.raises(trio.BrokenResourceError, match="engine failed: ZeroDivisionError"):
+        with pytest.raises(trio.BrokenResourceError, match="QUIC failed: ZeroDivisionError"):
             await theirs.receive_some()
         await calls[0].send_all(b"still")
         assert await calls[1].receive_some() == b"still"

@@ -83,14 +83,14 @@ async def test_whoever_joins_is_bounded_in_number_and_size():
         nursery.start_soon(seed.serve_joining, wait)
         await trio.testing.wait_all_tasks_blocked(0.01)
         async with trio.open_nursery() as joining:
-            for _ in range(MAX_JOINING):
+            for _ in range(MAX_JOINING // 4):
                 joining.start_soon(join)
-            await wait_until(lambda: len(waiting) == MAX_JOINING)
+            await wait_until(lambda: len(waiting) == MAX_JOINING // 4)
             with pytest.raises(PeerDownError, match="does not take new nodes"):
                 async with open_joining(*place(cluster), pin, NOW_MS):
                     pass
             joining.cancel_scope.cancel()
-        await wait_until(lambda: seed._reception._joining == 0)
+        await wait_until(lambda: not seed._acceptor._joins)
         async with open_joining(*place(cluster), pin, NOW_MS) as (channel, _):
             await channel._stream.send_all((MAX_JOIN_MESSAGE + 1).to_bytes(4, "big"))
             with pytest.raises(StreamBrokenError):

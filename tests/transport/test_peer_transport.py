@@ -137,16 +137,6 @@ async def test_streams_that_end_while_others_begin_do_not_break_the_connection()
             servers.cancel_scope.cancel()
 
 
-@pytest.mark.parametrize("engines", [("qh3", "aioquic"), ("aioquic", "qh3")])
-@in_time
-async def test_the_engines_understand_each_other(engines):
-    cluster = Cluster()
-    async with cluster.open(ONE, prefer="quic", engine=engines[0]) as one:
-        async with cluster.open(TWO, prefer="quic", engine=engines[1]) as two, serving(two):
-            for traffic in Traffic:
-                assert await ask(one, TWO, traffic) == b"hello"
-
-
 @both_ways
 @in_time
 async def test_a_peer_that_is_no_member_is_refused_and_told_so(prefer):

@@ -1,1 +1,1 @@
-"""Connects peers by QUIC: an engine without I/O (qh3 or aioquic), a pump for each UDP socket, and streams."""
+"""Connects peers by QUIC (RFC 9000): aioquic's sans-IO core, driven by one Trio pump for each UDP socket."""

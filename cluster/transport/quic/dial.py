@@ -3,18 +3,19 @@
 import socket
 from collections.abc import Iterable
 
-import msgspec
 import trio
 
 from cluster.base.supervision import Background
 from cluster.transport.base import PeerDownError
-from cluster.transport.quic.engine import Address, Engine
+from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.link import QuicLink
-from cluster.transport.quic.path import find_size
+from cluster.transport.quic.path import ProbedPath, probe_path
 from cluster.transport.quic.pump import Pump
-from cluster.transport.quic.udp import UdpSocket
+from cluster.transport.quic.udp import Address, UdpSocket
+from cluster.transport.tls.identity import PeerCredentials
 
 _MAX_ADDRESSES = 8  # of one name
+_PROOF_SECONDS = 0.15  # less than aioquic waits before it sends its first packet again
 
 
 class _One:
@@ -29,7 +30,7 @@ class _One:
         return self._link
 
     def answer(self, data_untrusted: bytes, address: Address) -> None:
-        """See Router. This is what is left of the search for the path's size."""
+        """See Router. Late echoes of the probes are ignored."""
 
     def links(self) -> Iterable[QuicLink]:
         """See Router."""
@@ -41,47 +42,37 @@ class _One:
         self._scope.cancel()
 
 
-class _Path(msgspec.Struct, frozen=True):
-    """An address that answers, and the largest datagram that reaches it."""
-
-    udp: UdpSocket
-    peer: Address
-    size: int
-
-
-async def dial_quic(engine: Engine, host: str, port: int, background: Background) -> QuicLink:
-    """Connects to an address. The handshake is complete; the caller checks which node the peer is.
+async def dial_quic(
+    credentials: PeerCredentials, host: str, port: int, background: Background
+) -> QuicLink:
+    """Connects to an address, and completes the handshake. The caller checks which node the peer is.
 
     The connection's pump runs in the background. Raises PeerDownError.
     """
-    path = await _find_path(host, port, engine.max_datagram)
-    udp, peer = path.udp, path.peer
-    link = None
+    path = await _find_path(host, port)
+    pump = Pump(path.udp)
+    link = QuicLink(MutualTlsConnection(credentials, path.size), path.peer, pump.flush)
+    path.send_proof()
+    link.connect()
+    background.start_soon(_serve, pump, link)
     try:
-        pump = Pump(udp)
-        core = engine.dial(path.size)
-        link = QuicLink(core, engine.events, peer, pump.flush, dialled=True)
-        link.core.connect(peer, trio.current_time())
-        pump.flush(link)
-        background.start_soon(_serve, pump, link)
-    finally:
-        if link is None:
-            udp.close()
-    try:
-        await link.wait_established()
+        while True:
+            with trio.move_on_after(_PROOF_SECONDS):
+                await link.wait_established()
+                return link
+            path.send_proof()  # it may have been lost
     except BaseException:
         link.close("the handshake was given up")
         raise
-    return link
 
 
-async def _find_path(host: str, port: int, most: int) -> _Path:
+async def _find_path(host: str, port: int) -> ProbedPath:
     """Asks all addresses of the host at once, and takes the first that answers. Raises PeerDownError."""
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except OSError as error:
         raise PeerDownError(f"{host}:{port}: {error}") from error
-    answered: list[_Path] = []
+    answered: list[ProbedPath] = []
     errors: list[OSError] = []
 
     async def ask(family: int, peer: Address, scope: trio.CancelScope) -> None:
@@ -92,13 +83,12 @@ async def _find_path(host: str, port: int, most: int) -> _Path:
             return
         path = None
         try:
-            size = await find_size(udp, peer, most)
-            if size is not None and not answered:
-                path = _Path(udp, peer, size)
+            path = await probe_path(udp, peer)
+            if path is not None and not answered:
                 answered.append(path)
                 scope.cancel()
         finally:
-            if path is None:
+            if path not in answered:
                 udp.close()
 
     try:

@@ -1,52 +1,63 @@
-"""Implements a connection to a peer by QUIC. Its one stream carries a MuxLink: no task stands between the two."""
+"""Implements a connection to a peer by QUIC. Its one stream carries a MuxLink, with no task between the two."""
 
 import math
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
 
 import trio
+from aioquic.quic import events
 from trio.abc import Stream
 
 from cluster.transport.base import PeerDownError
-from cluster.transport.quic.engine import Address, EngineConnection
-from cluster.transport.quic.guard import GuardedConnection
+from cluster.transport.quic.connection import MutualTlsConnection
+from cluster.transport.quic.udp import Address, Datagrams
 
-_QUEUE_BYTES: Final = 256 << 10  # that the engine holds and has not sent, before it gets more
-_MAX_GREETING: Final = 4096  # bytes: no caller says more before it has the answer
+_QUEUE_BYTES: Final = 256 << 10  # that aioquic may hold before the sender has to wait
+_MAX_GREETING: Final = 4096  # bytes that a caller may send before it is accepted
 _STREAM: Final = 0  # the first that the dialling side opens
-_CLOSED: Final = 0
-_DOUBT_SECONDS: Final = 0.3
+_CONFIRM_SECONDS: Final = 0.3  # for the peer to refute an ICMP "port unreachable"
+# An acknowledgement waits this long for data to travel with. Peers allow 25 ms (RFC 9000, 13.2.1).
+_ACK_DELAY_SECONDS: Final = 0.02
+_ACK_BYTES: Final = 8 << 10  # received bytes that are acknowledged without that delay
 
 
 class QuicLink(Stream):
     """A stream of bytes for the greeting, then a Pipe. The pump calls `take_events` after each input."""
 
     def __init__(
-        self,
-        core: EngineConnection,
-        events: Any,
-        address: Address,
-        flush: Callable[["QuicLink"], None],
-        *,
-        dialled: bool,
+        self, core: MutualTlsConnection, address: Address, flush: Callable[["QuicLink"], None]
     ) -> None:
-        """`events` is the engine's module of events; `flush` sends what the engine has queued."""
-        self.core, self.address = GuardedConnection(core), address
+        """`flush` sends what `take_datagrams` returns."""
+        self.core, self.address = core, address
         self.timer: float | None = None  # when `handle_timer` is to be called
-        self._doubted_until: float | None = None
         self.is_established = False  # the handshake is complete
-        # Told of further names that the peer may use.
-        self.on_id: Callable[[bytes], None] | None = None
-        self._events, self._flush = events, flush
-        self._is_dialled = dialled
-        self._arrived: list[bytes] = []  # with the datagrams at hand
+        self.reason = ""  # why the connection is over
+        self.on_id: Callable[[bytes], None] | None = None  # gets each new connection id of ours
+        self._flush = flush
+        self._has_failed = False  # aioquic has raised an error, and is not used any more
+        self._unreachable_at: float | None = None
+        self._unacknowledged = 0  # bytes received since the last datagram was sent
         self._greeting = bytearray()  # what came before `run`
         self._has_ended = False
         self._receive: Callable[[bytes], None] | None = None  # see `run`
         self._on_ready: Callable[[], None] | None = None
-        self._is_full = False  # and somebody waits for room
+        self._is_full = False  # the sender waits for space in the queue
         self._changed = trio.Event()
-        self.reason = ""  # why the connection is over
+
+    def connect(self) -> None:
+        """Begins the handshake of a client."""
+        self.core.connect(self.address, trio.current_time())
+        self._flush(self)
+
+    @contextmanager
+    def _isolated(self) -> Iterator[None]:
+        """Ends this connection alone if aioquic raises an error, which a crafted packet may cause."""
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - see the docstring
+            self._has_failed = True
+            self._end(f"QUIC failed: {type(error).__name__}: {error}")
 
     async def wait_established(self) -> None:
         """Waits until the handshake is complete. Raises PeerDownError."""
@@ -56,8 +67,9 @@ class QuicLink(Stream):
             raise PeerDownError(self.reason)
 
     def _end(self, reason: str) -> None:
-        self.reason = reason
-        self._note_change()
+        if not self.reason:
+            self.reason = reason
+            self._note_change()
 
     def _note_change(self) -> None:
         changed, self._changed = self._changed, trio.Event()
@@ -105,13 +117,14 @@ class QuicLink(Stream):
     def write(self, data: bytes) -> None:
         """See Pipe."""
         if not self.reason:
-            self.core.send_stream_data(_STREAM, data)
+            with self._isolated():
+                self.core.send_stream_data(_STREAM, data)
             self._flush(self)
 
     def close(self, reason: str) -> None:
         """See Pipe."""
         if not self.reason:
-            self.core.close(_CLOSED, reason_phrase=reason[:200])
+            self.core.close(reason_phrase=reason[:200])
             self._end(reason)
             self._flush(self)
 
@@ -124,82 +137,91 @@ class QuicLink(Stream):
             await self._changed.wait()
         return self.reason or "the peer has closed the connection"
 
-    # -- what the pump tells
+    # -- called by the pump
 
-    def receive(self, data_untrusted: bytes, segment: int, now: float) -> None:
-        """Takes datagrams that have arrived, see EngineConnection. Call `take_events` afterwards."""
-        self.core.receive(data_untrusted, segment, self.address, now)
+    def receive(self, data_untrusted: bytes, now: float) -> None:
+        """Takes a datagram. Call `take_events` afterwards."""
+        self._unacknowledged += len(data_untrusted)
+        if not self._has_failed:
+            with self._isolated():
+                self.core.receive_datagram(data_untrusted, self.address, now)
 
     def handle_timer(self, now: float) -> None:
-        """Handles the engine's timer. Call `take_events` afterwards."""
-        if self._doubted_until is not None and self._doubted_until <= now:
-            self._doubted_until = None
+        """Does what is due at `timer`. Call `take_events` afterwards."""
+        if self._unreachable_at is not None and self._unreachable_at <= now:
+            self._unreachable_at = None
             self.close("nobody listens at the peer's address")
-        self.core.handle_timer(now)
+        if not self._has_failed:
+            with self._isolated():
+                self.core.handle_timer(now)
 
-    def doubt(self, now: float) -> None:
-        """Asks the peer for an answer, because its machine says that nobody listens. A stranger may have said that."""
-        if self.is_established and not self.reason and self._doubted_until is None:
-            self._doubted_until = now + _DOUBT_SECONDS
+    def note_unreachable(self, now: float) -> None:
+        """Handles an ICMP "port unreachable". It may be forged, so the peer gets a moment to answer a ping."""
+        if self.is_established and not self.reason and self._unreachable_at is None:
+            self._unreachable_at = now + _CONFIRM_SECONDS
             self.core.send_ping(1)
             self._flush(self)
 
-    def note_timer(self) -> None:
-        """Notes the engine's next timer. Called after each use of the engine."""
-        self.timer = self.core.get_timer()
-        if self.core.failure and not self.reason:
-            self.timer = 0.0  # to be settled at once, by the pump
-        if self._doubted_until is not None and not self.reason:
-            self.timer = min(self.timer or math.inf, self._doubted_until)
+    def take_datagrams(self, now: float) -> Datagrams:
+        """Returns the datagrams to send now, and sets `timer`."""
+        datagrams: Datagrams = []
+        self.timer = None
+        if not self._has_failed:
+            with self._isolated():
+                datagrams, self.timer = self.core.datagrams_to_send(now), self.core.get_timer()
+        if datagrams:
+            self._unacknowledged = 0
+        if self._unreachable_at is not None and not self.reason:
+            self.timer = min(self.timer or math.inf, self._unreachable_at)
+        return datagrams
 
-    def may_wait(self) -> bool:
-        """Whether the engine has nothing to send but acknowledgements."""
-        return self.is_established and not self.core.buffered
+    def delay_ack(self, now: float) -> float | None:
+        """Postpones the answer to a few small datagrams, and returns the new `timer`. None: flush at once."""
+        is_urgent = self.reason or self.core.buffered or self._unacknowledged >= _ACK_BYTES
+        if is_urgent or not self.is_established:
+            return None
+        self.timer = min(self.timer or math.inf, now + _ACK_DELAY_SECONDS)
+        return self.timer
 
     def take_events(self) -> None:
-        """Handles the engine's events. Afterwards the pump sends the engine's datagrams."""
+        """Handles aioquic's events, and passes the received stream bytes on in one piece."""
+        arrived: list[bytes] = []
         while (event := self.core.next_event()) is not None:
-            self._take(event)
-        if self._arrived:
-            data = self._arrived[0] if len(self._arrived) == 1 else b"".join(self._arrived)
-            self._arrived.clear()
-            self._hand_on(data)
+            self._unreachable_at = None
+            self._take(event, arrived)
+        if data := b"".join(arrived):
+            self._deliver(data)
         reason = self.core.end_reason
-        if reason is not None and not self.reason:
+        if reason is not None:
             self._end(reason or "the peer has closed the connection")
 
     def wake_sender(self) -> None:
-        """Tells the sender that there is room again."""
+        """Wakes the sender if there is space in the queue again."""
         if self._is_full and self.is_ready and self._on_ready is not None:
             self._on_ready()
 
-    def _take(self, event: Any) -> None:
-        events, kind = self._events, type(event)
-        self._doubted_until = None
-        if kind is events.StreamDataReceived:
-            self._take_data(event)
-        elif kind is events.HandshakeCompleted:
-            self.is_established = True
-            self._note_change()
-        elif kind is events.ConnectionIdIssued and self.on_id is not None:
-            self.on_id(event.connection_id)
-        elif kind is events.StreamReset or kind is events.StopSendingReceived:
-            self.close("the peer has reset the connection's stream")
+    def _take(self, event: events.QuicEvent, arrived: list[bytes]) -> None:
+        match event:
+            case events.StreamDataReceived() if event.stream_id == _STREAM:
+                arrived.append(event.data)
+                if event.end_stream:
+                    self._has_ended = True
+                    self._note_change()
+            case events.StreamDataReceived():
+                self.close("the peer has opened a second stream")
+            case events.HandshakeCompleted():
+                self.is_established = True
+                self._note_change()
+            case events.ConnectionIdIssued() if self.on_id is not None:
+                self.on_id(event.connection_id)
+            case events.StreamReset() | events.StopSendingReceived():
+                self.close("the peer has reset the connection's stream")
 
-    def _take_data(self, event: Any) -> None:
-        if event.stream_id != _STREAM:
-            self.close("the peer has opened a second stream")
-        elif event.data:
-            self._arrived.append(event.data)
-        if event.end_stream:
-            self._has_ended = True
-            self._note_change()
-
-    def _hand_on(self, data: bytes) -> None:
+    def _deliver(self, data: bytes) -> None:
         if self._receive is not None:
             self._receive(data)
             return
         self._greeting += data
-        if len(self._greeting) > _MAX_GREETING and not self._is_dialled:
-            self.close("the peer says too much before it is known")
+        if len(self._greeting) > _MAX_GREETING and not self.core.configuration.is_client:
+            self.close("the peer sends too much before it is accepted")
         self._note_change()

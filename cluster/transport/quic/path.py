@@ -1,76 +1,91 @@
-"""Finds how large a datagram the path to a peer takes, in one round trip before the handshake.
+"""Probes the path to a peer before the handshake: its largest datagram (RFC 8899), and the caller's address.
 
-    ASK     0x01 ‖ "size" ‖ zeros(8) ‖ padding        echoed at its own length, with a cookie in place of the zeros
-    PROVE   0x02 ‖ "size" ‖ cookie(8) ‖ size(2)       the echo of that size has arrived
+    PROBE   0x01 ‖ "size" ‖ padding                    at least 1200 bytes
+    ECHO    0x03 ‖ "size" ‖ cookie(8) ‖ padding        as long as the probe
+    PROOF   0x02 ‖ "size" ‖ cookie(8) ‖ size(2)        the echo of that size has arrived
 
-The first two bits of a QUIC packet's first byte are never both zero (RFC 9000, section 17), so these are told apart.
-The cookie proves that the asker receives at its address: under a flood of forged first datagrams, only such are let in.
+The first two bits of a QUIC packet are never both zero (RFC 9000, section 17), which tells these datagrams apart. Only
+a probe is answered, and an echo is not a probe, so two nodes never answer each other in a loop. The cookie proves that
+the caller receives at its address (RFC 9000, section 8.1): no handshake begins without it.
 """
 
 import hashlib
+import hmac
 from collections import OrderedDict
 from random import Random
 from typing import Final
 
+import msgspec
 import trio
 
-from cluster.transport.quic.engine import Address
-from cluster.transport.quic.udp import UdpSocket
+from cluster.transport.quic.udp import Address, UdpSocket
 
-SIZES: Final = (65000, 16000, 8900, 4000, 1452, 1200)
-LEAST: Final = 1200  # what every path takes that QUIC may use
-_ASK, _PROVE = b"\x01size", b"\x02size"
-_COOKIE = 8
-_TRIES_SECONDS = (0.15, 0.3, 0.6)  # a busy machine answers late
-_MAX_PROVEN = 4096
+SIZES: Final = (16000, 8900, 4000, 1452, 1200)  # above 16383 bytes aioquic writes invalid frames
+MIN_DATAGRAM: Final = 1200  # RFC 9000, section 14
+_PROBE, _PROOF, _ECHO = b"\x01size", b"\x02size", b"\x03size"
+_COOKIE = slice(5, 13)
+_PROOF_BYTES = 15
+_ATTEMPT_SECONDS = (0.15, 0.3, 0.6)  # a busy machine answers late
+_MAX_VALIDATED = 4096
 
 
-class Paths:
-    """Answers these questions. It keeps little, and only of addresses that have proved to receive there."""
+class ProbeResponder:
+    """Answers probes without keeping state, and remembers the last addresses that have sent a valid proof."""
 
     def __init__(self, rng: Random) -> None:
         self._key = rng.randbytes(32)
-        self._proven: OrderedDict[Address, int] = OrderedDict()
+        self._validated: OrderedDict[Address, int] = OrderedDict()
 
     def answer(self, data_untrusted: bytes, address: Address) -> bytes | None:
-        """Returns the reply to a datagram that is not QUIC, never longer than that; None: there is none."""
-        kind, cookie = data_untrusted[:5], data_untrusted[5 : 5 + _COOKIE]
-        if kind == _ASK and len(data_untrusted) >= LEAST:
-            return _ASK + self._cookie(address) + data_untrusted[5 + _COOKIE :]
-        if kind == _PROVE and len(data_untrusted) == 15 and cookie == self._cookie(address):
-            self._proven[address] = max(LEAST, int.from_bytes(data_untrusted[13:], "big"))
-            if len(self._proven) > _MAX_PROVEN:
-                self._proven.popitem(last=False)
+        """Returns the reply to a datagram that is not QUIC, never longer than the datagram; None: there is none."""
+        if data_untrusted.startswith(_PROBE) and len(data_untrusted) >= MIN_DATAGRAM:
+            return (_ECHO + self._cookie(address)).ljust(len(data_untrusted), b"\0")
+        is_proof = data_untrusted.startswith(_PROOF) and len(data_untrusted) == _PROOF_BYTES
+        if is_proof and hmac.compare_digest(data_untrusted[_COOKIE], self._cookie(address)):
+            size = int.from_bytes(data_untrusted[_COOKIE.stop :], "big")
+            self._validated[address] = min(max(MIN_DATAGRAM, size), SIZES[0])
+            if len(self._validated) > _MAX_VALIDATED:
+                self._validated.popitem(last=False)
         return None
 
     def take(self, address: Address) -> int | None:
-        """Returns the size that an address has proved; None: it has proved none."""
-        return self._proven.pop(address, None)
+        """Uses up the proof of an address, and returns its datagram size in bytes; None: it has sent no proof."""
+        return self._validated.pop(address, None)
 
     def _cookie(self, address: Address) -> bytes:
-        return hashlib.blake2b(repr(address).encode(), key=self._key, digest_size=_COOKIE).digest()
+        return hashlib.blake2b(repr(address).encode(), key=self._key, digest_size=8).digest()
 
 
-async def find_size(udp: UdpSocket, peer: Address, most: int) -> int | None:
-    """Finds the largest datagram that passes both ways; None: none does.
+class ProbedPath(msgspec.Struct, frozen=True):
+    """A connected socket whose peer has answered a probe."""
 
-    The socket is connected, and nobody else reads it.
+    udp: UdpSocket
+    peer: Address
+    size: int  # of the largest datagram that passes both ways, in bytes
+    cookie: bytes
+
+    def send_proof(self) -> None:
+        """Tells the peer the size and the cookie, so that it accepts a handshake from this socket."""
+        self.udp.send(_PROOF + self.cookie + self.size.to_bytes(2, "big"), self.peer)
+
+
+async def probe_path(udp: UdpSocket, peer: Address) -> ProbedPath | None:
+    """Probes with all sizes at once, for about a second at most. None: no echo has arrived.
+
+    The socket must be connected, and no other task may read it.
     """
-    limit = min(most, udp.path_limit)
-    sizes = [size for size in SIZES if size <= limit] or [LEAST]
+    limit = udp.path_limit
+    sizes = [size for size in SIZES if size <= limit] or [MIN_DATAGRAM]
     best, cookie = 0, b""
-    for seconds in _TRIES_SECONDS:
-        udp.send([(_ASK + bytes(size - len(_ASK)), peer) for size in sizes if size > best])
+    for seconds in _ATTEMPT_SECONDS:
+        for size in sizes:
+            udp.send(_PROBE.ljust(size, b"\0"), peer)
         with trio.move_on_after(seconds):
             while best < sizes[0] and not udp.is_refused:
                 await udp.wait_readable()
-                for data, _ in udp.receive_each():
-                    if data[:5] == _ASK and len(data) in sizes and len(data) > best:
-                        best, cookie = len(data), data[5 : 5 + _COOKIE]
+                data, _ = udp.receive() or (b"", peer)
+                if data.startswith(_ECHO) and len(data) in sizes and len(data) > best:
+                    best, cookie = len(data), data[_COOKIE]
         if best or udp.is_refused:
             break
-    if not best:
-        return None
-    proof = _PROVE + cookie + best.to_bytes(2, "big")
-    udp.send([(proof, peer), (proof, peer)])  # one may be lost
-    return best
+    return ProbedPath(udp, peer, best, cookie) if best else None

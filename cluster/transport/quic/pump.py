@@ -1,4 +1,4 @@
-"""Moves datagrams between a UDP socket and the engine, and keeps the engine's timers."""
+"""Moves datagrams between a UDP socket and its QUIC connections, and runs their timers."""
 
 import math
 from collections.abc import Iterable
@@ -6,15 +6,14 @@ from typing import Protocol
 
 import trio
 
-from cluster.transport.quic.engine import ACK_SECONDS, Address
 from cluster.transport.quic.link import QuicLink
-from cluster.transport.quic.udp import UdpSocket, split
+from cluster.transport.quic.udp import Address, UdpSocket
 
-# Between two looks at the timers. Engines would like to be woken each millisecond while they send much, which costs
-# more than it brings: what acknowledgements allow them to send goes out when these arrive.
-_REST_SECONDS = 0.005
-_READS = 16  # buffers taken before other tasks get their turn
-_BULK_BYTES = 8 << 10  # after a buffer with less, there is rarely another
+# The shortest time between two runs of the timers. aioquic's pacer asks to be woken every millisecond during a
+# transfer, which is wasted CPU: the data that an acknowledgement allows is sent when that arrives.
+_TIMER_SECONDS = 0.005
+_MAX_READS = 64  # datagrams that are read before other tasks may run
+_FULL_BYTES = 1200  # a shorter datagram is rarely followed by another at once
 
 
 class Router(Protocol):
@@ -43,14 +42,12 @@ class Pump:
     def __init__(self, udp: UdpSocket) -> None:
         self.udp = udp
         self._alarm = trio.CancelScope()  # its deadline: the next timer
-        self._rests_until = 0.0
+        self._earliest_alarm = 0.0
 
     def flush(self, link: QuicLink) -> None:
-        """Sends what a connection's engine has queued, and notes its next timer."""
-        datagrams = link.core.datagrams_to_send(trio.current_time())
-        if datagrams:
-            self.udp.send(datagrams)
-        link.note_timer()
+        """Sends what a connection has queued, and schedules its next timer."""
+        for data, address in link.take_datagrams(trio.current_time()):
+            self.udp.send(data, address)
         # A connection that is over and has nothing more to say is forgotten at once.
         wake_at = -math.inf if link.reason and link.timer is None else link.timer
         if wake_at is not None:
@@ -59,7 +56,7 @@ class Pump:
 
     def _set_alarm(self, wake_at: float) -> None:
         if wake_at < self._alarm.deadline:
-            self._alarm.deadline = max(wake_at, self._rests_until)
+            self._alarm.deadline = max(wake_at, self._earliest_alarm)
 
     async def run(self, router: Router) -> None:
         """Moves datagrams until cancelled."""
@@ -71,12 +68,12 @@ class Pump:
                 self._read(router)
 
     async def _keep_timers(self, router: Router) -> None:
-        """Wakes at the earliest timer. Most are put off before that: only then it looks when the next one is."""
+        """Wakes at the earliest timer. Most timers are postponed before they expire, so the next is computed only then."""
         while True:
             # Waiting datagrams are read first: after a pause of this process, timers would accuse the peer.
             self._read(router)
             now = trio.current_time()
-            self._rests_until = now + _REST_SECONDS
+            self._earliest_alarm = now + _TIMER_SECONDS
             deadline = math.inf
             for link in list(router.links()):
                 if link.timer is not None and link.timer <= now:
@@ -87,37 +84,31 @@ class Pump:
                     router.forget(link)
                 elif link.timer is not None:
                     deadline = min(deadline, link.timer)
-            with trio.CancelScope(deadline=max(deadline, self._rests_until)) as self._alarm:
+            with trio.CancelScope(deadline=max(deadline, self._earliest_alarm)) as self._alarm:
                 await trio.sleep_forever()
 
     def _read(self, router: Router) -> None:
-        # True: the peer needs to hear soon that this has arrived.
-        touched: dict[QuicLink, bool] = {}
-        for _ in range(_READS):
+        touched: set[QuicLink] = set()
+        for _ in range(_MAX_READS):
             received = self.udp.receive()
             if received is None:
                 break
-            data, segment, address = received
-            if not data[0] & 0xC0:  # no packet of QUIC (RFC 9000, section 17)
-                for piece in split(data, segment):
-                    router.answer(piece, address)
-                continue
-            link = router.find(data, address)
-            if link is not None:
-                link.receive(data, segment, trio.current_time())
-                is_bulk = len(data) >= _BULK_BYTES
-                touched[link] = touched.get(link, False) or is_bulk
-                if not is_bulk and link.may_wait():
+            data, address = received
+            if not data[0] & 0xC0:  # not a packet of QUIC (RFC 9000, section 17)
+                router.answer(data, address)
+            elif (link := router.find(data, address)) is not None:
+                link.receive(data, trio.current_time())
+                touched.add(link)
+                if len(data) < _FULL_BYTES and link.is_established:
                     break
-        for link, is_urgent in touched.items():
+        for link in touched:
             link.take_events()
-            if is_urgent or not link.may_wait():
+            due = link.delay_ack(trio.current_time())
+            if due is None:
                 self.flush(link)
             else:
-                due = trio.current_time() + ACK_SECONDS
-                link.timer = due if link.timer is None else min(link.timer, due)
-                self._set_alarm(link.timer)
+                self._set_alarm(due)
         if self.udp.is_refused:
             self.udp.is_refused = False
             for link in router.links():
-                link.doubt(trio.current_time())
+                link.note_unreachable(trio.current_time())

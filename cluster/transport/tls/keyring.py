@@ -1,34 +1,21 @@
-"""Holds this node's credentials, and the TLS contexts and the QUIC engine that are made of them."""
+"""Holds this node's current credentials, and the TLS contexts that are made of them."""
 
 import ssl
 from collections.abc import Callable
-from typing import Literal
 
-from cluster.transport.quic.engine import Engine
-from cluster.transport.quic.engines import has_qh3, load_engine
 from cluster.transport.tls.contexts import make_client_context, make_server_context
 from cluster.transport.tls.identity import IdentityError, PeerCredentials, PeerName
 
-EngineName = Literal["qh3", "aioquic"]
-
 
 class Keyring:
-    """The node's current credentials. Connections that are up keep those that they were made with."""
+    """The node's current credentials. Established connections keep those that they were made with."""
 
     credentials: PeerCredentials
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
 
-    def __init__(
-        self,
-        credentials: PeerCredentials,
-        wall_ms: Callable[[], int],
-        engine: EngineName | None = None,
-    ) -> None:
-        """`engine` names a QUIC engine. None: the fastest that is installed."""
+    def __init__(self, credentials: PeerCredentials, wall_ms: Callable[[], int]) -> None:
         self.wall_ms = wall_ms
-        self._engine_name = engine
-        self._engine: Engine | None = None
         self.replace(credentials)
 
     def replace(self, credentials: PeerCredentials) -> None:
@@ -36,18 +23,6 @@ class Keyring:
         self.credentials = credentials
         self.client_context = make_client_context(credentials)
         self.server_context = make_server_context(credentials)
-        if self._engine is not None:
-            self._engine = self._make_engine()
-
-    def engine(self) -> Engine:
-        """Returns the QUIC engine. The first call loads it: workers without other nodes save 5 MiB each."""
-        if self._engine is None:
-            self._engine = self._make_engine()
-        return self._engine
-
-    def _make_engine(self) -> Engine:
-        self._engine_name = self._engine_name or ("qh3" if has_qh3() else "aioquic")
-        return load_engine(self._engine_name)(self.credentials)
 
     @property
     def name(self) -> PeerName:

@@ -1,0 +1,52 @@
+"""Shares a fixed number of slots fairly among the addresses of callers that are not authenticated yet. Pure."""
+
+from collections.abc import Callable, Hashable
+from typing import Final, Generic, TypeVar
+
+from cluster.base.listening import address_group
+
+MAX_HANDSHAKES: Final = 256  # in progress over TCP, and as many on each UDP socket
+_SHARES: Final = 4
+
+_Holder = TypeVar("_Holder", bound=Hashable)
+
+
+class FairSlots(Generic[_Holder]):
+    """Limits the connections in progress. An address holds at most a quarter; an IPv6 /64 counts as one address.
+
+    When all slots are taken, a newcomer displaces the oldest connection of the address that holds the most, provided
+    that its own address holds fewer. So idle connections never lock another address out, from however many they come.
+    """
+
+    def __init__(self, total: int, evict: Callable[[_Holder], object]) -> None:
+        """`evict` must end the connection of a holder that has lost its slot."""
+        self._total, self._evict = total, evict
+        self._groups: dict[_Holder, Hashable] = {}  # oldest first
+        self._held: dict[Hashable, int] = {}
+
+    def __len__(self) -> int:
+        return len(self._groups)
+
+    def admits(self, host: str) -> bool:
+        """Whether a caller at this IP address may have a slot now."""
+        held = self._held.get(address_group(host), 0)
+        if held >= self._total // _SHARES:
+            return False
+        return len(self) < self._total or held < max(self._held.values())
+
+    def acquire(self, host: str, holder: _Holder) -> None:
+        """Takes a slot for a caller that `admits` has just allowed."""
+        if len(self) >= self._total:
+            victim = max(self._groups, key=lambda one: self._held[self._groups[one]])
+            self.release(victim)
+            self._evict(victim)
+        group = self._groups[holder] = address_group(host)
+        self._held[group] = self._held.get(group, 0) + 1
+
+    def release(self, holder: _Holder) -> None:
+        """Frees the holder's slot, if it still has one."""
+        group = self._groups.pop(holder, None)
+        if group is not None:
+            self._held[group] -= 1
+            if not self._held[group]:
+                del self._held[group]
