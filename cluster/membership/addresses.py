@@ -8,7 +8,7 @@ be trusted: the peer proves who it is by its certificate.
 from collections.abc import Callable, Sequence
 
 from cluster.base.ids import NodeId
-from cluster.layout.document import EXCLUDED, Layout
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, Layout
 from cluster.membership.messages import NodeAddress
 
 
@@ -28,11 +28,13 @@ class AddressBook:
         return self._in_layout(node) is not None and node not in self._layout().excluded
 
     def why_refused(self, node: NodeId) -> str:
-        """What a node that is not a member is told; empty: nothing special."""
-        return EXCLUDED if node in self._layout().excluded else ""
+        """Returns the reason why the node may not talk to this one; empty: it is a member."""
+        if node in self._layout().excluded:
+            return EXCLUDED
+        return "" if self.is_member(node) else f"node {node} {NOT_A_MEMBER}"
 
     def address_of(self, node: NodeId) -> str | None:
-        """Returns the address to dial first. Empty: over a unix socket alone; None: the node is not a member."""
+        """Returns the address to dial first. Empty: it has no peer port; None: the node is not a member."""
         stored = self._in_layout(node)
         confirmed, stored_then = self._confirmed.get(node, ("", None))
         return confirmed if confirmed and stored_then == stored else stored

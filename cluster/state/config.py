@@ -74,11 +74,6 @@ class Config:
         "auto",
         "between nodes: auto (QUIC for calls, TCP for shards), quic or tcp",
     )
-    peer_sockets: str = _setting(
-        "node.peer_sockets",
-        "",
-        "a folder that all nodes of this machine name: they talk over unix sockets in it; empty: over the network",
-    )
     state: str = _setting(
         "node.state", "", "state folder; empty: storectl-state beside the first drive"
     )

@@ -1,4 +1,4 @@
-"""Accepts peers over QUIC, TCP with TLS 1.3, or a unix socket. Callers are identified before anything is served."""
+"""Accepts peers over QUIC, and over TCP with TLS 1.3. Callers are identified before anything is served."""
 
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
@@ -9,8 +9,7 @@ from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
-from cluster.layout.document import NOT_A_MEMBER
-from cluster.transport.base import Medium, TransportError
+from cluster.transport.base import Medium, PeerDirectory, TransportError
 from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
 from cluster.transport.join_channel import JOINING_SECONDS, MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.mux.link import MuxLink, OnStream
@@ -21,14 +20,12 @@ from cluster.transport.tls.contexts import JOIN_ALPN, PEER_ALPN
 from cluster.transport.tls.identity import IdentityError, PeerName, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
-from cluster.transport.unix import is_same_user
 
 GREETING_SECONDS = 5.0  # from the first byte until the caller is known
 _REFUSAL_SECONDS = 1.0  # for a caller to read why it is refused
 
 Keep = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
-# What a caller's certificate has shown. None: it has none, and the machine vouches for it.
-_Proof = PeerName | ValidityError | None
+_Proof = PeerName | ValidityError  # what the certificate of a caller has shown
 _CALLER_ERRORS = (
     IdentityError, GreetingError, TransportError, ssl.SSLError, trio.BrokenResourceError, trio.ClosedResourceError,
 )  # fmt: skip
@@ -42,15 +39,13 @@ class Acceptor:
         keyring: Keyring,
         background: Background,
         *,
-        is_member: Callable[[NodeId], bool],
-        why_refused: Callable[[NodeId], str],
+        peers: PeerDirectory,
         on_stream: Callable[[NodeId], OnStream],
         keep: Keep,
     ) -> None:
         """`keep` runs a connection until it ends; `on_stream` returns the function that gets a peer's streams."""
         self._keyring, self._background = keyring, background
-        self._is_member, self._on_stream, self._keep = is_member, on_stream, keep
-        self._why_refused = why_refused
+        self._peers, self._on_stream, self._keep = peers, on_stream, keep
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None: nobody may join here
@@ -75,7 +70,7 @@ class Acceptor:
             on_accepted()
             await self._serve_peer(link, hello, Medium.QUIC, join_address(*link.address))
 
-    # -- TCP and unix sockets
+    # -- TCP
 
     async def serve_tcp(self, tcp: trio.SocketStream) -> None:
         """Serves a TCP connection until it ends."""
@@ -98,15 +93,6 @@ class Acceptor:
         elif protocol == JOIN_ALPN and self.join_handler is not None and self._joins.admits(host):
             with _in_slot(self._joins, host, JOINING_SECONDS):
                 await serve_joining(stream, self._keyring.credentials.issuer, self.join_handler)
-
-    async def serve_unix(self, stream: trio.SocketStream) -> None:
-        """Serves a connection from a process of this machine until it ends."""
-        hello = None
-        if is_same_user(stream):
-            with trio.move_on_after(GREETING_SECONDS), suppress(*_CALLER_ERRORS):
-                hello = await self._welcome(stream, None)
-        if hello is not None:
-            await self._serve_peer(SocketPipe(stream), hello, Medium.UNIX, "this machine")
 
     # -- common
 
@@ -143,15 +129,14 @@ class Acceptor:
             )
         if isinstance(proof, ValidityError):
             raise GreetingError(str(proof))
-        if proof is not None and caller != proof:
+        if caller != proof:
             raise GreetingError(
                 f"it says that it is node {caller.node}, and proves that it is {proof.node}"
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
-        if not self._is_member(caller.node):
-            why = self._why_refused(caller.node)
-            raise GreetingError(why or f"node {caller.node} {NOT_A_MEMBER}")
+        if refusal := self._peers.why_refused(caller.node):
+            raise GreetingError(refusal)
 
 
 @contextmanager

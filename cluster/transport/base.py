@@ -4,7 +4,7 @@ A call is one stream. Streams are reliable and ordered in themselves, and a call
 """
 
 import enum
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 from trio.abc import HalfCloseableStream
@@ -24,7 +24,6 @@ class Medium(enum.Enum):
 
     QUIC = "quic"
     TCP = "tcp"  # with TLS 1.3
-    UNIX = "unix"  # between processes of one machine
 
 
 class TransportError(Exception):
@@ -74,6 +73,26 @@ class CallStream(HalfCloseableStream):
 
 
 StreamHandler = Callable[[NodeId, CallStream], Awaitable[None]]
+
+
+class PeerDirectory(Protocol):
+    """Knows which nodes are members and where they are. cluster.membership.addresses implements it."""
+
+    def why_refused(self, node: NodeId) -> str:
+        """Returns the reason why the node may not talk to this one; empty: it is a member."""
+        ...
+
+    def address_of(self, node: NodeId) -> str | None:
+        """Returns the address to dial first, as host:port; None: it is unknown."""
+        ...
+
+    def alternatives(self, node: NodeId) -> Sequence[str]:
+        """Returns the addresses to try for a peer that does not answer at its usual one."""
+        ...
+
+    def confirm(self, node: NodeId, address: str) -> object:
+        """Notes that the peer has proved its identity at this address."""
+        ...
 
 
 class Transport(Protocol):

@@ -1,13 +1,8 @@
-"""Connects to a peer by the first way that works.
-
-On one machine that is a unix socket; between machines QUIC for calls and TCP with TLS 1.3 for shards, each in place of
-the other where that does not get through.
-"""
+"""Connects to a peer: by QUIC for calls and by TCP with TLS 1.3 for shards, each as the fallback of the other."""
 
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from pathlib import Path
 from typing import Literal
 
 import trio
@@ -23,10 +18,8 @@ from cluster.transport.quic.dial import dial_quic
 from cluster.transport.tls.identity import IdentityError, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
-from cluster.transport.unix import dial_unix, socket_path
 
-DIAL_SECONDS = 2.0  # for each medium between machines
-_DIAL_SECONDS_HERE = 10.0  # a process that accepts nothing has closed its socket, or is busy
+DIAL_SECONDS = 2.0  # for each medium
 _NOBODY = NodeId(0)  # the id of no node
 Preference = Literal["auto", "quic", "tcp"]
 _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
@@ -35,17 +28,8 @@ _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 class Dialler:
     """Makes connections to peers. Their background tasks run in the given nursery."""
 
-    def __init__(
-        self,
-        keyring: Keyring,
-        background: Background,
-        *,
-        prefer: Preference,
-        sockets: Path | None,
-    ) -> None:
-        """`sockets` is the folder of the unix sockets of this machine's nodes. None: unix sockets are not used."""
+    def __init__(self, keyring: Keyring, background: Background, prefer: Preference) -> None:
         self._keyring, self._background = keyring, background
-        self._sockets = sockets
         self._network: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._network.append((Medium.QUIC, self._dial_quic))
@@ -55,37 +39,23 @@ class Dialler:
     async def dial(
         self, peer: NodeId, traffic: Traffic, address: str, on_stream: OnStream
     ) -> tuple[MuxLink, Medium]:
-        """Connects to the peer. The connection is up on both sides. Raises PeerDownError.
-
-        `address`: empty for a peer that is reached over a unix socket alone.
-        """
+        """Connects to the peer, and exchanges the greeting. Raises PeerDownError."""
         hello = Hello(self._keyring.name, peer, traffic)
-        ways = list(self._network) if address else []
+        ways = list(self._network)
         if traffic is Traffic.SHARDS:
-            ways.reverse()  # TCP takes a third of the CPU for much data
-        if self._sockets is not None:
-            ways.insert(0, (Medium.UNIX, self._dial_unix))
-        errors = [] if ways else ["it has no address"]
+            ways.reverse()  # TCP needs far less CPU for bulk data (ADR 17)
+        errors = []
         for medium, dial in ways:
-            seconds = _DIAL_SECONDS_HERE if medium is Medium.UNIX else DIAL_SECONDS
             try:
-                with trio.fail_after(seconds):
+                with trio.fail_after(DIAL_SECONDS):
                     return await dial(hello, address, on_stream), medium
             except RefusedHereError:
                 raise
             except PeerDownError as error:
                 errors.append(f"{medium.value}: {error}")
             except trio.TooSlowError:
-                errors.append(f"{medium.value}: no answer in {seconds:.0f} s")
+                errors.append(f"{medium.value}: no answer in {DIAL_SECONDS:.0f} s")
         raise PeerDownError("; ".join(errors))
-
-    async def _dial_unix(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
-        assert self._sockets is not None
-        path = socket_path(self._sockets, hello.caller.cluster, hello.called)
-        stream = await dial_unix(path)
-        async with _closing_on_error(stream):
-            await _greet(stream, hello)
-        return MuxLink(SocketPipe(stream), on_stream, dialled=True)
 
     async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)
@@ -124,17 +94,13 @@ class Dialler:
             wall_ms = answer.wall_ms if error.name.node == hello.called else None
             raise RefusedHereError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
-            raise RefusedHereError(f"whoever answers at {address}: {error}") from error
+            raise RefusedHereError(f"the server at {address} is not a member: {error}") from error
         if name.node != hello.called:
             raise RefusedHereError(f"at {address} answers node {name.node}")
-        await _greet(stream, hello)
-
-
-async def _greet(stream: Stream, hello: Hello) -> None:
-    answer = await say_hello(stream, hello)
-    if answer.refusal:
-        reason = f"node {hello.called} refuses this node: {answer.refusal}"
-        raise RefusedHereError(reason, answer.wall_ms)
+        answer = await say_hello(stream, hello)
+        if answer.refusal:
+            reason = f"node {hello.called} refuses this node: {answer.refusal}"
+            raise RefusedHereError(reason, answer.wall_ms)
 
 
 @asynccontextmanager

@@ -11,10 +11,7 @@ from cluster.transport.base import Medium, Traffic
 from cluster.transport.mux.link import MuxLink
 
 BEAT_SECONDS: Final = 0.4
-RESTING_BEAT_SECONDS: Final = 1.0  # while all connections rest
 _SILENT_BEATS = 4  # a peer that has said nothing for 1.6 to 2 seconds is dead
-# On the same machine the end of a process closes its sockets at once. Silence only tells that the machine is busy.
-_SILENT_BEATS_HERE = 25
 Key = tuple[NodeId, Traffic]
 
 
@@ -42,21 +39,10 @@ class LinkEntry:
     spare: int = 0  # beats since it was last needed
     is_given_up: bool = False  # by this node, and not because the peer was silent
 
-    @property
-    def most_silent(self) -> int:
-        """The beats of silence after which the peer is dead."""
-        return _SILENT_BEATS_HERE if self.medium is Medium.UNIX else _SILENT_BEATS
-
-    @property
-    def is_resting(self) -> bool:
-        """Whether silence means nothing: the peer is on this machine, and nobody waits for it."""
-        link = self.link
-        return self.medium is Medium.UNIX and not (link.open_streams or link.is_cut or self.silent)
-
     def doubt(self) -> None:
         """Gives the peer one second to answer, because it may be gone."""
         self.link.has_heard()
-        self.silent = max(self.silent, self.most_silent - 3)
+        self.silent = max(self.silent, _SILENT_BEATS - 3)
         self.link.ping()
 
     @property
@@ -105,11 +91,6 @@ class Links:
                 return entry.link
         return None
 
-    @property
-    def beat_seconds(self) -> float:
-        """The time until the next beat."""
-        return RESTING_BEAT_SECONDS if all(entry.is_resting for entry in self) else BEAT_SECONDS
-
     def beat(self, *, is_late: bool) -> None:
         """Pings silent peers, and closes connections that are dead or not needed.
 
@@ -117,16 +98,16 @@ class Links:
         """
         for entry in self:
             link = entry.link
-            is_silent = not (link.has_heard() or is_late or entry.is_resting)
+            is_silent = not (link.has_heard() or is_late)
             entry.silent = entry.silent + 1 if is_silent else 0
             is_spare = link is not self.find((entry.peer, entry.traffic)) and not link.open_streams
             entry.spare = entry.spare + 1 if is_spare and entry.dialler == self._me else 0
             if not self._is_member(entry.peer):
                 link.close(f"node {entry.peer} is not in the layout")
-            elif entry.silent >= entry.most_silent:
+            elif entry.silent >= _SILENT_BEATS:
                 link.close(f"node {entry.peer} is silent")
             elif entry.spare > _SILENT_BEATS:
                 entry.is_given_up = True
                 link.close("there is another connection")
-            elif entry.silent > entry.most_silent // 5:  # on one machine, mostly the calls suffice
+            elif entry.silent:
                 link.ping()

@@ -1,12 +1,10 @@
-"""Implements the transport of a real node: streams to and from its peers over QUIC, TCP or unix sockets."""
+"""Implements the transport of a real node: streams to and from its peers over QUIC or TCP."""
 
 import copy
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
-from pathlib import Path
 from random import Random
-from typing import Protocol
 
 import attrs
 import trio
@@ -16,7 +14,14 @@ from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
 from cluster.base.timers import shared_deadline
 from cluster.transport.acceptor import Acceptor, join_address
-from cluster.transport.base import CallStream, Medium, PeerDownError, StreamHandler, Traffic
+from cluster.transport.base import (
+    CallStream,
+    Medium,
+    PeerDirectory,
+    PeerDownError,
+    StreamHandler,
+    Traffic,
+)
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
 from cluster.transport.join_channel import JoinHandler
@@ -24,33 +29,9 @@ from cluster.transport.links import BEAT_SECONDS, Key, LinkEntry, Links, LinkSta
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
-from cluster.transport.sockets import Sockets, open_sockets
+from cluster.transport.sockets import NetworkSockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
-
-_Serve = Callable[[trio.SocketStream], Awaitable[None]]
-
-
-class AddressSearch(Protocol):
-    """Suggests where a peer may have moved; cluster.membership.addresses implements it."""
-
-    def alternatives(self, node: NodeId) -> Sequence[str]:
-        """Returns the addresses to try for a peer that does not answer at its usual one."""
-        ...
-
-    def confirm(self, node: NodeId, address: str) -> object:
-        """Notes that the peer has proved its identity at this address."""
-        ...
-
-
-@attrs.frozen(kw_only=True)
-class TransportSettings:
-    """The settings of the transport."""
-
-    prefer: Preference = "auto"  # QUIC for calls, TCP for shards, or what gets through
-    sockets: Path | None = (
-        None  # folder of the unix sockets of this machine's nodes; None: they are not used
-    )
 
 
 @attrs.define
@@ -79,30 +60,25 @@ class PeerTransport:
         keyring: Keyring,
         nursery: trio.Nursery,
         emit: Emit,
-        *,
-        address_of: Callable[[NodeId], str | None],
-        is_member: Callable[[NodeId], bool],
-        why_refused: Callable[[NodeId], str],
-        settings: TransportSettings,
-        search: AddressSearch | None = None,
+        peers: PeerDirectory,
+        prefer: Preference,
     ) -> None:
-        self._keyring, self._emit = keyring, emit
+        self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
-        self._address_of, self._is_member = address_of, is_member
-        self._links = Links(keyring.name.node, is_member)
-        self._search, self._searching = search, set[NodeId]()
+        self._links = Links(keyring.name.node, lambda node: not peers.why_refused(node))
+        self._searching = set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
-        self._dialler = Dialler(
-            keyring, self._background, prefer=settings.prefer, sockets=settings.sockets
-        )
+        self._dialler = Dialler(keyring, self._background, prefer)
         self._acceptor = Acceptor(
-            keyring, self._background, is_member=is_member, on_stream=self._streams_of,
-            keep=self._keep_accepted, why_refused=why_refused,
-        )  # fmt: skip
-        self.address = (
-            ""  # where peers reach this node, with the real port; empty: over unix sockets alone
+            keyring,
+            self._background,
+            peers=peers,
+            on_stream=self._streams_of,
+            keep=self._keep_accepted,
         )
+        self._quic: list[QuicListener] = []
+        self.address = ""  # where this node listens, with the real port; empty: it only dials
         self._is_closed = self._is_cut_off = False
 
     # -- see Transport
@@ -166,27 +142,27 @@ class PeerTransport:
     async def _carry_out(self, key: Key, dial: _Dial) -> None:
         entry = None
         try:
-            entry = await self._reach(*key, self._address_of(key[0]))
+            entry = await self._reach(*key, self._peers.address_of(key[0]))
             dial.finish(entry.link)
         except PeerDownError as error:
             dial.finish(error)
-            if self._search is not None and key[0] not in self._searching:
+            if key[0] not in self._searching:
                 self._searching.add(key[0])
-                self._background.start_soon(self._look_elsewhere, key[0], self._search)
+                self._background.start_soon(self._try_alternatives, key[0])
         finally:
             del self._dials[key]
             dial.done.set()
         if entry is not None:
             await self._keep(entry)
 
-    async def _look_elsewhere(self, peer: NodeId, search: AddressSearch) -> None:
+    async def _try_alternatives(self, peer: NodeId) -> None:
         """Tries the other addresses that a peer may have. No call waits for this: most such peers are just down."""
         entry = None
         try:
-            for address in search.alternatives(peer):
+            for address in self._peers.alternatives(peer):
                 with suppress(PeerDownError):
                     entry = await self._reach(peer, Traffic.CALLS, address)
-                    search.confirm(peer, address)
+                    self._peers.confirm(peer, address)
                     break
         finally:
             self._searching.remove(peer)
@@ -195,8 +171,10 @@ class PeerTransport:
 
     async def _reach(self, peer: NodeId, traffic: Traffic, address: str | None) -> LinkEntry:
         """Dials the peer at an address. Raises PeerDownError."""
-        if address is None or not self._is_member(peer):
+        if address is None or self._peers.why_refused(peer):
             raise PeerDownError(f"node {peer} is not in the layout")
+        if not address:
+            raise PeerDownError("it has no address")
         if self._is_cut_off:
             await trio.sleep(DIAL_SECONDS)
             raise PeerDownError("no answer")
@@ -222,7 +200,7 @@ class PeerTransport:
 
     async def _beat(self) -> None:
         while True:
-            due = trio.current_time() + self._links.beat_seconds
+            due = shared_deadline(trio.current_time(), BEAT_SECONDS)
             await trio.sleep_until(due)
             self._links.beat(is_late=trio.current_time() > due + BEAT_SECONDS)
 
@@ -246,30 +224,20 @@ class PeerTransport:
 
     # -- listening
 
-    async def run(self, sockets: Sockets, rng: Random) -> None:
-        """Accepts peers, and pings those that are silent, until cancelled."""
-        acceptor, network = self._acceptor, sockets.network
-        services: dict[str, Callable[[], Awaitable[object]]] = {"heartbeat": self._beat}
-        if network is not None:
-            serve_tcp = self._alone(acceptor.serve_tcp)
-            self._quic = [
-                QuicListener(udp, self._keyring, rng, acceptor.accept_quic) for udp in network.udp
-            ]
-            for udp, listener in zip(network.udp, self._quic, strict=True):
-                services[f"QUIC at {join_address(*udp.address)}"] = listener.run
-            services["TCP"] = partial(trio.serve_listeners, serve_tcp, network.tcp)
-        if sockets.unix is not None:
-            serve_unix = self._alone(acceptor.serve_unix)
-            services["unix sockets"] = partial(trio.serve_listeners, serve_unix, [sockets.unix])
-        await keep_all_running(services, self._emit)
+    def start(self, sockets: NetworkSockets, rng: Random) -> None:
+        """Begins to accept peers on the sockets, and to keep the connections alive."""
+        services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._beat}
+        for udp in sockets.udp:
+            self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))
+            services[f"QUIC at {join_address(*udp.address)}"] = self._quic[-1].run
+        if sockets.tcp:
+            self.address = join_address(*sockets.udp[0].address)
+            services["TCP"] = partial(trio.serve_listeners, self._serve_tcp, sockets.tcp)
+        self._background.start_soon(keep_all_running, services, self._emit)
 
-    def _alone(self, serve: _Serve) -> _Serve:
-        """Runs a connection's task so that a bug in it does not end the others."""
-
-        async def serve_alone(stream: trio.SocketStream) -> None:
-            await run_isolated(partial(serve, stream), task="a connection", emit=self._emit)
-
-        return serve_alone
+    async def _serve_tcp(self, stream: trio.SocketStream) -> None:
+        serve = partial(self._acceptor.serve_tcp, stream)
+        await run_isolated(serve, task="a connection", emit=self._emit)
 
 
 async def _handle(handler: StreamHandler, peer: NodeId, stream: PeerStream) -> None:
@@ -285,33 +253,26 @@ async def open_peer_transport(
     credentials: PeerCredentials,
     runtime: Runtime,
     listen: str,
-    *,
-    address_of: Callable[[NodeId], str | None],
-    is_member: Callable[[NodeId], bool],
-    why_refused: Callable[[NodeId], str] = lambda _: "",
-    settings: TransportSettings | None = None,
-    search: AddressSearch | None = None,
+    peers: PeerDirectory,
+    prefer: Preference = "auto",
 ) -> AsyncIterator[PeerTransport]:
-    """Opens a node's transport at `listen` (host:port, for UDP and TCP; port 0: any). Raises ConfigError.
+    """Opens a node's transport while the block runs.
 
-    `address_of` gives "" for a member that is reached over a unix socket alone, as this node is without `listen`. It
-    and `is_member` are called again and again: addresses change, and a removed node is refused within a second.
-    `search` names further addresses for peers that do not answer; None: no others are tried.
-    `why_refused` may give a reason that a caller who is not a member is told.
+    Args:
+        credentials: The node's certificate and key.
+        runtime: Gives the wall clock by which certificates are checked.
+        listen: The peer port for UDP and TCP, as host:port; port 0 takes a free one. Empty: the transport only dials.
+        peers: Asked again and again, since addresses change. A removed node is disconnected within a second.
+        prefer: "auto" dials QUIC for calls and TCP for shards; the other values dial that medium alone.
+
+    Raises:
+        ConfigError: The port cannot be opened.
     """
-    settings = settings if settings is not None else TransportSettings()
     keyring = Keyring(credentials, runtime.wall_ms)
-    sockets = await open_sockets(listen, keyring.name, settings.sockets)
-    with sockets:
+    with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
         async with trio.open_nursery() as nursery:
-            transport = PeerTransport(
-                keyring, nursery, runtime.emit, address_of=address_of, is_member=is_member, settings=settings,
-                search=search,
-                why_refused=why_refused,
-            )  # fmt: skip
-            if sockets.network is not None:
-                transport.address = join_address(*sockets.network.udp[0].address)
-            nursery.start_soon(transport.run, sockets, runtime.rng)
+            transport = PeerTransport(keyring, nursery, runtime.emit, peers, prefer)
+            transport.start(sockets, runtime.rng)
             try:
                 yield transport
             finally:

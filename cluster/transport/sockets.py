@@ -1,8 +1,6 @@
-"""Opens the sockets where a node listens for its peers: UDP and TCP with one port, a unix socket, or both."""
+"""Opens the sockets of the peer port: UDP and TCP, with the same port number."""
 
 import errno
-from pathlib import Path
-from typing import Self
 
 import msgspec
 import trio
@@ -12,8 +10,6 @@ from cluster.base.listening import open_listeners
 from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 from cluster.transport.quic.udp import UdpSocket
-from cluster.transport.tls.identity import PeerName
-from cluster.transport.unix import listen_unix, socket_path
 
 _PORT_TRIES = 20  # for a port that is free for both
 
@@ -32,51 +28,16 @@ class NetworkSockets(msgspec.Struct, frozen=True):
             listener.socket.close()
 
 
-class Sockets(msgspec.Struct, frozen=True):
-    """The sockets where peers connect."""
-
-    network: NetworkSockets | None  # None: all peers are on this machine
-    unix: trio.SocketListener | None
-    unix_path: Path | None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Closes the sockets, and removes the file of the unix socket."""
-        if self.network is not None:
-            self.network.close()
-        if self.unix is not None and self.unix_path is not None:
-            self.unix.socket.close()
-            self.unix_path.unlink(missing_ok=True)
-
-
-async def open_sockets(address: str, name: PeerName, folder: Path | None) -> Sockets:
-    """Opens the sockets. Raises ConfigError.
-
-    `address`: host:port; empty: none for the network. `folder`: of the unix sockets; None: no unix socket.
-    """
-    network = await _bind(address) if address else None
-    try:
-        path = None if folder is None else socket_path(folder, name.cluster, name.node)
-        unix = None if path is None else listen_unix(path)
-    except ConfigError:
-        if network is not None:
-            network.close()
-        raise
-    return Sockets(network, unix, path)
-
-
-async def _bind(address: str) -> NetworkSockets:
-    """Binds UDP and TCP to one port. Raises ConfigError."""
+async def open_sockets(address: str) -> NetworkSockets:
+    """Binds UDP and TCP to `host:port`; port 0 takes one that is free for both. Raises ConfigError."""
     try:
         host, port = split_address(address)
         for _ in range(_PORT_TRIES):
             network = NetworkSockets([], await open_listeners(host, port))
             try:
                 for listener in network.tcp:
-                    place = listener.socket.getsockname()
-                    network.udp.append(UdpSocket(listener.socket.family, bind=place[:2]))
+                    bound = listener.socket.getsockname()
+                    network.udp.append(UdpSocket(listener.socket.family, bind=bound[:2]))
                 return network
             except OSError as error:
                 network.close()

@@ -14,7 +14,7 @@ from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.greeting import receive_exactly
-from cluster.transport.peer_transport import TransportSettings, open_peer_transport
+from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.quic import path
 from cluster.transport.tls.identity import (
     PeerCredentials,
@@ -27,6 +27,7 @@ from cluster.transport.tls.identity import (
 from tests.bench.core import MIB
 from tests.bench.measure import OtherWork, cpu_seconds
 from tests.bench.report import Row
+from tests.transport.networks import Cluster
 
 CLUSTER, SERVER, CLIENT = ClusterId(b"b" * 16), NodeId(1), NodeId(2)
 CALL = b"c" * 200
@@ -119,10 +120,8 @@ def peer(prefer):
 
 def open_client(credentials, prefer, addresses):
     """The transport of a node that nobody knows the address of, unless it is told."""
-    return open_peer_transport(
-        credentials, _Runtime(), "127.0.0.1:0", address_of=addresses.get, is_member=lambda _: True,
-        settings=TransportSettings(prefer=prefer),
-    )  # fmt: skip
+    peers = Cluster(addresses=addresses)
+    return open_peer_transport(credentials, _Runtime(), "127.0.0.1:0", peers, prefer)
 
 
 def _serve(pipe, prefer, credentials):

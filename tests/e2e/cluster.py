@@ -49,6 +49,13 @@ def _is_free(port: int) -> bool:
     return True
 
 
+def use_transport(monkeypatch, transport: str) -> str:
+    """Sets node.transport for the nodes of a test, unless the whole run has set it. Returns the value in force."""
+    transport = os.environ.get("STORECTL_NODE_TRANSPORT", transport)
+    monkeypatch.setenv("STORECTL_NODE_TRANSPORT", transport)
+    return transport
+
+
 def is_ready(node: NodeProcess) -> bool:
     """What the node says of itself."""
     try:

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tests.e2e.client import Client
-from tests.e2e.cluster import running_cluster
+from tests.e2e.cluster import running_cluster, use_transport
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (0, 10, 5_000, 300_000, 9_000_000)
@@ -60,7 +60,12 @@ def keep_accounts_and_quotas(cluster, clients):
         assert (answer[0], b"<Code>QuotaExceeded<" in answer[1]) == (403, True)
 
 
-def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(tmp_path):
+@pytest.mark.parametrize("transport", ["auto", "quic"])
+def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(
+    tmp_path, monkeypatch, transport
+):
+    transport = use_transport(monkeypatch, transport)
+    calls, shards = ("quic", "tcp") if transport == "auto" else (transport, transport)
     with running_cluster(tmp_path) as cluster, contextlib.ExitStack() as stack:
         clients = [
             stack.enter_context(contextlib.closing(cluster.client(number))) for number in range(3)
@@ -83,8 +88,8 @@ def test_every_node_serves_every_object_and_a_dead_one_is_not_missed(tmp_path):
         status = json.loads(cluster.nodes[0].storectl("cluster", "status", "--json").stdout)
         connected = [row["connected_over"] for row in status["nodes"] if not row["is_asked"]]
         assert len(connected) == 2
-        assert all(media["calls"] == "quic" for media in connected)
-        assert {"shards": "tcp"}.items() <= connected[0].items()
+        assert all(media["calls"] == calls for media in connected)
+        assert {"shards": shards}.items() <= connected[0].items()
         cluster.nodes[1].kill()
         for number in (0, 2):
             names.append(f"/shared/after/{number}/300000")

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import attrs
 import pytest
 
-from tests.e2e.cluster import running_cluster
+from tests.e2e.cluster import running_cluster, use_transport
 from tests.e2e.node import NodeProcess
 from tests.e2e.test_clients import HERE, in_environment, run
 from tests.programs import require
@@ -113,11 +113,14 @@ def use_all(turn, root):
             one.result()
 
 
-def test_clients_read_through_one_node_what_they_wrote_through_another_while_a_third_dies(tmp_path):
+def test_clients_read_through_one_node_what_they_wrote_through_another_while_a_third_dies(
+    tmp_path, monkeypatch
+):
     tree = tmp_path / "tree"
     (tree / "sub").mkdir(parents=True)
     (tree / "small.txt").write_bytes(b"small")
     (tree / "sub" / "large.bin").write_bytes(os.urandom((9 << 20) + 3))
+    use_transport(monkeypatch, "tcp")
     with running_cluster(tmp_path) as cluster:
         first, second, third = cluster.nodes
         use_all(Turn("all", [first, second, third], tree), tmp_path)

@@ -14,7 +14,7 @@ import trio.testing
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import Transport
-from cluster.transport.peer_transport import TransportSettings, open_peer_transport
+from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import (
     Authority,
     PeerCredentials,
@@ -101,13 +101,22 @@ class Cluster:
     strangers: set[NodeId] = attrs.field(factory=set)
     runtime: RealRuntime = attrs.field(factory=RealRuntime)
 
+    def why_refused(self, node):
+        return f"node {node} is not in the layout" if node in self.strangers else ""
+
+    def address_of(self, node):
+        return self.addresses.get(node)
+
+    def alternatives(self, node):
+        return ()
+
     @asynccontextmanager
-    async def open(self, node, *, credentials=None, listen="127.0.0.1:0", **settings):
+    async def open(self, node, *, credentials=None, listen="127.0.0.1:0", prefer="auto"):
         """The transport of a node."""
+        credentials = credentials or issue(self.authority, node)
         async with open_peer_transport(
-            credentials or issue(self.authority, node), self.runtime, listen, address_of=self.addresses.get,
-            is_member=lambda peer: peer not in self.strangers, settings=TransportSettings(**settings),
-        ) as transport:  # fmt: skip
+            credentials, self.runtime, listen, self, prefer
+        ) as transport:
             self.addresses[node] = transport.address
             yield transport
 
@@ -124,23 +133,15 @@ async def open_nodes(cluster=None, **settings):
             nursery.cancel_scope.cancel()
 
 
-REAL = {
-    "auto": {"prefer": "auto"},
-    "quic": {"prefer": "quic"},
-    "tcp": {"prefer": "tcp"},
-    "unix": {"prefer": "tcp"},
-}
-
-
 def over_all_transports(test: Callable) -> Callable:
     """A test of Nodes: over the simulated network in virtual time, and over each real transport on loopback."""
 
-    @pytest.mark.parametrize("kind", ["simulated", *REAL])
-    def run(kind, tmp_path):
+    @pytest.mark.parametrize("kind", ["simulated", "auto", "quic", "tcp"])
+    def run(kind):
         if kind == "simulated":
             simulate(partial(_simulated, test), seed=1, limit=1000)
         else:
-            trio.run(_real, test, kind, tmp_path / "sockets" if kind == "unix" else None)
+            trio.run(_real, test, kind)
 
     run.__name__ = test.__name__
     run.__doc__ = test.__doc__
@@ -156,7 +157,7 @@ async def _simulated(test, rng, trace):
         nursery.cancel_scope.cancel()
 
 
-async def _real(test, kind, folder):
+async def _real(test, kind):
     with trio.fail_after(60):
-        async with open_nodes(sockets=folder, **REAL[kind]) as nodes:
+        async with open_nodes(prefer=kind) as nodes:
             await test(nodes)

@@ -3,7 +3,7 @@
 import attrs
 
 from cluster.transport.base import Medium, Traffic
-from cluster.transport.links import BEAT_SECONDS, RESTING_BEAT_SECONDS, LinkEntry, Links
+from cluster.transport.links import LinkEntry, Links
 
 ME, PEER, OTHER = 2, 1, 3
 
@@ -52,34 +52,6 @@ def test_a_silent_peer_is_pinged_and_then_dead():
     assert links["calls"].is_up
     beat(table, 1)
     assert links["calls"].reason == "node 1 is silent"
-
-
-def test_a_peer_on_this_machine_may_be_silent_for_longer():
-    table, links = make(medium=Medium.UNIX, calls=ME)
-    links["calls"].speaks, links["calls"].open_streams = False, 1
-    assert table.beat_seconds == BEAT_SECONDS
-    beat(table, 12)
-    links["calls"].open_streams = 0  # the caller has given up
-    beat(table, 12)
-    assert links["calls"].is_up
-    beat(table, 1)
-    assert not links["calls"].is_up
-
-
-def test_a_connection_on_this_machine_rests_while_nobody_waits_for_the_peer():
-    table, links = make(medium=Medium.UNIX, calls=ME)
-    links["calls"].speaks = False
-    beat(table, 100)
-    assert (links["calls"].is_up, links["calls"].pings) == (True, 0)
-    assert table.beat_seconds == RESTING_BEAT_SECONDS
-    links["calls"].is_cut = True  # only its end lets the next connection get through
-    beat(table, 25)
-    assert not links["calls"].is_up
-
-
-def test_a_connection_over_the_network_never_rests():
-    table, _ = make(calls=ME)
-    assert table.beat_seconds == BEAT_SECONDS
 
 
 def test_a_peer_is_not_accused_of_what_this_node_slept_through():

@@ -272,31 +272,12 @@ async def test_new_credentials_are_used_without_a_restart():
 
 
 @in_time
-async def test_nodes_of_one_machine_use_unix_sockets_where_both_name_one_folder(tmp_path):
-    cluster, folder = Cluster(), tmp_path / "sockets"
-    async with cluster.open(ONE, sockets=folder) as one:
-        for sockets, medium in ((folder, Medium.UNIX), (tmp_path / "other", Medium.QUIC)):
-            async with cluster.open(TWO, sockets=sockets) as two, serving(two):
-                assert await ask(one, TWO) == b"hello"
-                assert [status.medium for status in one.statuses()] == [medium]
-            await wait_until(lambda: not one.statuses())
-    assert not list(folder.iterdir())
-
-
-@in_time
-async def test_nodes_of_one_machine_need_no_port(tmp_path):
-    folder = tmp_path / ("long" * 30)  # more than the address of a unix socket holds
-    cluster, settings = Cluster(), {"sockets": folder, "listen": ""}
-    async with cluster.open(ONE, **settings) as one:
-        async with cluster.open(TWO, **settings) as two, serving(two):
-            assert await ask(one, TWO) == b"hello"
-            assert [status.medium for status in one.statuses()] == [Medium.UNIX]
-        await wait_until(lambda: not one.statuses())
-        with pytest.raises(PeerDownError, match="not on this machine"):
-            await one.open_stream(TWO)
-    async with cluster.open(ONE) as one:
+async def test_a_transport_without_a_port_dials_but_cannot_be_dialled():
+    cluster = Cluster()
+    async with cluster.open(ONE, listen="") as one, cluster.open(TWO) as two, serving(two):
         with pytest.raises(PeerDownError, match="no address"):
-            await one.open_stream(TWO)
+            await two.open_stream(ONE)
+        assert await ask(one, TWO) == b"hello"
 
 
 @in_time
@@ -305,14 +286,6 @@ async def test_a_transport_that_has_ended_has_no_way_to_any_peer():
         one = nodes.one
     with pytest.raises(PeerDownError, match="the node stops"):
         await one.open_stream(TWO)
-
-
-@in_time
-async def test_a_folder_for_sockets_that_others_may_use_is_refused(tmp_path):
-    tmp_path.chmod(0o755)
-    with pytest.raises(ConfigError, match="belongs to this user alone"):
-        async with Cluster().open(ONE, sockets=tmp_path):
-            pass
 
 
 @in_time

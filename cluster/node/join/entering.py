@@ -12,7 +12,7 @@ from cluster.access.keyring import sealing_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.layout.document import Layout, NodeEntry, encode_layout
+from cluster.layout.document import NOT_A_MEMBER, Layout, NodeEntry, encode_layout
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import Admission, Invitation, Lobby, StartOptions, keep_admission
 from cluster.node.join.bootstrap import Gathering
@@ -55,6 +55,23 @@ class ClusterGathers(msgspec.Struct, frozen=True):
     wanted: int
     address: str
     advice: str
+
+
+class _NoMembers:
+    """The PeerDirectory of a cluster that is not formed yet."""
+
+    def why_refused(self, node: NodeId) -> str:
+        return f"node {node} {NOT_A_MEMBER}"
+
+    def address_of(self, node: NodeId) -> None:
+        """No node has an address."""
+
+    def alternatives(self, node: NodeId) -> Sequence[str]:
+        del node
+        return ()
+
+    def confirm(self, node: NodeId, address: str) -> None:
+        """No node is dialled."""
 
 
 async def enter_cluster(
@@ -119,7 +136,7 @@ async def found_cluster(
     )
     async with open_peer_transport(
         identity.credentials, runtime, config.peer_listen,
-        address_of=lambda _: None, is_member=lambda _: False,
+        _NoMembers(),
     ) as transport:  # fmt: skip
         port = split_address(transport.address)[1]
         entry = NodeEntry(

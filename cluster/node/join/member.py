@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from pathlib import Path
 
 import trio
 
@@ -27,7 +26,7 @@ from cluster.state.config import Config
 from cluster.state.directory import StateFolder
 from cluster.topology.changes.members import add_node
 from cluster.transport.dialling import split_address
-from cluster.transport.peer_transport import PeerTransport, TransportSettings, open_peer_transport
+from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerName, key_fingerprint
 
 
@@ -92,21 +91,14 @@ async def open_member(
 ) -> AsyncIterator[ClusterMember]:
     """Opens the transport to the peers while the block runs. Raises ConfigError."""
     layout = core.layout
-    if config.peer_listen:
-        peer_address(config)  # refuses an address that the layout could not name to other nodes
+    peer_address(config)  # refuses an address that the layout could not name to other nodes
     identity = await runtime.offload(partial(_find_identity, state, layout, core.me, runtime))
     book = core.membership.addresses
     async with open_peer_transport(
         identity.credentials, runtime, _listen_address(config, book.address_of(core.me)),
-        address_of=book.address_of, is_member=book.is_member, search=book,
-        why_refused=book.why_refused,
-        settings=TransportSettings(
-            prefer=config.transport,
-            sockets=Path(config.peer_sockets) if config.peer_sockets else None,
-        ),
+        book, config.transport,
     ) as transport:  # fmt: skip
-        if transport.address:
-            book.own = peer_address(config, split_address(transport.address)[1])
+        book.own = peer_address(config, split_address(transport.address)[1])
         yield ClusterMember(transport, identity, config, state, core, runtime)
 
 
@@ -126,9 +118,7 @@ def _find_identity(
 
 
 def _listen_address(config: Config, known: str | None) -> str:
-    """Returns the address to listen at; empty: none. Port 0 becomes the port that the peers know, if they know one."""
-    if not config.peer_listen:
-        return ""
+    """Returns the address to listen at. Port 0 becomes the port that the peers know, if they know one."""
     host, port = split_address(config.peer_listen)
     if port == 0 and known:
         port = split_address(known)[1]

@@ -41,7 +41,7 @@ def open_member_if_reachable(
     config: Config, options: StartOptions, state: StateFolder, core: Core, runtime: Runtime
 ) -> AbstractAsyncContextManager["ClusterMember | None"]:
     """See open_member. None: the node is alone. Raises ConfigError."""
-    if config.peer_listen or config.peer_sockets:
+    if config.peer_listen:
         from cluster.node.join.member import open_member  # noqa: PLC0415
 
         if options.invitation is not None:

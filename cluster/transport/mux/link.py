@@ -1,4 +1,4 @@
-"""Drives a Mux over the bytes of one connection: QUIC, TLS over TCP, or a unix socket."""
+"""Drives a Mux over the bytes of one connection: QUIC, TLS over TCP, or a socket pair."""
 
 from collections.abc import Callable
 
