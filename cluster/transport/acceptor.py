@@ -31,7 +31,7 @@ _CALLER_ERRORS = (
 )  # fmt: skip
 
 
-class Acceptor:
+class PeerAcceptor:
     """Greets callers, and hands their connections on."""
 
     def __init__(

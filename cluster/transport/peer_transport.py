@@ -13,7 +13,7 @@ from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
 from cluster.base.timers import shared_deadline
-from cluster.transport.acceptor import Acceptor, join_address
+from cluster.transport.acceptor import PeerAcceptor, join_address
 from cluster.transport.base import (
     CallStream,
     Medium,
@@ -70,7 +70,7 @@ class PeerTransport:
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
         self._dialler = Dialler(keyring, self._background, prefer)
-        self._acceptor = Acceptor(
+        self._acceptor = PeerAcceptor(
             keyring,
             self._background,
             peers=peers,
