@@ -12,7 +12,6 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, Emit, keep_all_running, run_isolated
-from cluster.base.timers import shared_deadline
 from cluster.transport.acceptor import PeerAcceptor, join_address
 from cluster.transport.base import (
     CallStream,
@@ -200,7 +199,7 @@ class PeerTransport:
 
     async def _beat(self) -> None:
         while True:
-            due = shared_deadline(trio.current_time(), BEAT_SECONDS)
+            due = trio.current_time() + BEAT_SECONDS
             await trio.sleep_until(due)
             self._links.beat(is_late=trio.current_time() > due + BEAT_SECONDS)
 
