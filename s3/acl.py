@@ -64,15 +64,33 @@ def without_groups(acl: Acl) -> Acl:
     return tuple(grant for grant in acl if grant.startswith(_ACCOUNT))
 
 
-def acl_of_headers(headers: Headers, owner: str = "") -> Acl | None:
-    """Parses x-amz-acl or x-amz-grant-*; None: there is neither. Raises S3Error.
+def without_owner(acl: Acl, owner: str) -> Acl:
+    """Leaves out the grants to the owner, which has all permissions already."""
+    return tuple(grant for grant in acl if not grant.startswith(f"{_ACCOUNT}{owner} "))
 
-    Grants to the owner are left out, because it has all permissions already.
-    """
+
+def canned_name(acl: Acl, owner: str) -> str | None:
+    """Returns the name of the canned ACL that gives others than the owner the same as this list, if there is one."""
+    given = without_owner(acl, owner)
+    return next((name for name, grants in CANNED.items() if grants == given), None)
+
+
+def grant_headers(acl: Acl) -> dict[str, str]:
+    """Spells a list as x-amz-grant-* headers, with unquoted grantees in sorted order."""
+    grantees: dict[str, list[str]] = {}
+    for grant in acl:
+        name, permission = grant.split(" ")
+        header = _GRANT_HEADERS[permission].decode()
+        grantees.setdefault(header, []).append(f"uri={_URIS[name]}" if name in _URIS else name)
+    return {header: ", ".join(sorted(names)) for header, names in grantees.items()}
+
+
+def acl_of_headers(headers: Headers) -> Acl | None:
+    """Parses x-amz-acl or x-amz-grant-*; None: there is neither. Raises S3Error."""
     canned = headers.get(b"x-amz-acl")
     given = [(p, headers.get(name) or "") for p, name in _GRANT_HEADERS.items() if name in headers]
     if canned is None:
-        return _acl([g for p, text in given for g in _grants(p, text, owner)]) if given else None
+        return _acl([g for p, text in given for g in _grants(p, text)]) if given else None
     if given:
         raise S3Error(
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
@@ -82,14 +100,14 @@ def acl_of_headers(headers: Headers, owner: str = "") -> Acl | None:
     return CANNED[canned]
 
 
-def _grants(permission: str, text: str, owner: str) -> list[str]:
+def _grants(permission: str, text: str) -> list[str]:
     found = []
     for grantee in text.split(","):
         kind, _, value = (part.strip(' "') for part in grantee.partition("="))
         if kind.lower() == "uri":
             found.append(_to_group(value, permission))
         else:
-            found += _to_account(kind, value, permission, owner)
+            found += _to_account(kind, value, permission)
     return found
 
 
@@ -99,12 +117,12 @@ def _to_group(uri: str, permission: str) -> str:
     return f"{_GROUPS[uri]} {permission}"
 
 
-def _to_account(kind: str, value: str, permission: str, owner: str) -> list[str]:
+def _to_account(kind: str, value: str, permission: str) -> list[str]:
     if kind.lower() == "emailaddress":
         raise S3Error("UnresolvableGrantByEmailAddress")
     if kind.lower() != "id" or not _NAME.fullmatch(value):
         raise unknown_account(value)
-    return [] if value == owner else [f"{_ACCOUNT}{value} {permission}"]
+    return [f"{_ACCOUNT}{value} {permission}"]
 
 
 def unknown_account(name: str) -> S3Error:
@@ -140,7 +158,7 @@ def parse_acl(body: bytes, owner: str) -> Acl:
         elif grantee[0].get("EmailAddress") is not None:
             raise S3Error("UnresolvableGrantByEmailAddress")
         else:
-            found += _to_account("id", grantee[0].get("ID") or "", permission, owner)
+            found += _to_account("id", grantee[0].get("ID") or "", permission)
     return _acl(found)
 
 

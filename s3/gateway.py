@@ -1,18 +1,21 @@
-"""Answers every request in fixed steps: request id, health, route, authenticate, authorize, run the operation, log.
+"""Answers every request in fixed steps: request id, health, route, authenticate, parse, authorize, run, log.
 
-Only a request with a verified signature reaches an operation, and only an operation that the table has.
+A request whose signature is wrong reaches no storage. An unsigned one is authorized like any other.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from random import Random
+from typing import Any
 
 import attrs
 import msgspec
 import trio
-from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
+from s3.authorization.access import RequestAccess
+from s3.authorization.facts import RequestFacts
 from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
@@ -21,11 +24,8 @@ from s3.errors import S3Error
 from s3.health import HEALTH_PREFIX, Health, answer_health
 from s3.messages import BodyError, Headers, RequestBody, RequestHead, Response, http_date
 from s3.operations import S3_OPERATIONS, S3Operation
-from s3.ops.authorizing import authorize, refuse_denied
-from s3.ops.body_facts import with_body_facts
-from s3.ops.permissions import reveals_key
 from s3.rate_limits import RateLimits
-from s3.request import ANONYMOUS, Context, Credentials, Identity, S3Request
+from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.router import (
     HEALTH,
     NOT_IMPLEMENTED,
@@ -94,7 +94,7 @@ class Gateway:
         health: Health,
         rng: Random,
         emit: Callable[[object], None],
-        operations: Sequence[S3Operation] = (),
+        operations: Sequence[S3Operation[Any]] = (),
     ) -> None:
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -121,10 +121,10 @@ class Gateway:
         try:
             response = await self._answer(head, body, request_id, trail)
         except S3Error as error:
-            shown, trail.reason = _hide_keys(error, trail), error.reason or error.message
-            code, response = shown.code, _error_response(head, shown, request_id)
+            trail.reason = error.reason or error.message
+            code, response = error.code, _error_response(head, error, request_id)
         except ClusterError as error:
-            shown = _hide_keys(translate(error, subject_of(trail.route, trail.headers)), trail)
+            shown = translate(error, subject_of(trail.route, trail.headers))
             trail.reason = shown.reason
             code, response = shown.code, _error_response(head, shown, request_id)
         except BodyError:
@@ -215,34 +215,61 @@ class Gateway:
             return await self._browsers.answer_preflight(head, found.bucket)
         if found.operation == POST_OBJECT:
             return await self._take_form(head, body, request_id, trail)
-        verified, identity = await self._authenticate(sent, head, found)
-        request = S3Request(
-            head=head, route=found, raw_body=body, verified=verified, identity=identity, request_id=request_id,
-            guard=refuse_denied,
-        )  # fmt: skip
-        return await self._run(request, trail)
-
-    async def _run(self, request: S3Request, trail: "_Trail") -> Response:
-        """Runs the operation, if the caller may do that."""
-        trail.route, trail.headers, trail.identity = (
-            request.route,
-            request.headers,
-            request.identity,
+        verified, credential = await self._authenticate(sent, head, found)
+        return await self._run(
+            head, found, body, verified, credential, request_id=request_id, trail=trail
         )
-        limits, now = self._settings.limits, trio.current_time()
-        if request.identity.access_key:
-            limits.access_key.check(request.identity.access_key, now)
-        if request.route.operation == NOT_IMPLEMENTED:
-            raise S3Error("NotImplemented" if request.identity.access_key else "AccessDenied")
-        operation = self._operations[request.route.operation]
-        request = replace(request, needs=operation.needs_of(request.route, request.headers))
-        require_https(request.head)
-        request = await with_body_facts(request)
-        request = await authorize(request, self._bucket_lookup, self._context)
-        trail.identity = request.identity
-        if request.route.bucket is not None:
-            limits.bucket.check(request.route.bucket, now)
-        return await operation.run(self._context, request)
+
+    async def _run(
+        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
+        *, request_id: str, trail: "_Trail",
+    ) -> Response:  # fmt: skip
+        """Authorizes an authenticated request, and runs its operation."""
+        context, limits, now = self._context, self._settings.limits, self._context.now()
+        identity = ANONYMOUS if credential is None else credential.identity
+        trail.route, trail.headers, trail.identity = route, head.headers, identity
+        if identity.access_key:
+            limits.access_key.check(identity.access_key, trio.current_time())
+        if route.operation == NOT_IMPLEMENTED:
+            raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
+        require_https(head)
+        operation = self._operations[route.operation]
+        target = operation.target_of(route)
+        facts = RequestFacts(
+            identity=identity,
+            verified=verified,
+            head=head,
+            region=context.region,
+            received=now,
+            now=now,
+        )
+        access = RequestAccess(context, self._bucket_lookup, facts, target)
+        if body.length != 0:
+            body = _ReauthorizedBody(body, partial(self._reauthorize, credential, access))
+        request = S3Request(
+            head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
+            target=target, access=access,
+        )  # fmt: skip
+        try:
+            handler = await operation.authorize(context, request, access)
+            # Only what is allowed counts, or strangers could use up the limit of a private bucket.
+            if route.bucket is not None and access.has_granted:
+                limits.bucket.check(route.bucket, trio.current_time())
+            return await handler()
+        except ClusterError as error:
+            if access.must_conceal(error, target):
+                raise S3Error("AccessDenied") from None
+            raise
+
+    async def _reauthorize(self, credential: Credential | None, access: RequestAccess) -> None:
+        """Refuses a request whose key or permissions were revoked while its body arrived. Raises S3Error."""
+        if credential is None:
+            return await access.renew(ANONYMOUS)
+        access_key = credential.identity.access_key
+        current = await self._credentials.find(access_key)
+        if current is None or current.secret != credential.secret:
+            raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
+        return await access.renew(current.identity)
 
     async def _take_form(
         self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
@@ -253,16 +280,21 @@ class Gateway:
             head, body, trail.route, self._credentials,
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
         )  # fmt: skip
-        request = S3Request(
-            head=form.head, route=form.route, raw_body=form.body, verified=form.verified,
-            identity=form.identity, request_id=request_id, guard=refuse_denied,
-        )  # fmt: skip
-        return form.answer(await self._run(request, trail))
+        stored = await self._run(
+            form.head,
+            form.route,
+            form.body,
+            form.verified,
+            form.credential,
+            request_id=request_id,
+            trail=trail,
+        )
+        return form.answer(stored)
 
     async def _authenticate(
         self, sent: RequestHead, head: RequestHead, found: Route
-    ) -> tuple[Verified, Identity]:
-        """Verifies the signature and finds the caller, who is ANONYMOUS without one.
+    ) -> tuple[Verified, Credential | None]:
+        """Verifies the signature and finds its credential, which is None for an unsigned request.
 
         Only `head` has the headers that the URL carries, `sent` does not. Raises S3Error for a signature that is wrong.
         """
@@ -271,7 +303,7 @@ class Gateway:
         if signed is None:
             payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
             nobody = Verified(access_key="", payload=payload, presigned=False, signature="")
-            return nobody, ANONYMOUS
+            return nobody, None
         if isinstance(signed, sigv2.SignedV2) and not settings.signature_v2:
             raise S3Error(
                 "InvalidRequest", "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256."
@@ -286,7 +318,7 @@ class Gateway:
         else:
             verified = sigv4.verify(sent, signed, secret=secret, region=settings.region, now=now)
         assert known is not None  # verify has refused an unknown key
-        return verified, known.identity
+        return verified, known
 
 
 def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:
@@ -306,13 +338,26 @@ class _Trail:
     reason: str = ""  # why the request has failed
 
 
-def _hide_keys(error: S3Error, trail: _Trail) -> S3Error:
-    """Replaces an error by AccessDenied where it would tell which keys exist to a caller who may not list them."""
-    if trail.identity is not None and reveals_key(
-        error.code, trail.identity, trail.route, trail.headers
-    ):
-        return S3Error("AccessDenied")
-    return error
+@attrs.frozen
+class _ReauthorizedBody:
+    """A RequestBody that reports its end only after `reauthorize` has passed.
+
+    The client decides how long its body takes. Nothing is committed before a body has ended, so this check covers every
+    operation.
+    """
+
+    _body: RequestBody
+    _reauthorize: Callable[[], Awaitable[None]]
+
+    @property
+    def length(self) -> int | None:
+        return self._body.length
+
+    async def readinto(self, buffer: memoryview) -> int:
+        count = await self._body.readinto(buffer)
+        if not count:
+            await self._reauthorize()
+        return count
 
 
 def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Response:

@@ -56,6 +56,7 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     acl: Acl = ()
     lock: Lock = Lock()
     encryption: Encryption = Encryption()
+    arguments: dict[str, str] = {}  # only in an open upload: the condition keys of its creation
 
 
 _PLAIN = ObjectMeta()

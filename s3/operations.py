@@ -5,9 +5,12 @@ resources, and condition keys for Amazon S3" (Service Authorization Reference).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, Generic, TypeVar
 
 import attrs
 
+from s3.authorization.access import RequestAccess
 from s3.messages import Headers, Response
 from s3.object_lock import MAY_BYPASS
 from s3.ops import (
@@ -25,18 +28,24 @@ from s3.ops import (
     multipart,
     object_lock,
     objects,
-    permissions,
     tagging,
     versioning,
 )
-from s3.request import Context, Need, S3Request
+from s3.request import Context, Need, Parsed, S3Request
 from s3.router import QueryString, ResourceType, Route
+from s3.versions import asked_version
 
 SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
+_ParsedT = TypeVar("_ParsedT", bound=Parsed)
+# Their conditions may ask for the tags of the version (s3:ExistingObjectTag), and its ACL may grant them.
+_ABOUT_EXISTING = frozenset({
+    "s3:GetObject", "s3:GetObjectAcl", "s3:GetObjectAttributes", "s3:GetObjectTagging", "s3:PutObjectAcl",
+    "s3:PutObjectTagging", "s3:DeleteObjectTagging",
+})  # fmt: skip
 
 
 @attrs.frozen
-class S3Operation:
+class S3Operation(Generic[_ParsedT]):
     """One operation of the S3 API.
 
     Attributes:
@@ -46,9 +55,15 @@ class S3Operation:
         query: The sub-resource, a query parameter that selects the operation. Empty for none.
         when: Distinguishes it from the operation with the same method, target and sub-resource that has no `when`.
         action: The IAM action that the caller needs on the target.
-        version_action: The action that replaces `action` when the request names a version.
-        needs: Lists all permissions that a request needs, given its action.
-        run: The handler. It raises S3Error or ClusterError to answer with an error.
+        version_action: The action that is needed instead when the request names a version. Empty if the operation
+            takes no version.
+        checks_each: The action is not about the target, but about each resource in it that the request touches. The
+            parser or the handler has to ask `request.access` about each of them.
+        parse: Makes the typed request, with all permissions that it needs and the values of their condition keys. It
+            runs only for callers who could be allowed, and must not change anything. Without a parser, the action on
+            the target is the only permission, and has no condition keys of its own.
+        run: The handler, which gets the typed request as a third argument if there is a parser. It runs only when
+            all permissions are granted, and raises S3Error or ClusterError to answer with an error.
     """
 
     name: str
@@ -58,15 +73,41 @@ class S3Operation:
     when: Callable[[QueryString, Headers], bool] | None = attrs.field(default=None, kw_only=True)
     action: str = attrs.field(kw_only=True)
     version_action: str = attrs.field(default="", kw_only=True)
-    needs: Callable[[str, Route, Headers], Sequence[Need]] = attrs.field(
-        default=permissions.of_target, kw_only=True
+    checks_each: bool = attrs.field(default=False, kw_only=True)
+    parse: Callable[[Context, S3Request], Awaitable[_ParsedT]] | None = attrs.field(
+        default=None, kw_only=True
     )
-    run: Callable[[Context, S3Request], Awaitable[Response]] = attrs.field(kw_only=True)
+    run: Callable[..., Awaitable[Response]] = attrs.field(kw_only=True)
 
-    def needs_of(self, route: Route, headers: Headers) -> Sequence[Need]:
-        """Lists the permissions that a request needs. Raises S3Error for malformed headers."""
-        is_versioned = self.version_action and "versionId" in route.query
-        return self.needs(self.version_action if is_versioned else self.action, route, headers)
+    def target_of(self, route: Route) -> Need:
+        """Returns the permission that this record names for a request. Raises S3Error for a malformed version id."""
+        version_id = (
+            asked_version(route.query) if self.version_action and route.key is not None else None
+        )
+        action = self.action if version_id is None else self.version_action
+        return Need(
+            action, route.bucket or "", route.key, version_id, self.action in _ABOUT_EXISTING
+        )
+
+    async def authorize(
+        self, context: Context, request: S3Request, access: RequestAccess
+    ) -> Callable[[], Awaitable[Response]]:
+        """Parses and authorizes a request, and returns its handler, ready to be called. Raises S3Error, ClusterError."""
+        target = request.target
+        if self.checks_each:
+            actions = filter(None, (self.action, self.version_action))
+            await access.require_possible(
+                [Need(one, target.bucket) for one in actions], anywhere=True
+            )
+        elif self.parse is None:
+            await access.require([target])
+        else:
+            await access.require_possible([target])
+        if self.parse is None:
+            return partial(self.run, context, request)
+        parsed = await self.parse(context, request)
+        await access.require(parsed.needs)
+        return partial(self.run, context, request, parsed)
 
 
 def _is_copy(_query: QueryString, headers: Headers) -> bool:
@@ -77,23 +118,26 @@ def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
     return query.get("list-type") == "2"
 
 
-S3_OPERATIONS: Sequence[S3Operation] = (
+S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("ListBuckets", "GET", SERVICE,
-                action="s3:ListAllMyBuckets", needs=permissions.of_service, run=buckets.list_buckets),
-    S3Operation("ListObjects", "GET", BUCKET, action="s3:ListBucket", run=listing.list_objects_v1),
-    S3Operation("ListObjectsV2", "GET", BUCKET, when=_is_list_v2, action="s3:ListBucket", run=listing.list_objects_v2),
+                action="s3:ListAllMyBuckets", checks_each=True, run=buckets.list_buckets),
+    S3Operation("ListObjects", "GET", BUCKET,
+                action="s3:ListBucket", parse=listing.parse_list, run=listing.list_objects_v1),
+    S3Operation("ListObjectsV2", "GET", BUCKET, when=_is_list_v2,
+                action="s3:ListBucket", parse=listing.parse_list, run=listing.list_objects_v2),
     S3Operation("CreateBucket", "PUT", BUCKET,
-                action="s3:CreateBucket", needs=permissions.of_new_bucket, run=buckets.create_bucket),
+                action="s3:CreateBucket", parse=buckets.parse_create_bucket, run=buckets.create_bucket),
     S3Operation("HeadBucket", "HEAD", BUCKET, action="s3:ListBucket", run=buckets.head_bucket),
     S3Operation("DeleteBucket", "DELETE", BUCKET, action="s3:DeleteBucket", run=buckets.delete_bucket),
     S3Operation("GetBucketLocation", "GET", BUCKET, query="location",
                 action="s3:GetBucketLocation", run=buckets.get_bucket_location),
     S3Operation("ListObjectVersions", "GET", BUCKET, query="versions",
-                action="s3:ListBucketVersions", run=listing_versions.list_object_versions),
+                action="s3:ListBucketVersions", parse=listing.parse_list, run=listing_versions.list_object_versions),
     S3Operation("ListMultipartUploads", "GET", BUCKET, query="uploads",
                 action="s3:ListBucketMultipartUploads", run=multipart.list_multipart_uploads),
     S3Operation("DeleteObjects", "POST", BUCKET, query="delete",
-                action="s3:DeleteObject", needs=permissions.of_each_key, run=delete_many.delete_objects),
+                action="s3:DeleteObject", version_action="s3:DeleteObjectVersion", checks_each=True,
+                parse=delete_many.parse_delete_objects, run=delete_many.delete_objects),
     S3Operation("GetBucketVersioning", "GET", BUCKET, query="versioning",
                 action="s3:GetBucketVersioning", run=versioning.get_bucket_versioning),
     S3Operation("PutBucketVersioning", "PUT", BUCKET, query="versioning",
@@ -135,7 +179,7 @@ S3_OPERATIONS: Sequence[S3Operation] = (
     S3Operation("GetBucketOwnershipControls", "GET", BUCKET, query="ownershipControls",
                 action="s3:GetBucketOwnershipControls", run=acl.get_ownership_controls),
     S3Operation("PutBucketOwnershipControls", "PUT", BUCKET, query="ownershipControls",
-                action="s3:PutBucketOwnershipControls", run=acl.put_ownership_controls),
+                action="s3:PutBucketOwnershipControls", parse=acl.parse_put_ownership, run=acl.put_ownership_controls),
     S3Operation("DeleteBucketOwnershipControls", "DELETE", BUCKET, query="ownershipControls",
                 action="s3:PutBucketOwnershipControls", run=acl.delete_ownership_controls),
     S3Operation("GetPublicAccessBlock", "GET", BUCKET, query="publicAccessBlock",
@@ -149,7 +193,8 @@ S3_OPERATIONS: Sequence[S3Operation] = (
     S3Operation("GetBucketWebsite", "GET", BUCKET, query="website",
                 action="s3:GetBucketWebsite", run=buckets.not_configured),
     S3Operation("GetBucketAcl", "GET", BUCKET, query="acl", action="s3:GetBucketAcl", run=acl.get_bucket_acl),
-    S3Operation("PutBucketAcl", "PUT", BUCKET, query="acl", action="s3:PutBucketAcl", run=acl.put_bucket_acl),
+    S3Operation("PutBucketAcl", "PUT", BUCKET, query="acl",
+                action="s3:PutBucketAcl", parse=acl.parse_put_acl, run=acl.put_bucket_acl),
     S3Operation("GetBucketAccelerateConfiguration", "GET", BUCKET, query="accelerate",
                 action="s3:GetAccelerateConfiguration", run=buckets.empty_configuration),
     S3Operation("GetBucketRequestPayment", "GET", BUCKET, query="requestPayment",
@@ -169,54 +214,60 @@ S3_OPERATIONS: Sequence[S3Operation] = (
     S3Operation("GetObject", "GET", OBJECT,
                 action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.get_object),
     S3Operation("PutObject", "PUT", OBJECT,
-                action="s3:PutObject", needs=permissions.of_new_object, run=objects.put_object),
+                action="s3:PutObject", parse=objects.parse_put_object, run=objects.put_object),
     S3Operation("CopyObject", "PUT", OBJECT, when=_is_copy,
-                action="s3:PutObject", needs=permissions.of_copy, run=copying.copy_object),
+                action="s3:PutObject", parse=copying.parse_copy_object, run=copying.copy_object),
     S3Operation("HeadObject", "HEAD", OBJECT,
                 action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.head_object),
     S3Operation("DeleteObject", "DELETE", OBJECT,
-                action="s3:DeleteObject", version_action="s3:DeleteObjectVersion", run=objects.delete_object),
+                action="s3:DeleteObject", version_action="s3:DeleteObjectVersion",
+                parse=objects.parse_delete_object, run=objects.delete_object),
     S3Operation("CreateMultipartUpload", "POST", OBJECT, query="uploads",
-                action="s3:PutObject", needs=permissions.of_new_object, run=multipart.create_multipart_upload),
+                action="s3:PutObject", parse=multipart.parse_create_upload, run=multipart.create_multipart_upload),
     S3Operation("GetObjectRetention", "GET", OBJECT, query="retention",
-                action="s3:GetObjectRetention", run=object_lock.get_retention),
+                action="s3:GetObjectRetention", version_action="s3:GetObjectRetention", run=object_lock.get_retention),
     S3Operation("PutObjectRetention", "PUT", OBJECT, query="retention",
-                action="s3:PutObjectRetention", run=object_lock.put_retention),
+                action="s3:PutObjectRetention", version_action="s3:PutObjectRetention",
+                parse=object_lock.parse_put_retention, run=object_lock.put_retention),
     S3Operation("GetObjectLegalHold", "GET", OBJECT, query="legal-hold",
-                action="s3:GetObjectLegalHold", run=object_lock.get_legal_hold),
+                action="s3:GetObjectLegalHold", version_action="s3:GetObjectLegalHold", run=object_lock.get_legal_hold),
     S3Operation("PutObjectLegalHold", "PUT", OBJECT, query="legal-hold",
-                action="s3:PutObjectLegalHold", run=object_lock.put_legal_hold),
-    S3Operation("UploadPart", "PUT", OBJECT, query="uploadId", action="s3:PutObject", run=multipart.upload_part),
+                action="s3:PutObjectLegalHold", version_action="s3:PutObjectLegalHold",
+                parse=object_lock.parse_put_legal_hold, run=object_lock.put_legal_hold),
+    S3Operation("UploadPart", "PUT", OBJECT, query="uploadId",
+                action="s3:PutObject", parse=multipart.parse_upload_part, run=multipart.upload_part),
     S3Operation("UploadPartCopy", "PUT", OBJECT, query="uploadId", when=_is_copy,
-                action="s3:PutObject", needs=permissions.of_copy, run=copying.upload_part_copy),
+                action="s3:PutObject", parse=copying.parse_copy_part, run=copying.upload_part_copy),
     S3Operation("CompleteMultipartUpload", "POST", OBJECT, query="uploadId",
-                action="s3:PutObject", run=completing.complete_multipart_upload),
+                action="s3:PutObject",
+                parse=completing.parse_complete_upload, run=completing.complete_multipart_upload),
     S3Operation("AbortMultipartUpload", "DELETE", OBJECT, query="uploadId",
                 action="s3:AbortMultipartUpload", run=multipart.abort_multipart_upload),
     S3Operation("ListParts", "GET", OBJECT, query="uploadId",
                 action="s3:ListMultipartUploadParts", run=multipart.list_parts),
     S3Operation("GetObjectAttributes", "GET", OBJECT, query="attributes",
-                action="s3:GetObjectAttributes", version_action="s3:GetObjectVersionAttributes", needs=permissions.of_attributes,
-                run=objects.get_object_attributes),
+                action="s3:GetObjectAttributes", version_action="s3:GetObjectVersionAttributes",
+                parse=objects.parse_get_attributes, run=objects.get_object_attributes),
     S3Operation("GetObjectTagging", "GET", OBJECT, query="tagging",
                 action="s3:GetObjectTagging", version_action="s3:GetObjectVersionTagging",
                 run=tagging.get_object_tagging),
     S3Operation("PutObjectTagging", "PUT", OBJECT, query="tagging",
                 action="s3:PutObjectTagging", version_action="s3:PutObjectVersionTagging",
-                run=tagging.put_object_tagging),
+                parse=tagging.parse_put_tags, run=tagging.put_object_tagging),
     S3Operation("DeleteObjectTagging", "DELETE", OBJECT, query="tagging",
                 action="s3:DeleteObjectTagging", version_action="s3:DeleteObjectVersionTagging",
                 run=tagging.delete_object_tagging),
     S3Operation("GetObjectAcl", "GET", OBJECT, query="acl",
                 action="s3:GetObjectAcl", version_action="s3:GetObjectVersionAcl", run=acl.get_object_acl),
     S3Operation("PutObjectAcl", "PUT", OBJECT, query="acl",
-                action="s3:PutObjectAcl", version_action="s3:PutObjectVersionAcl", run=acl.put_object_acl),
+                action="s3:PutObjectAcl", version_action="s3:PutObjectVersionAcl",
+                parse=acl.parse_put_acl, run=acl.put_object_acl),
 )  # fmt: skip
 
 
-def all_actions(operations: Sequence[S3Operation] = S3_OPERATIONS) -> Sequence[str]:
+def all_actions(operations: Sequence[S3Operation[Any]] = S3_OPERATIONS) -> Sequence[str]:
     """Lists all IAM actions that the operations check."""
     actions = {
         action for one in operations for action in (one.action, one.version_action) if action
     }
-    return sorted(actions | {MAY_BYPASS})
+    return sorted(actions | {MAY_BYPASS, "s3:TagResource"})

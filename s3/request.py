@@ -8,12 +8,12 @@ import attrs
 import msgspec
 import trio
 
+from cluster.base.errors import ClusterError
 from cluster.base.ids import DEFAULT_ACCOUNT
-from cluster.objects.model import Bucket, Objects
+from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
 from s3.messages import Headers, RequestBody, RequestHead
-from s3.names import is_bucket_name
 from s3.policies.language import NO_GRANTS, Grants
 from s3.router import QueryString, Route
 from s3.signatures.sigv4 import Verified
@@ -125,17 +125,74 @@ class Context:
 
 
 class Need(msgspec.Struct, frozen=True):
-    """An action that must be allowed on a resource; None: on any one, and the operation itself checks each resource."""
+    """A permission that a request needs: an IAM action on a bucket, or on a key in it.
+
+    Attributes:
+        action: The IAM action.
+        bucket: The name of the bucket.
+        key: The object key, or None for the bucket itself.
+        version_id: The version that the request names, or None for the current one.
+        existing: The action is about a stored version, whose tags and ACL therefore take part in the decision.
+        arguments: The values of condition keys (see s3.authorization.arguments), or None before they are parsed.
+    """
 
     action: str
-    resource: str | None
+    bucket: str
+    key: bytes | None = None
+    version_id: bytes | None = None
+    existing: bool = False
+    arguments: Mapping[str, str] | None = {}
+
+    def given(self, arguments: Mapping[str, str]) -> "Need":
+        """Returns the same permission for a request with these arguments."""
+        return Need(self.action, self.bucket, self.key, self.version_id, self.existing, arguments)
+
+    def reading(self, what: str = "") -> "Need":
+        """Returns the permission to read the same version, or with `what` its "Tagging", for example."""
+        action = f"s3:GetObject{'' if self.version_id is None else 'Version'}{what}"
+        return Need(action, self.bucket, self.key, self.version_id, existing=True)
 
 
-Guard = Callable[["S3Request", Bucket, Context], None]
+class Access(Protocol):
+    """Decides on the permissions of one request. Its coroutines raise UnavailableError without a quorum."""
+
+    async def bucket(self, name: str) -> Bucket:
+        """Returns the bucket record on which the decisions are based. Raises NotFoundError("bucket")."""
+        ...
+
+    async def require(self, needs: Sequence[Need]) -> None:
+        """Raises S3Error AccessDenied unless all permissions are granted. They are checked again after the body."""
+        ...
+
+    async def may(self, need: Need) -> bool:
+        """Whether a permission is granted. The version is read if the decision depends on it."""
+        ...
+
+    def allows(self, need: Need, attributes: bytes | None = None) -> bool:
+        """Like `may`, for a bucket that was asked about before, and for a version with these attributes (None: any)."""
+        ...
+
+    async def find_version(self, need: Need) -> Object:
+        """Finds the version of a required permission, and checks it. Raises S3Error AccessDenied, NotFoundError."""
+        ...
+
+    def check_version(self, need: Need, attributes: bytes) -> None:
+        """Raises S3Error AccessDenied unless the permission holds for the version that the operation has met."""
+        ...
+
+    def must_conceal(self, error: ClusterError, need: Need) -> bool:
+        """Whether the error would tell a caller who may not list the bucket that a key is missing or deleted."""
+        ...
+
+
+class Parsed(msgspec.Struct, frozen=True, kw_only=True):
+    """The base of the typed requests that parsers return. The handler runs only if all of `needs` are granted."""
+
+    needs: Sequence[Need]
 
 
 class S3Request(msgspec.Struct, frozen=True, kw_only=True):
-    """One authenticated request."""
+    """One authenticated request. `target` is the permission that the table of operations names for it."""
 
     head: RequestHead
     route: Route
@@ -143,21 +200,8 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
     verified: Verified
     identity: Identity
     request_id: str
-    needs: Sequence[Need] = ()
-    needs_object_acl: bool = False  # only the ACL of the object to read can allow the request
-    allowed_by: tuple[Bucket, ...] = ()  # the buckets whose policies and ACLs were asked
-    body_facts: Mapping[str, str] | None = None  # by condition key, for operations that have some
-    guard: "Guard" = lambda _request, _bucket, _context: (
-        None
-    )  # refuses what a bucket denies the caller
-
-    def by(self, identity: Identity) -> "S3Request":
-        """Returns the request with another identity. It costs a quarter of attrs.evolve."""
-        return S3Request(
-            head=self.head, route=self.route, raw_body=self.raw_body, verified=self.verified, identity=identity,
-            request_id=self.request_id, needs_object_acl=self.needs_object_acl, allowed_by=self.allowed_by,
-            body_facts=self.body_facts, guard=self.guard, needs=self.needs,
-        )  # fmt: skip
+    target: Need
+    access: Access
 
     @property
     def headers(self) -> Headers:
@@ -209,21 +253,17 @@ async def parse_long(context: Context, parse: Callable[[bytes], _T], body: bytes
 
 
 async def find_bucket(
-    context: Context,
+    _context: Context,
     request: S3Request,
     name: str | None = None,
     *,
     expected_owner: bytes = EXPECTED_OWNER,
 ) -> Bucket:
-    """Finds the bucket of that name (None: the request's). Raises NotFoundError("bucket"), S3Error.
+    """Returns the bucket of that name (None: the request's). Raises NotFoundError("bucket"), S3Error.
 
     A request may name the owner that the bucket must have: it gets AccessDenied for another owner's bucket.
     """
-    wanted = request.bucket if name is None else name
-    if not is_bucket_name(wanted):
-        raise S3Error("NoSuchBucket", BucketName=wanted)
-    bucket = await context.objects.get_bucket(wanted)
-    request.guard(request, bucket, context)
+    bucket = await request.access.bucket(request.bucket if name is None else name)
     owner = request.headers.get(expected_owner)
     if owner is not None and owner != bucket.owner:
         raise S3Error("AccessDenied")

@@ -6,6 +6,8 @@ Source: "POST Object", S3 API reference. The signature of a form covers its poli
 import hmac
 import re
 from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime
 from urllib.parse import quote, urlencode, urlsplit
 
 import attrs
@@ -17,7 +19,7 @@ from s3.browsers.post_policy import SizeRange, check_policy
 from s3.errors import S3Error
 from s3.messages import Headers, RequestBody, RequestHead, Response
 from s3.names import check_key
-from s3.request import ANONYMOUS, Credentials, Identity
+from s3.request import Credential, Credentials
 from s3.router import QueryString, Route
 from s3.signatures.sigv2 import sign as sign_v2
 from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
@@ -30,6 +32,7 @@ _HEADERS = frozenset({
 _OF_SIGNATURE = frozenset({
     "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token",
 })  # fmt: skip
+_OF_REQUEST = frozenset({b"host", b"referer", b"user-agent"})  # all other headers describe the form
 _VALUE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")  # as s3.http.guard allows it
 _FILENAME = "${filename}"
 _NAME = re.compile(r"x-amz-[a-z0-9_.-]+")
@@ -42,7 +45,7 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
     route: Route
     body: RequestBody
     verified: Verified
-    identity: Identity
+    credential: Credential | None  # None: the form is not signed
     fields: Mapping[str, str]
 
     def answer(self, done: Response) -> Response:
@@ -92,17 +95,17 @@ async def read_form_upload(
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'key'.")
     fields = _name_file(fields, form.filename)
     fields["bucket"] = found.bucket or ""
-    verified, identity = await _verify(fields, credentials, region, signature_v2=signature_v2)
+    verified, credential = await _verify(fields, credentials, region, signature_v2=signature_v2)
     sizes = check_policy(fields["policy"], fields, now) if fields.get("policy") else SizeRange()
     key = fields["key"].encode()
     check_key(key)
-    host = head.headers.raw(b"host") or b""
+    kept = [item for item in head.headers.items if item[0] in _OF_REQUEST]
     return FormUpload(
-        head=replace(head, headers=Headers([(b"host", host), *_headers_of(fields)])),
+        head=replace(head, headers=Headers([*kept, *_headers_of(fields)])),
         route=Route(operation="PutObject", bucket=found.bucket, key=key, query=QueryString(())),
         body=_Sized(form, sizes),
         verified=verified,
-        identity=identity,
+        credential=credential,
         fields=fields,
     )
 
@@ -125,9 +128,9 @@ def _is_page(text: str) -> bool:
 
 async def _verify(
     fields: Mapping[str, str], credentials: Credentials, region: str, *, signature_v2: bool
-) -> tuple[Verified, Identity]:
-    """Verifies the signature of the policy; without one the caller is ANONYMOUS. Raises S3Error."""
-    policy = fields.get("policy", "")
+) -> tuple[Verified, Credential | None]:
+    """Verifies the signature of the policy; without one there is no credential. Raises S3Error."""
+    policy, amz_date, scope_text = fields.get("policy", ""), "", ""
     if "x-amz-signature" in fields:
         scope = parse_scope(fields.get("x-amz-credential", ""), "InvalidArgument")
         if region and scope.region != region:
@@ -135,6 +138,7 @@ async def _verify(
                 "InvalidArgument", f"The region '{scope.region}' is wrong; expecting '{region}'."
             )
         access_key, given, region = scope.access_key, fields["x-amz-signature"], scope.region
+        amz_date, scope_text = _signing_time(fields.get("x-amz-date", ""), scope.date), scope.text
 
         def sign(secret: str) -> bytes:
             key = signing_key(secret, scope.date, scope.region)
@@ -146,7 +150,7 @@ async def _verify(
             return sign_v2(secret, policy)
     else:
         unsigned = Verified(access_key="", payload=UNSIGNED_PAYLOAD, presigned=False, signature="")
-        return unsigned, ANONYMOUS
+        return unsigned, None
     if not policy:
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'policy'.")
     known = await credentials.find(access_key)
@@ -163,9 +167,24 @@ async def _verify(
         payload=UNSIGNED_PAYLOAD,
         presigned=True,
         signature=given,
+        is_form=True,
         region=region,
+        amz_date=amz_date,
+        scope=scope_text,
     )
-    return verified, known.identity
+    return verified, known
+
+
+def _signing_time(amz_date: str, day: str) -> str:
+    """Checks that x-amz-date is a time on the day for which the signing key was derived. Raises S3Error."""
+    with suppress(ValueError):
+        signed_at = datetime.strptime(amz_date, "%Y%m%dT%H%M%S%z")
+        if amz_date == f"{signed_at:%Y%m%dT%H%M%SZ}" and amz_date.startswith(day):
+            return amz_date
+    raise S3Error(
+        "InvalidArgument", "x-amz-date must be a time on the date of x-amz-credential.",
+        ArgumentName="x-amz-date", ArgumentValue=amz_date,
+    )  # fmt: skip
 
 
 def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:

@@ -28,9 +28,14 @@ class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
     bucket_key: bool = False
     blocked: tuple[str, ...] = ()
 
-    def choose(self, headers: Headers) -> Encryption:
-        """Returns the encryption that a request asks for, or else that of the bucket. Raises S3Error."""
-        chosen = self._choose_key(headers)
+    def choose(self, asked: Encryption, headers: Headers) -> Encryption:
+        """Returns the encryption that a request has asked for, or else that of the bucket. Raises S3Error."""
+        if asked.algorithm == CUSTOMER and _SSE_C in self.blocked:
+            raise S3Error("AccessDenied", "The bucket blocks uploads that use SSE-C.")
+        chosen = asked
+        if not asked.algorithm:
+            master = master_key(self.key_id) if self.algorithm == KMS else ""
+            chosen = Encryption(algorithm=self.algorithm, master=master)
         wanted = parse_boolean(headers.get(BUCKET_KEY), BUCKET_KEY.decode(), "InvalidArgument")
         if wanted and chosen.algorithm not in {AES256, KMS}:
             raise S3Error("InvalidArgument", "A bucket key needs encryption by AES256 or aws:kms.")
@@ -38,24 +43,23 @@ class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
             return msgspec.structs.replace(chosen, bucket_key=True)
         return chosen
 
-    def _choose_key(self, headers: Headers) -> Encryption:
-        algorithm = headers.get(ENCRYPTION)
-        if algorithm != KMS:
-            refuse_kms_headers(headers)
-        if has_customer_key(headers):
-            if algorithm is not None:
-                raise S3Error(
-                    "InvalidArgument",
-                    "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
-                )
-            if _SSE_C in self.blocked:
-                raise S3Error("AccessDenied", "The bucket blocks uploads that use SSE-C.")
-            return Encryption(algorithm=CUSTOMER)
-        if algorithm is None:
-            master = master_key(self.key_id) if self.algorithm == KMS else ""
-            return Encryption(algorithm=self.algorithm, master=master)
-        _check_algorithm(algorithm)
-        return kms_encryption(headers) if algorithm == KMS else Encryption(algorithm=AES256)
+
+def wanted_encryption(headers: Headers) -> Encryption:
+    """Parses the encryption that a request asks for, which has no algorithm if it does not say. Raises S3Error."""
+    algorithm = headers.get(ENCRYPTION)
+    if algorithm != KMS:
+        refuse_kms_headers(headers)
+    if has_customer_key(headers):
+        if algorithm is not None:
+            raise S3Error(
+                "InvalidArgument",
+                "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
+            )
+        return Encryption(algorithm=CUSTOMER)
+    if algorithm is None:
+        return Encryption()
+    _check_algorithm(algorithm)
+    return kms_encryption(headers) if algorithm == KMS else Encryption(algorithm=AES256)
 
 
 def _check_algorithm(algorithm: str) -> None:

@@ -1,4 +1,4 @@
-"""Finds buckets for requests that nobody has signed, a few at a time: anybody may send them."""
+"""Finds buckets. Anybody can send unsigned requests, so only a few of these may look up a bucket at a time."""
 
 import trio
 
@@ -16,12 +16,18 @@ class BucketLookup:
         self._objects = objects
         self._lookups = trio.CapacityLimiter(_LOOKUPS)
 
-    async def find(self, bucket: str | None) -> Bucket | None:
-        """Finds a bucket; None: there is no such bucket. Raises ClusterError."""
-        if bucket is None or not is_bucket_name(bucket):
-            return None
+    async def get(self, name: str, *, is_signed: bool) -> Bucket:
+        """Finds a bucket. Raises NotFoundError("bucket"), UnavailableError."""
+        if not is_bucket_name(name):
+            raise NotFoundError("bucket", name)
+        if is_signed:
+            return await self._objects.get_bucket(name)
         async with self._lookups:
-            try:
-                return await self._objects.get_bucket(bucket)
-            except NotFoundError:
-                return None
+            return await self._objects.get_bucket(name)
+
+    async def find(self, name: str | None) -> Bucket | None:
+        """Finds a bucket for an unsigned request, or returns None. Raises UnavailableError."""
+        try:
+            return await self.get(name or "", is_signed=False)
+        except NotFoundError:
+            return None

@@ -1,6 +1,6 @@
 """Encodes S3's settings of a bucket, which the cluster stores with the bucket's record as opaque bytes."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import attrs
 import msgspec
@@ -10,20 +10,20 @@ from cluster.objects.model import Bucket
 from s3.acl import (
     ENFORCED,
     Acl,
-    acl_of_headers,
     granted_accounts,
     unknown_account,
     without_groups,
+    without_owner,
 )
 from s3.buckets.cors import CorsRule
 from s3.buckets.encryption import BucketEncryption
 from s3.buckets.lifecycle import LifecycleRule
 from s3.errors import S3Error
 from s3.messages import Headers
-from s3.object_lock import Lock, LockDefaults, lock_of_headers
+from s3.object_lock import LockDefaults
 from s3.object_meta import ObjectMeta
 from s3.policies.conditions import PolicyError
-from s3.policies.language import PrincipalIds, Statement, parse_policy
+from s3.policies.language import PrincipalIds, Statements, parse_policy
 from s3.policies.public import is_public
 from s3.request import Context
 
@@ -74,18 +74,6 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
         if self.block.acls and acl != without_groups(acl):
             raise S3Error("AccessDenied", "The bucket blocks public ACLs.")
 
-    def statements(self, bucket: str) -> Sequence[Statement]:
-        """Returns what the policy of the bucket with these settings says."""
-        if not self.policy:
-            return ()
-        try:
-            statements = parse_policy(self.policy, of_bucket=bucket, ids=self.policy_ids)
-        except PolicyError:  # of a later version: it may deny anything
-            raise S3Error("AccessDenied", "The policy of the bucket cannot be read.") from None
-        if self.block.restrict and is_public(statements):
-            return [attrs.evolve(s, own_account_only=s.allow) for s in statements]
-        return statements
-
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(BucketSettings)
@@ -95,6 +83,21 @@ _decoder = msgspec.msgpack.Decoder(BucketSettings)
 def decode_settings(attributes: bytes) -> BucketSettings:
     """Decodes settings; every new bucket has the default ones."""
     return _decoder.decode(attributes) if attributes else BucketSettings()
+
+
+@memoize(32 * MIB)
+def bucket_statements(bucket: str, attributes: bytes) -> Statements:
+    """Returns what the policy of the bucket with these attributes says. Raises S3Error if it cannot be parsed."""
+    settings = decode_settings(attributes)
+    if not settings.policy:
+        return Statements()
+    try:
+        statements = parse_policy(settings.policy, of_bucket=bucket, ids=settings.policy_ids)
+    except PolicyError:  # it was written by a later release, and may deny anything
+        raise S3Error("AccessDenied", "The policy of the bucket cannot be read.") from None
+    if settings.block.restrict and is_public(statements):
+        return Statements(attrs.evolve(s, own_account_only=s.allow) for s in statements)
+    return Statements(statements)
 
 
 def encode_settings(settings: BucketSettings) -> bytes:
@@ -123,20 +126,15 @@ async def in_bucket(
     settings = settings_of(bucket)
     if headers.are_plain and not settings.encryption.algorithm:
         return meta
-    encryption = settings.encryption.choose(headers)
-    if encryption.algorithm:
-        meta = msgspec.structs.replace(meta, encryption=encryption)
-    acl = acl_of_headers(headers, bucket.owner)
-    if acl:
-        settings.check_acl(acl)
-        await check_grantees(context, acl)
-        meta = msgspec.structs.replace(meta, acl=acl)
-    lock = lock_of_headers(headers, context.now())
-    if not settings.lock.enabled:
-        if lock != Lock():
-            raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
-        return meta
-    return msgspec.structs.replace(meta, lock=lock)
+    acl = without_owner(meta.acl, bucket.owner)
+    meta = msgspec.structs.replace(
+        meta, acl=acl, encryption=settings.encryption.choose(meta.encryption, headers)
+    )
+    settings.check_acl(acl)
+    await check_grantees(context, acl)
+    if (meta.lock.mode or meta.lock.hold) and not settings.lock.enabled:
+        raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
+    return meta
 
 
 def protected_by(meta: ObjectMeta, bucket: Bucket, now: float) -> ObjectMeta:

@@ -2,17 +2,16 @@
 
 from msgspec.structs import replace
 
-from cluster.objects.model import Bucket
-from s3.acl import ENFORCED, OWNERSHIPS, Acl, acl_of_headers, acl_xml, parse_acl
-from s3.buckets.settings import BucketSettings, change_settings, check_grantees, settings_of
+from s3.acl import ENFORCED, OWNERSHIPS, Acl, acl_of_headers, acl_xml, parse_acl, without_owner
+from s3.authorization.arguments import acl_arguments
+from s3.buckets.settings import BucketSettings, check_grantees, settings_of
 from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Response
-from s3.object_meta import decode, encode
-from s3.ops.objects import find_for_request
-from s3.ops.settings import write_settings
-from s3.request import Context, S3Request, find_bucket
-from s3.versions import asked_version, version_headers
+from s3.object_meta import decode
+from s3.ops.settings import write_attributes, write_settings
+from s3.request import Context, Parsed, S3Request, find_bucket
+from s3.versions import version_headers
 from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 64 * 1024
@@ -28,39 +27,47 @@ async def get_bucket_acl(context: Context, request: S3Request) -> Response:
 
 async def get_object_acl(context: Context, request: S3Request) -> Response:
     """GetObjectAcl."""
-    bucket, found = await find_for_request(context, request, is_read=False)
+    bucket = await find_bucket(context, request)
+    found = await request.access.find_version(request.target)
     acl = settings_of(bucket).in_force(decode(found.version.attributes).acl)
     headers = version_headers(bucket, found.version)
     return xml_response("AccessControlPolicy", acl_xml(acl, bucket.owner), *headers)
 
 
-async def put_bucket_acl(context: Context, request: S3Request) -> Response:
-    """PutBucketAcl."""
-    bucket = await find_bucket(context, request)
-    acl = await _wanted(context, request, bucket)
-    change = change_settings(lambda settings: replace(settings, acl=acl))
-    await context.objects.change_bucket(bucket, change)
-    return Response(status=200)
+class PutAcl(Parsed, frozen=True):
+    """The arguments of PutBucketAcl and PutObjectAcl."""
+
+    acl: Acl
 
 
-async def put_object_acl(context: Context, request: S3Request) -> Response:
-    """PutObjectAcl."""
-    version_id = asked_version(request.query)
-    bucket = await find_bucket(context, request)
-    acl = await _wanted(context, request, bucket)
-
-    def change(attributes: bytes) -> bytes:
-        return encode(replace(decode(attributes), acl=acl))
-
-    version = await context.objects.change_attributes(bucket, request.key, version_id, change)
-    return Response(status=200, headers=version_headers(bucket, version))
-
-
-async def _wanted(context: Context, request: S3Request, bucket: Bucket) -> Acl:
-    """Parses the new list, which the headers or the body have. Raises S3Error, also where the bucket refuses it."""
-    acl = acl_of_headers(request.headers, bucket.owner)
+async def parse_put_acl(context: Context, request: S3Request) -> PutAcl:
+    """Parses the new list, which is in the headers or else in the body. Raises S3Error."""
+    acl = acl_of_headers(request.headers)
     if acl is None:
-        acl = parse_acl(await request.body().read_all(_MAX_BODY_BYTES), bucket.owner)
+        body = await request.body().read_all(_MAX_BODY_BYTES)
+        acl = parse_acl(body, (await find_bucket(context, request)).owner)
+    arguments = acl_arguments(acl, request.headers.get(b"x-amz-acl"), request.identity.owner)
+    return PutAcl(acl, needs=[request.target.given(arguments)])
+
+
+async def put_bucket_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
+    """PutBucketAcl."""
+    acl = await _accepted(context, request, parsed.acl)
+    return await write_settings(context, request, lambda settings: replace(settings, acl=acl), 200)
+
+
+async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
+    """PutObjectAcl."""
+    acl = await _accepted(context, request, parsed.acl)
+    return await write_attributes(
+        context, request, parsed.needs[0], lambda meta: replace(meta, acl=acl)
+    )
+
+
+async def _accepted(context: Context, request: S3Request, acl: Acl) -> Acl:
+    """Returns the list as it is stored. Raises S3Error if the bucket refuses it."""
+    bucket = await find_bucket(context, request)
+    acl = without_owner(acl, bucket.owner)
     settings_of(bucket).check_acl(acl)
     await check_grantees(context, acl)
     return acl
@@ -75,15 +82,30 @@ async def get_ownership_controls(context: Context, request: S3Request) -> Respon
     return xml_response("OwnershipControls", rule)
 
 
-async def put_ownership_controls(context: Context, request: S3Request) -> Response:
-    """PutBucketOwnershipControls."""
+class PutOwnership(Parsed, frozen=True):
+    """The arguments of PutBucketOwnershipControls."""
+
+    ownership: str
+
+
+async def parse_put_ownership(_context: Context, request: S3Request) -> PutOwnership:
+    """Parses PutBucketOwnershipControls. Raises S3Error."""
     rules = parse_document(await request.body().read_all(_MAX_BODY_BYTES), "OwnershipControls").all(
         "Rule"
     )
     ownership = rules[0].get("ObjectOwnership") if len(rules) == 1 else None
     if ownership not in OWNERSHIPS:
         raise S3Error("MalformedXML")
-    return await _set_ownership(context, request, ownership, 200)
+    return PutOwnership(
+        ownership, needs=[request.target.given({"s3:x-amz-object-ownership": ownership})]
+    )
+
+
+async def put_ownership_controls(
+    context: Context, request: S3Request, parsed: PutOwnership
+) -> Response:
+    """PutBucketOwnershipControls."""
+    return await _set_ownership(context, request, parsed.ownership, 200)
 
 
 async def delete_ownership_controls(context: Context, request: S3Request) -> Response:

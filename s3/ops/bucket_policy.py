@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from s3.buckets.settings import BucketSettings, PublicBlock, settings_of
+from s3.buckets.settings import BucketSettings, PublicBlock, bucket_statements, settings_of
 from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
@@ -36,7 +36,9 @@ async def get_bucket_policy(context: Context, request: S3Request) -> Response:
 
 async def get_bucket_policy_status(context: Context, request: S3Request) -> Response:
     """GetBucketPolicyStatus."""
-    public = is_public((await _settings_with_policy(context, request)).statements(request.bucket))
+    await _settings_with_policy(context, request)
+    bucket = await find_bucket(context, request)
+    public = is_public(bucket_statements(bucket.name, bucket.attributes))
     return xml_response("PolicyStatus", element("IsPublic", str(public).lower()))
 
 

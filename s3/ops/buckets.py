@@ -9,19 +9,18 @@ from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Bucket, Versioning
-from s3.acl import ENFORCED, OWNERSHIPS, account_xml, acl_of_headers
+from s3.acl import ENFORCED, OWNERSHIPS, account_xml, acl_of_headers, without_owner
+from s3.authorization.arguments import acl_arguments
 from s3.buckets.settings import BucketSettings, check_grantees, encode_settings, settings_of
 from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.names import check_bucket_name
 from s3.object_lock import LockDefaults
-from s3.policies.language import bucket_arn
-from s3.request import FIRST_REGION, Context, S3Request, find_bucket, parse_count
+from s3.request import FIRST_REGION, Context, Need, Parsed, S3Request, find_bucket, parse_count
 from s3.tags import MAX_BUCKET_TAGS, parse_tag_set
 from s3.xml import XML_TYPE, element, timestamp, xml_response
 
-LIST_BUCKETS = "s3:ListAllMyBuckets"
 _MAX_CONFIGURATION_BYTES = 64 * 1024
 _LOCK = b"x-amz-bucket-object-lock-enabled"
 _REGION = re.compile(r"[A-Za-z0-9._:-]{0,64}")
@@ -52,7 +51,7 @@ NOT_CONFIGURED = {
 
 async def list_buckets(context: Context, request: S3Request) -> Response:
     """ListBuckets. It lists by name the buckets that the caller may see. The continuation token is the last name."""
-    owner, query, may = request.identity.owner, request.query, request.identity.grants.may
+    owner, query = request.identity.owner, request.query
     prefix, after = query.get("prefix"), query.get("continuation-token") or ""
     limit_text = query.get("max-buckets")
     limit = parse_count(limit_text, "max-buckets") if limit_text else _MAX_BUCKETS
@@ -66,7 +65,7 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
         and bucket.name > after
         and bucket.name.startswith(prefix or "")
         and query.get("bucket-region") in {None, "", region(bucket)}
-        and may(LIST_BUCKETS, bucket_arn(bucket.name))
+        and request.access.allows(Need(request.target.action, bucket.name))
     ]
     rows = [
         f"<Bucket>{element('Name', bucket.name)}{element('CreationDate', timestamp(bucket.created_ms))}"
@@ -80,11 +79,14 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
     return xml_response("ListAllMyBucketsResult", xml)
 
 
-async def create_bucket(context: Context, request: S3Request) -> Response:
-    """CreateBucket.
+class CreateBucket(Parsed, frozen=True):
+    """The arguments of CreateBucket."""
 
-    In S3's first region it succeeds, too, where the caller has that bucket already with the settings that it asks for.
-    """
+    settings: BucketSettings
+
+
+async def parse_create_bucket(context: Context, request: S3Request) -> CreateBucket:
+    """Parses CreateBucket. Each setting of the new bucket needs its own permission. Raises S3Error."""
     check_bucket_name(request.bucket)
     has_lock = bool(parse_boolean(request.headers.get(_LOCK), _LOCK.decode(), "InvalidArgument"))
     ownership = request.headers.get(b"x-amz-object-ownership") or ""
@@ -92,16 +94,47 @@ async def create_bucket(context: Context, request: S3Request) -> Response:
         raise S3Error(
             "InvalidArgument", ArgumentName="x-amz-object-ownership", ArgumentValue=ownership
         )
-    acl = acl_of_headers(request.headers, request.identity.owner) or ()
-    if acl and ownership == ENFORCED:
+    owner, acl = request.identity.owner, acl_of_headers(request.headers)
+    settings = BucketSettings(
+        acl=without_owner(acl or (), owner),
+        ownership=ownership,
+        lock=LockDefaults(enabled=has_lock),
+    )
+    if settings.acl and ownership == ENFORCED:
         raise S3Error("InvalidBucketAclWithObjectOwnership")
-    await check_grantees(context, acl)
-    settings = BucketSettings(acl=acl, ownership=ownership, lock=LockDefaults(enabled=has_lock))
     if request.raw_body.length != 0:
         body = await request.body().read_all(_MAX_CONFIGURATION_BYTES)
         settings = _with_configuration(settings, body, context.region)
+    named = {"s3:locationconstraint": settings.location, "s3:x-amz-object-ownership": ownership}
+    arguments = {key: value for key, value in named.items() if value}
+    if settings.location == FIRST_REGION:
+        settings = replace(settings, location="")
+    if acl is not None:
+        arguments |= acl_arguments(acl, request.headers.get(b"x-amz-acl"), owner)
+    is_needed = {
+        "s3:CreateBucket": True,
+        "s3:PutBucketAcl": bool(acl),
+        "s3:PutBucketObjectLockConfiguration": has_lock,
+        "s3:PutBucketVersioning": has_lock,
+        "s3:PutBucketOwnershipControls": bool(ownership),
+        "s3:TagResource": bool(settings.tags),
+    }
+    needs = [
+        Need(action, request.bucket, arguments=arguments)
+        for action in is_needed
+        if is_needed[action]
+    ]
+    return CreateBucket(settings, needs=needs)
+
+
+async def create_bucket(context: Context, request: S3Request, parsed: CreateBucket) -> Response:
+    """CreateBucket.
+
+    In S3's first region it succeeds, too, where the caller has that bucket already with the settings that it asks for.
+    """
+    settings = parsed.settings
+    await check_grantees(context, settings.acl)
     if not await _create(context, request, settings):
-        # Not by find_bucket, which refuses those of other accounts.
         known = await context.objects.get_bucket(request.bucket)
         if known.owner != request.identity.owner:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
@@ -132,7 +165,7 @@ def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> B
     if not _REGION.fullmatch(location) or (location and region and location != region):
         raise S3Error("InvalidLocationConstraint", LocationConstraint=location)
     tags = parse_tag_set(root.child("Tags"), MAX_BUCKET_TAGS)
-    return replace(settings, tags=tags, location="" if location == FIRST_REGION else location)
+    return replace(settings, tags=tags, location=location)
 
 
 def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:

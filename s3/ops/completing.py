@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import UploadId
-from cluster.objects.model import Bucket, Part, PartChoice, Seal, Upload
+from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, Upload
+from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.buckets.settings import protected_by
 from s3.conditions import etags, write_conditions
@@ -38,8 +39,9 @@ from s3.object_meta import (
     encryption_headers,
 )
 from s3.ops.multipart import upload_id, upload_meta
+from s3.ops.new_objects import CREATES
 from s3.ops.objects import MAX_PARTS
-from s3.request import Context, S3Request, find_bucket, parse_long
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_long
 from s3.versions import version_headers
 from s3.xml import element, xml_response
 
@@ -82,15 +84,36 @@ def parse_complete(body: bytes) -> list[_Listed]:
     return listed
 
 
-async def complete_multipart_upload(context: Context, request: S3Request) -> Response:
-    """CompleteMultipartUpload. A repeated request gets the same answer."""
-    upload = upload_id(request)
-    expect = write_conditions(request.headers)
-    announced = _Announced.of(request.headers)
+class CompleteMultipartUpload(Parsed, frozen=True):
+    """The arguments of CompleteMultipartUpload, with the attributes of its upload if that is still open."""
+
+    upload: UploadId
+    expect: tuple[Precondition, ...]
+    listed: Sequence[_Listed]
+    opened: ObjectMeta | None
+
+
+async def parse_complete_upload(context: Context, request: S3Request) -> CompleteMultipartUpload:
+    """Parses CompleteMultipartUpload, and reads its upload. Raises S3Error, NotFoundError("bucket")."""
+    upload, expect = upload_id(request), write_conditions(request.headers)
     listed = await parse_long(context, parse_complete, await _complete_body(request))
+    opened = await _find_upload(context, await find_bucket(context, request), request.key, upload)
+    needs = condition_needs(request.target, expect)
+    # Without an open upload nothing can be written: the request can only repeat an earlier answer.
+    if opened is not None:
+        needs.append(request.target.given(opened.arguments | CREATES | condition_arguments(expect)))
+        opened = replace(opened, arguments={})
+    return CompleteMultipartUpload(upload, expect, listed, opened, needs=needs)
+
+
+async def complete_multipart_upload(
+    context: Context, request: S3Request, parsed: CompleteMultipartUpload
+) -> Response:
+    """CompleteMultipartUpload. A repeated request gets the same answer."""
+    upload, listed, found = parsed.upload, parsed.listed, parsed.opened
+    announced = _Announced.of(request.headers)
     bucket = await find_bucket(context, request)
-    expect = await stored_conditions(context, bucket, request.key, expect)
-    found = await _find_upload(context, bucket, request.key, upload)
+    expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     opened, cipher = found or ObjectMeta(), NO_CIPHER
     encryption = opened.encryption
     if found is not None:

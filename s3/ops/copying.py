@@ -11,35 +11,35 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import DeleteMarkerError, NotFoundError
-from cluster.objects.model import Bucket, Object, PutRequest, Seal, Source, Version
+from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
 from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
 from s3.buckets.settings import in_bucket, protected_by
 from s3.conditions import check_read, write_conditions
 from s3.encrypted_objects import decrypted, encrypted_part, part_etag, store_object, with_key
-from s3.encryption.customer_keys import has_customer_key
 from s3.errors import S3Error
 from s3.etags import stored_conditions
 from s3.messages import Response
 from s3.names import check_key, is_bucket_name
 from s3.object_meta import (
-    ENCRYPTION,
     ObjectMeta,
     checksum_xml,
     decode,
     encode,
     encryption_headers,
-    from_headers,
     part_checksum_xml,
     part_with_checksums,
     with_checksum,
 )
-from s3.ops.existing_tags import require_same_tags
-from s3.ops.multipart import default_hasher, part_number, upload_id, upload_meta
+from s3.ops.multipart import (
+    UploadPart,
+    default_hasher,
+    parse_upload_part,
+)
+from s3.ops.new_objects import PREPARES, parse_new_object
 from s3.ops.objects import MAX_PUT_BYTES, read_body
-from s3.policies.language import object_arn
 from s3.ranges import parse_copy_range
-from s3.request import EXPECTED_SOURCE_OWNER, Context, S3Request, find_bucket
+from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
 from s3.versions import parse_version_id, version_headers, version_text
 from s3.xml import element, timestamp, xml_response
 
@@ -53,6 +53,16 @@ class CopySource(msgspec.Struct, frozen=True, kw_only=True):
     bucket: str
     key: bytes
     version_id: bytes | None
+
+    @property
+    def need(self) -> Need:
+        """The permission to read the source."""
+        return Need("", self.bucket, self.key, self.version_id).reading()
+
+    @property
+    def arguments(self) -> dict[str, str]:
+        """The source as a condition key of the destination: decoded, and without the version."""
+        return {"s3:x-amz-copy-source": f"{self.bucket}/{self.key.decode()}"}
 
 
 def parse_source(header: str) -> CopySource:
@@ -75,12 +85,14 @@ def parse_source(header: str) -> CopySource:
 
 
 async def _find_source(context: Context, request: S3Request) -> tuple[CopySource, Bucket, Object]:
+    """Authorizes the reading of the source, finds it, and checks its conditions. Raises S3Error."""
     source = parse_source(request.headers.get(b"x-amz-copy-source") or "")
-    bucket = await find_bucket(
-        context, request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER
-    )
     try:
-        found = await context.objects.get(bucket, source.key, source.version_id)
+        await request.access.require([source.need])
+        bucket = await find_bucket(
+            context, request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER
+        )
+        found = await request.access.find_version(source.need)
     except DeleteMarkerError as error:
         if not error.asked:
             raise S3Error("NoSuchKey", Key=source.key.decode()) from None
@@ -89,11 +101,12 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
             "The source of a copy request may not specifically refer to a delete marker by version id.",
         ) from None
     except NotFoundError as error:
-        if error.kind != "version":
-            raise
+        if error.kind == "bucket":
+            raise S3Error("NoSuchBucket", BucketName=source.bucket) from None
+        if error.kind == "key":
+            raise S3Error("NoSuchKey", Key=source.key.decode()) from None
         version_id = version_text(source.version_id)
         raise S3Error("NoSuchVersion", Key=source.key.decode(), VersionId=version_id) from None
-    require_same_tags(request, bucket, source.key, found.version)
     found = await decrypted(context, bucket, source.key, found, request.headers, of_source=True)
     version = found.version
     check_read(request.headers, version, context.now(), prefix=b"x-amz-copy-source-")
@@ -159,9 +172,36 @@ def _copy_result(root: str, etag: str, mtime_ms: int, checksum: str) -> Response
     return xml_response(root, f'{modified}<ETag>"{etag}"</ETag>{checksum}')
 
 
-async def copy_object(context: Context, request: S3Request) -> Response:
-    """CopyObject."""
+class CopyObject(Parsed, frozen=True):
+    """The arguments of CopyObject, with its source. `meta` lacks the checksum."""
+
+    source_bucket: Bucket
+    source: Object
+    meta: ObjectMeta
+    expect: tuple[Precondition, ...]
+
+
+async def parse_copy_object(context: Context, request: S3Request) -> CopyObject:
+    """Parses CopyObject, and finds its source, from which the copy may take its tags. Raises S3Error."""
+    new, expect = parse_new_object(context, request), write_conditions(request.headers)
+    metadata, tagging = _directive(request, "metadata"), _directive(request, "tagging")
     source, source_bucket, found = await _find_source(context, request)
+    old, meta = decode(found.version.attributes), new.meta
+    if metadata != "REPLACE":
+        _refuse_pointless_copy(request, source, meta)
+        meta = replace(meta, content_type=old.content_type, headers=old.headers, user=old.user)
+    if tagging != "REPLACE":
+        meta = replace(meta, tags=old.tags)
+        if old.tags:
+            request.access.check_version(source.need.reading("Tagging"), found.version.attributes)
+    arguments = source.arguments | ({"s3:x-amz-metadata-directive": metadata} if metadata else {})
+    needs = replace(new, meta=meta).needs_to_commit(request.target, expect, arguments)
+    return CopyObject(source_bucket, found, meta, expect, needs=needs)
+
+
+async def copy_object(context: Context, request: S3Request, parsed: CopyObject) -> Response:
+    """CopyObject."""
+    source_bucket, found, meta = parsed.source_bucket, parsed.source, parsed.meta
     size = found.version.size
     if size > MAX_PUT_BYTES:
         raise S3Error(
@@ -169,7 +209,6 @@ async def copy_object(context: Context, request: S3Request) -> Response:
             f"The specified copy source is larger than the maximum allowable size for a copy source: {MAX_PUT_BYTES}",
         )
     old = decode(found.version.attributes)
-    meta = _new_attributes(request, source, old)
     inherited = ALGORITHMS.get(old.checksum, DEFAULT_ALGORITHM)
     copied = _CopyDigests(named_algorithm(request.headers) or inherited)
 
@@ -178,9 +217,8 @@ async def copy_object(context: Context, request: S3Request) -> Response:
             validator=copied.validator, attributes=encode(with_checksum(meta, copied.checksum))
         )
 
-    expect = write_conditions(request.headers)
     bucket = await find_bucket(context, request)
-    expect = await stored_conditions(context, bucket, request.key, expect)
+    expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     meta = await in_bucket(context, meta, bucket, request.headers)
     meta = protected_by(meta, bucket, context.now())
     meta, key = await with_key(context, meta, request.headers)
@@ -201,11 +239,11 @@ def _source_headers(bucket: Bucket, version: Version) -> list[tuple[bytes, bytes
     return version_headers(bucket, version, b"x-amz-copy-source-version-id")
 
 
-def _directive(request: S3Request, what: str) -> str:
+def _directive(request: S3Request, what: str) -> str | None:
     """Parses whether the copy takes the metadata or tags of the source, or those of the request. Raises S3Error."""
     name = f"x-amz-{what}-directive"
-    directive = request.headers.get(name.encode()) or "COPY"
-    if directive not in {"COPY", "REPLACE"}:
+    directive = request.headers.get(name.encode()) or None
+    if directive not in {None, "COPY", "REPLACE"}:
         raise S3Error(
             "InvalidArgument",
             f"Unknown {what} directive.",
@@ -215,57 +253,38 @@ def _directive(request: S3Request, what: str) -> str:
     return directive
 
 
-def _new_tags(
-    request: S3Request, source: CopySource, old: ObjectMeta, sent: ObjectMeta
-) -> dict[str, str]:
-    """Chooses the tags of the copy. To copy them takes the rights to read and to write them. Raises S3Error."""
-    if _directive(request, "tagging") == "REPLACE":
-        return sent.tags
-    may, where = request.identity.grants.may, object_arn(source.bucket, source.key)
-    read = "s3:GetObjectTagging" if source.version_id is None else "s3:GetObjectVersionTagging"
-    write = object_arn(request.bucket, request.key)
-    if old.tags and not (may(read, where) and may("s3:PutObjectTagging", write)):
-        raise S3Error("AccessDenied")
-    return old.tags
-
-
-def _new_attributes(request: S3Request, source: CopySource, old: ObjectMeta) -> ObjectMeta:
-    """Makes the attributes of the copy, without its checksum. Raises S3Error."""
-    directive = _directive(request, "metadata")
-    same = (source.bucket, source.key) == (request.bucket, request.key)
-    # An older version is restored by copying it onto its own key.
-    if (
-        same
-        and source.version_id is None
-        and directive == "COPY"
-        and b"x-amz-storage-class" not in request.headers
-        and ENCRYPTION not in request.headers
-        and not has_customer_key(request.headers)
-    ):
+def _refuse_pointless_copy(request: S3Request, source: CopySource, meta: ObjectMeta) -> None:
+    """Refuses a copy onto itself that changes nothing. Copying an older version onto its key restores it."""
+    is_same = (source.bucket, source.key, source.version_id) == (request.bucket, request.key, None)
+    if is_same and b"x-amz-storage-class" not in request.headers and not meta.encryption.algorithm:
         raise S3Error(
             "InvalidRequest",
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's "
             "metadata, storage class, website redirect location or encryption attributes.",
         )
-    sent = from_headers(request.headers)  # also refuses unsupported headers, for both directives
-    tags = _new_tags(request, source, old, sent)
-    if directive == "REPLACE":
-        return replace(sent, tags=tags)
-    return ObjectMeta(
-        content_type=old.content_type,
-        headers=old.headers,
-        user=old.user,
-        storage_class=sent.storage_class,
-        tags=tags,
-    )
 
 
-async def upload_part_copy(context: Context, request: S3Request) -> Response:
+class CopyPart(Parsed, frozen=True):
+    """The arguments of UploadPartCopy, with its source."""
+
+    part: UploadPart
+    source_bucket: Bucket
+    source: Object
+
+
+async def parse_copy_part(context: Context, request: S3Request) -> CopyPart:
+    """Parses UploadPartCopy, and finds its upload and its source. Raises S3Error, NotFoundError."""
+    source, source_bucket, found = await _find_source(context, request)
+    part = await parse_upload_part(context, request)
+    need = request.target.given(part.opened.arguments | PREPARES | source.arguments)
+    return CopyPart(part, source_bucket, found, needs=[need])
+
+
+async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPart) -> Response:
     """UploadPartCopy."""
-    number, upload = part_number(request), upload_id(request)
+    upload, number, opened = parsed.part.upload, parsed.part.number, parsed.part.opened
+    source_bucket, found = parsed.source_bucket, parsed.source
     bucket = await find_bucket(context, request)
-    opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
-    _, source_bucket, found = await _find_source(context, request)
     span = request.headers.get(b"x-amz-copy-source-range")
     size = found.version.size
     start, stop = (0, size) if span is None else parse_copy_range(span, size)

@@ -7,23 +7,22 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Bucket, Precondition, Version
+from s3.authorization.arguments import deletion_needs
 from s3.conditions import match, size_condition, time_condition
 from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
 from s3.names import check_key
 from s3.ops.object_lock import remove
-from s3.policies.language import object_arn
-from s3.request import Context, S3Request, find_bucket, parse_long
+from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_long
 from s3.translate import Subject, translate
 from s3.versions import parse_version_id, version_text
 from s3.xml import Element, element, xml_response
 
-DELETE, DELETE_VERSION = "s3:DeleteObject", "s3:DeleteObjectVersion"
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20
 _AT_A_TIME = 128
-_TURN_SECONDS = 0.001  # of checking permissions, before other requests go on
+_SLICE_SECONDS = 0.001  # of checking permissions, before other requests go on
 _CONDITIONS: Mapping[str, Callable[[str, str], Precondition]] = {
     "ETag": lambda text, _: match(text),
     "Size": size_condition,
@@ -63,8 +62,24 @@ def _parse_entry(node: Element) -> _Entry:
     return _Entry(key=key, version_id=version_id, conditions=conditions)
 
 
-async def delete_objects(context: Context, request: S3Request) -> Response:
-    """DeleteObjects."""
+class _Deletion(msgspec.Struct, frozen=True):
+    """An entry that is well-formed and allowed."""
+
+    key: bytes
+    target: Need
+    expect: tuple[Precondition, ...]
+
+
+class DeleteObjects(Parsed, frozen=True):
+    """The arguments of DeleteObjects. For each entry, `deletions` has what to delete, or why it is refused."""
+
+    entries: Sequence[_Entry]
+    deletions: Sequence[_Deletion | S3Error]
+    quiet: bool
+
+
+async def parse_delete_objects(context: Context, request: S3Request) -> DeleteObjects:
+    """Parses DeleteObjects, and authorizes each key as DeleteObject would. Raises S3Error."""
     body = request.body()
     if not body.is_protected:
         raise S3Error(
@@ -72,15 +87,38 @@ async def delete_objects(context: Context, request: S3Request) -> Response:
             "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
         )
     entries, quiet = await parse_long(context, parse_delete, await body.read_all(_MAX_BODY_BYTES))
-    outcomes: list[S3Error | Version | None] = []
-    turn_ends = 0.0
+    deletions = []
+    slice_ends = 0.0
     for entry in entries:
-        if trio.current_time() >= turn_ends:  # a long policy may take milliseconds for each key
+        if trio.current_time() >= slice_ends:  # a long policy may take milliseconds for each key
             await trio.lowlevel.checkpoint()
-            turn_ends = trio.current_time() + _TURN_SECONDS
-        outcomes.append(_refusal(request, entry))
-    if not all(outcomes):
-        await _delete_all(context, request, entries, outcomes)
+            slice_ends = trio.current_time() + _SLICE_SECONDS
+        deletions.append(await _authorize(request, entry))
+    # One allowed key makes the request count for the bucket's rate limit.
+    allowed = [one.target for one in deletions if isinstance(one, _Deletion)]
+    return DeleteObjects(entries, deletions, quiet, needs=allowed[:1])
+
+
+async def _authorize(request: S3Request, entry: _Entry) -> _Deletion | S3Error:
+    try:
+        key = entry.key.encode("utf-8", "surrogateescape")
+        check_key(key)
+        version_id = parse_version_id(entry.version_id, "VersionId") if entry.version_id else None
+        expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
+    except S3Error as error:
+        return error
+    action = "s3:DeleteObject" if version_id is None else "s3:DeleteObjectVersion"
+    needs = deletion_needs(Need(action, request.bucket, key, version_id), expect)
+    for need in needs:
+        if not await request.access.may(need):
+            return S3Error("AccessDenied")
+    return _Deletion(key, needs[0], expect)
+
+
+async def delete_objects(context: Context, request: S3Request, parsed: DeleteObjects) -> Response:
+    """DeleteObjects."""
+    entries, quiet = parsed.entries, parsed.quiet
+    outcomes = await _delete_all(context, request, parsed.deletions)
     xml = ""
     for entry, outcome in zip(entries, outcomes, strict=True):
         names = element("Key", entry.key) + element("VersionId", entry.version_id)
@@ -91,30 +129,25 @@ async def delete_objects(context: Context, request: S3Request) -> Response:
     return xml_response("DeleteResult", xml)
 
 
-def _refusal(request: S3Request, entry: _Entry) -> S3Error | None:
-    """Refuses a key that the caller may not delete: each key needs its own permission."""
-    action = DELETE if entry.version_id in {None, ""} else DELETE_VERSION
-    resource = object_arn(request.bucket, entry.key.encode("utf-8", "replace"))
-    return None if request.identity.grants.may(action, resource) else S3Error("AccessDenied")
-
-
 async def _delete_all(
-    context: Context,
-    request: S3Request,
-    entries: Sequence[_Entry],
-    outcomes: list[S3Error | Version | None],
-) -> None:
-    """Deletes the entries that have no outcome yet."""
-    bucket = await find_bucket(context, request)
-    waiting = iter([index for index, outcome in enumerate(outcomes) if outcome is None])
+    context: Context, request: S3Request, deletions: Sequence[_Deletion | S3Error]
+) -> list[S3Error | Version | None]:
+    outcomes: list[S3Error | Version | None] = [
+        one if isinstance(one, S3Error) else None for one in deletions
+    ]
+    allowed = [(index, one) for index, one in enumerate(deletions) if isinstance(one, _Deletion)]
+    if not allowed:
+        return outcomes
+    bucket, waiting = await find_bucket(context, request), iter(allowed)
 
     async def work() -> None:
-        for index in waiting:
-            outcomes[index] = await _delete_one(context, request, bucket, entries[index])
+        for index, deletion in waiting:
+            outcomes[index] = await _delete_one(context, request, bucket, deletion)
 
     async with trio.open_nursery() as nursery:
-        for _ in range(min(_AT_A_TIME, len(entries))):
+        for _ in range(min(_AT_A_TIME, len(allowed))):
             nursery.start_soon(work)
+    return outcomes
 
 
 def _marker(done: Version | None) -> str:
@@ -126,15 +159,14 @@ def _marker(done: Version | None) -> str:
 
 
 async def _delete_one(
-    context: Context, request: S3Request, bucket: Bucket, entry: _Entry
+    context: Context, request: S3Request, bucket: Bucket, deletion: _Deletion
 ) -> S3Error | Version | None:
+    key, target = deletion.key, deletion.target
     try:
-        key = entry.key.encode("utf-8", "surrogateescape")
-        check_key(key)
-        version_id = parse_version_id(entry.version_id, "VersionId") if entry.version_id else None
-        expect = tuple(_CONDITIONS[name](text, name) for name, text in entry.conditions.items())
-        return await remove(context, request, bucket, key, expect, version_id)
+        return await remove(context, request, bucket, key, deletion.expect, target.version_id)
     except S3Error as error:
         return error
     except ClusterError as error:
-        return translate(error, Subject(bucket=bucket.name, key=entry.key, condition="If-Match"))
+        if request.access.must_conceal(error, target):
+            return S3Error("AccessDenied")
+        return translate(error, Subject(bucket=bucket.name, key=key.decode(), condition="If-Match"))

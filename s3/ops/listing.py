@@ -14,7 +14,7 @@ from s3.errors import S3Error
 from s3.etags import cluster_codec
 from s3.messages import Response
 from s3.object_meta import STANDARD, decode, size_of
-from s3.request import Context, S3Request, find_bucket, parse_count
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 from s3.xml import element, text, timestamp, xml_response
 
 _MAX_KEYS = 1000
@@ -54,6 +54,23 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
     def element(self, name: str, value: bytes | None) -> str:
         """Writes an element whose content follows the encoding type; nothing for None."""
         return "" if value is None else f"<{name}>{self.encode(value)}</{name}>"
+
+
+class ListRequest(Parsed, frozen=True):
+    """The arguments that the listings of objects and of versions have in common."""
+
+    params: ListParams
+
+
+async def parse_list(_context: Context, request: S3Request) -> ListRequest:
+    """Parses ListObjects, ListObjectsV2 and ListObjectVersions. Raises S3Error."""
+    params = ListParams.of(request)
+    arguments = {"s3:prefix": params.prefix.decode("utf-8", "surrogateescape")}
+    if params.delimiter:
+        arguments["s3:delimiter"] = params.delimiter.decode("utf-8", "surrogateescape")
+    if request.query.get("max-keys"):
+        arguments["s3:max-keys"] = str(params.max_keys)
+    return ListRequest(params, needs=[request.target.given(arguments)])
 
 
 def query_bytes(value: str | None) -> bytes:
@@ -147,9 +164,9 @@ def owner_element(name: str) -> str:
     return f"<Owner>{account_xml(name)}</Owner>"
 
 
-async def list_objects_v1(context: Context, request: S3Request) -> Response:
+async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequest) -> Response:
     """ListObjects."""
-    params = ListParams.of(request)
+    params = parsed.params
     marker = query_bytes(request.query.get("marker"))
     bucket = await find_bucket(context, request)
     listing = await _page(context, bucket, params, after_key(marker, params))
@@ -167,9 +184,9 @@ async def list_objects_v1(context: Context, request: S3Request) -> Response:
     return xml_response("ListBucketResult", xml)
 
 
-async def list_objects_v2(context: Context, request: S3Request) -> Response:
+async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequest) -> Response:
     """ListObjectsV2."""
-    params = ListParams.of(request)
+    params = parsed.params
     token, start_after = request.query.get("continuation-token"), request.query.get("start-after")
     start = decode_continuation(token) if token else after_key(query_bytes(start_after), params)
     bucket = await find_bucket(context, request)

@@ -5,15 +5,17 @@ from s3.errors import S3Error
 from s3.etags import ETagCodec, codec_to_read
 from s3.messages import Response
 from s3.object_meta import STANDARD, decode, size_of
-from s3.ops.listing import ListParams, after_key, owner_element, query_bytes
+from s3.ops.listing import ListParams, ListRequest, after_key, owner_element, query_bytes
 from s3.request import Context, S3Request, find_bucket
 from s3.versions import parse_version_id, version_text
 from s3.xml import element, timestamp, xml_response
 
 
-async def list_object_versions(context: Context, request: S3Request) -> Response:
+async def list_object_versions(
+    context: Context, request: S3Request, parsed: ListRequest
+) -> Response:
     """ListObjectVersions. In a bucket without versioning it lists every object as its null version."""
-    params = ListParams.of(request)
+    params = parsed.params
     marker = query_bytes(request.query.get("key-marker"))
     version_marker = request.query.get("version-id-marker")
     if version_marker and not marker:

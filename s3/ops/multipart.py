@@ -27,14 +27,14 @@ from s3.object_meta import (
     decrypt_part,
     encode,
     encryption_headers,
-    from_headers,
     part_checksum_xml,
     part_with_checksums,
 )
 from s3.ops import objects
 from s3.ops.listing import ListParams
+from s3.ops.new_objects import PREPARES, parse_new_object
 from s3.ops.objects import quoted
-from s3.request import Context, S3Request, find_bucket, parse_count
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 from s3.xml import element, timestamp, xml_response
 
 _PAGE = 1000
@@ -63,9 +63,28 @@ def default_hasher(upload: ObjectMeta) -> Hasher | None:
     return None if upload.checksum else DEFAULT_ALGORITHM.new()
 
 
-async def create_multipart_upload(context: Context, request: S3Request) -> Response:
-    """CreateMultipartUpload. Only this request has the object's metadata and checksum algorithm."""
-    meta = from_headers(request.headers)
+class CreateMultipartUpload(Parsed, frozen=True):
+    """The arguments of CreateMultipartUpload."""
+
+    meta: ObjectMeta
+
+
+async def parse_create_upload(context: Context, request: S3Request) -> CreateMultipartUpload:
+    """Parses CreateMultipartUpload. Raises S3Error.
+
+    Only this request describes the object. The upload keeps its condition keys, by which the parts and the completion
+    are authorized.
+    """
+    new = parse_new_object(context, request)
+    meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments)
+    return CreateMultipartUpload(meta, needs=new.needs(request.target, PREPARES))
+
+
+async def create_multipart_upload(
+    context: Context, request: S3Request, parsed: CreateMultipartUpload
+) -> Response:
+    """CreateMultipartUpload."""
+    meta = parsed.meta
     algorithm = named_algorithm(request.headers)
     kind = request.headers.get(b"x-amz-checksum-type")
     headers: list[tuple[bytes, bytes]] = []
@@ -95,12 +114,29 @@ async def create_multipart_upload(context: Context, request: S3Request) -> Respo
     return xml_response("InitiateMultipartUploadResult", xml, *headers)
 
 
-async def upload_part(context: Context, request: S3Request) -> Response:
-    """UploadPart."""
+class UploadPart(Parsed, frozen=True):
+    """The arguments of UploadPart, with the attributes of its upload."""
+
+    upload: UploadId
+    number: int
+    opened: ObjectMeta
+
+
+async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
+    """Parses UploadPart, and reads its upload. Raises S3Error, NotFoundError."""
     number, upload = part_number(request), upload_id(request)
-    body = request.body()
     bucket = await find_bucket(context, request)
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
+    return UploadPart(
+        upload, number, opened, needs=[request.target.given(opened.arguments | PREPARES)]
+    )
+
+
+async def upload_part(context: Context, request: S3Request, parsed: UploadPart) -> Response:
+    """UploadPart."""
+    upload, number, opened = parsed.upload, parsed.number, parsed.opened
+    body = request.body()
+    bucket = await find_bucket(context, request)
     if opened.checksum:
         body.add_checksum(ALGORITHMS[opened.checksum])
     stored, default = PartMeta(), default_hasher(opened)

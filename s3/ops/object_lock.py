@@ -1,11 +1,12 @@
 """Operations on object lock, and the removal of versions that may be locked."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, PreconditionError
 from cluster.objects.model import AttributesAre, Bucket, Precondition, Version, Versioning
+from s3.authorization.arguments import hold_arguments, retention_arguments
 from s3.buckets.settings import change_settings, settings_of
 from s3.errors import S3Error
 from s3.etags import stored_conditions
@@ -23,10 +24,10 @@ from s3.object_lock import (
     parse_retention,
     protected,
 )
-from s3.object_meta import decode, encode
-from s3.policies.language import object_arn
-from s3.request import Context, S3Request, find_bucket
-from s3.versions import asked_version, version_headers
+from s3.object_meta import decode
+from s3.ops.settings import write_attributes
+from s3.request import Context, Need, Parsed, S3Request, find_bucket
+from s3.versions import version_headers
 from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 4096
@@ -34,10 +35,12 @@ _EARLIEST = 0.0  # a time at which no retention period is over
 _MAX_TRIES = 8
 
 
-def may_bypass(request: S3Request, key: bytes) -> bool:
+def _may_bypass(request: S3Request, key: bytes, arguments: Mapping[str, str]) -> bool:
     """Whether the caller wants to go past a retention in GOVERNANCE mode, and may."""
     wants = (request.headers.get(BYPASS) or "").lower() == "true"
-    return wants and request.identity.grants.may(MAY_BYPASS, object_arn(request.bucket, key))
+    return wants and request.access.allows(
+        Need(MAY_BYPASS, request.bucket, key, arguments=arguments)
+    )
 
 
 async def remove(
@@ -60,7 +63,7 @@ async def remove(
             found = (await context.objects.get(bucket, key, version_id)).version
         except NotFoundError:  # also for a delete marker, which is never locked
             return await context.objects.delete(bucket, key, expect, version_id=version_id)
-        lock, bypass = decode(found.attributes).lock, may_bypass(request, key)
+        lock, bypass = decode(found.attributes).lock, _may_bypass(request, key, {})
         if not may_remove(lock, context.now(), may_bypass=bypass):
             raise protected()
         if not may_remove(lock, _EARLIEST, may_bypass=bypass):
@@ -126,7 +129,7 @@ async def get_legal_hold(context: Context, request: S3Request) -> Response:
 
 async def _locked(context: Context, request: S3Request) -> tuple[Bucket, Version]:
     bucket = await _bucket_with_lock(context, request)
-    found = await context.objects.get(bucket, request.key, asked_version(request.query))
+    found = await context.objects.get(bucket, request.key, request.target.version_id)
     return bucket, found.version
 
 
@@ -137,10 +140,25 @@ async def _bucket_with_lock(context: Context, request: S3Request) -> Bucket:
     return bucket
 
 
-async def put_retention(context: Context, request: S3Request) -> Response:
-    """PutObjectRetention."""
+class PutRetention(Parsed, frozen=True):
+    """The arguments of PutObjectRetention. An empty mode removes the retention."""
+
+    mode: str
+    until_ms: int
+
+
+async def parse_put_retention(context: Context, request: S3Request) -> PutRetention:
+    """Parses PutObjectRetention. Raises S3Error."""
     mode, until_ms = parse_retention(await request.body().read_all(_MAX_BODY_BYTES), context.now())
-    bypass = may_bypass(request, request.key)
+    return PutRetention(
+        mode, until_ms, needs=[request.target.given(retention_arguments(mode, until_ms))]
+    )
+
+
+async def put_retention(context: Context, request: S3Request, parsed: PutRetention) -> Response:
+    """PutObjectRetention."""
+    mode, until_ms = parsed.mode, parsed.until_ms
+    bypass = _may_bypass(request, request.key, retention_arguments(mode, until_ms))
 
     def change(lock: Lock) -> Lock:
         new = Lock(mode, until_ms, lock.hold)
@@ -150,23 +168,31 @@ async def put_retention(context: Context, request: S3Request) -> Response:
             _require_trusted_clock(context)
         return new
 
-    return await _change(context, request, change)
+    return await _change(context, request, parsed, change)
 
 
-async def put_legal_hold(context: Context, request: S3Request) -> Response:
+class PutLegalHold(Parsed, frozen=True):
+    """The arguments of PutObjectLegalHold."""
+
+    is_on: bool
+
+
+async def parse_put_legal_hold(_context: Context, request: S3Request) -> PutLegalHold:
+    """Parses PutObjectLegalHold. Raises S3Error."""
+    is_on = parse_legal_hold(await request.body().read_all(_MAX_BODY_BYTES))
+    return PutLegalHold(is_on, needs=[request.target.given(hold_arguments(is_on=is_on))])
+
+
+async def put_legal_hold(context: Context, request: S3Request, parsed: PutLegalHold) -> Response:
     """PutObjectLegalHold."""
-    hold = parse_legal_hold(await request.body().read_all(_MAX_BODY_BYTES))
-    return await _change(context, request, lambda lock: replace(lock, hold=hold))
+    return await _change(context, request, parsed, lambda lock: replace(lock, hold=parsed.is_on))
 
 
-async def _change(context: Context, request: S3Request, change: Callable[[Lock], Lock]) -> Response:
-    def change_attributes(attributes: bytes) -> bytes:
-        meta = decode(attributes)
-        return encode(replace(meta, lock=change(meta.lock)))
-
-    bucket = await _bucket_with_lock(context, request)
-    version_id = asked_version(request.query)
-    version = await context.objects.change_attributes(
-        bucket, request.key, version_id, change_attributes
+async def _change(
+    context: Context, request: S3Request, parsed: Parsed, change: Callable[[Lock], Lock]
+) -> Response:
+    await _bucket_with_lock(context, request)
+    (need,) = parsed.needs
+    return await write_attributes(
+        context, request, need, lambda meta: replace(meta, lock=change(meta.lock))
     )
-    return Response(status=200, headers=version_headers(bucket, version))

@@ -5,18 +5,21 @@ from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
+from msgspec.structs import replace
+
 from cluster.base.cache import MIB, memoize
 from cluster.base.errors import SupersededError
 from cluster.objects.model import (
     Bucket,
     Object,
     Part,
+    Precondition,
     PutRequest,
     Reader,
     Seal,
     Version,
 )
-from s3.acl import allows
+from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import in_bucket, protected_by, settings_of
 from s3.conditions import (
@@ -43,7 +46,6 @@ from s3.object_meta import (
     decrypt_part,
     encode,
     encryption_headers,
-    from_headers,
     part_checksum_headers,
     part_checksum_xml,
     response_headers,
@@ -51,14 +53,13 @@ from s3.object_meta import (
     tag_headers,
     with_checksum,
 )
-from s3.ops.existing_tags import require_same_tags
+from s3.ops.new_objects import parse_new_object
 from s3.ops.object_lock import remove
 from s3.ranges import parse_range
-from s3.request import Context, S3Request, find_bucket, parse_count
+from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
 from s3.versions import (
     DELETE_MARKER,
     VERSION_ID,
-    asked_version,
     version_headers,
     version_text,
 )
@@ -85,15 +86,22 @@ _OVERRIDES = {
 }
 
 
-async def put_object(context: Context, request: S3Request) -> Response:
+class PutObject(Parsed, frozen=True):
+    """The arguments of PutObject."""
+
+    meta: ObjectMeta
+    expect: tuple[Precondition, ...]
+
+
+async def parse_put_object(context: Context, request: S3Request) -> PutObject:
+    """Parses PutObject. Raises S3Error."""
+    new, expect = parse_new_object(context, request), write_conditions(request.headers)
+    return PutObject(new.meta, expect, needs=new.needs_to_commit(request.target, expect))
+
+
+async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
     """PutObject."""
-    if "versionId" in request.query:
-        raise S3Error(
-            "InvalidArgument", "This operation does not accept a version-id.",
-            ArgumentName="versionId", ArgumentValue=request.query.get("versionId"),
-        )  # fmt: skip
-    meta = from_headers(request.headers)
-    expect = write_conditions(request.headers)
+    meta, expect = parsed.meta, parsed.expect
     body = request.body()
     body.ensure_checksum()
     stored = meta
@@ -132,7 +140,7 @@ async def get_object(context: Context, request: S3Request) -> Response:
 
 
 async def _get_object(context: Context, request: S3Request) -> Response:
-    bucket, found = await find_for_request(context, request)
+    bucket, found = await _find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
     size = stop - start
     reader = await found.open(start, stop)
@@ -155,35 +163,23 @@ async def read_body(reader: Reader, size: int) -> bytes:
 
 async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
-    bucket, found = await find_for_request(context, request)
+    bucket, found = await _find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
     return Response(status=status, headers=headers, length=stop - start)
 
 
-async def find_for_request(
-    context: Context, request: S3Request, *, is_read: bool = True
-) -> tuple[Bucket, Object]:
-    """Finds the version that a GET or HEAD names, and its bucket, and checks the conditions. Raises S3Error.
-
-    `is_read` is false where the answer says nothing of the content, which may need a key of the customer.
-    """
-    version_id = asked_version(request.query)
+async def _find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:
+    """Finds the version that a GET or HEAD names, and its bucket, and checks the conditions. Raises S3Error."""
     bucket = await find_bucket(context, request)
-    found = await context.objects.get(bucket, request.key, version_id)
-    version = found.version
-    require_same_tags(request, bucket, request.key, version)
-    if request.needs_object_acl:
-        acl = settings_of(bucket).in_force(decode(version.attributes).acl)
-        if not allows(acl, "READ", request.identity.owner):
-            raise S3Error("AccessDenied")
-    if is_read:
-        found = await decrypted(context, bucket, request.key, found, request.headers)
-        version = found.version
+    found = await request.access.find_version(request.target)
+    found = await decrypted(context, bucket, request.key, found, request.headers)
     try:
-        check_read(request.headers, version, context.now())
+        check_read(request.headers, found.version, context.now())
     except S3Error as error:
         if error.code == "NotModified":
-            error.headers = tuple(_common_headers(bucket, version, {}, context.now()))
+            error.headers = tuple(
+                _common_headers(request, bucket, found.version, {}, context.now())
+            )
         raise
     return bucket, found
 
@@ -194,7 +190,7 @@ async def _selection(
     """Selects the bytes to send (start, stop), the response headers and the status. Raises S3Error."""
     version = found.version
     meta = decode(version.attributes)
-    headers = _common_headers(bucket, version, _overrides(request), context.now())
+    headers = _common_headers(request, bucket, version, _overrides(request), context.now())
     part = request.query.get("partNumber")
     wanted = applicable_range(request.headers, version)
     headers += expiry_headers(bucket, request.key, version)
@@ -282,14 +278,37 @@ def check_part_number(text: str) -> int:
 
 
 def _common_headers(
-    bucket: Bucket, version: Version, overrides: dict[str, str], now: float
+    request: S3Request, bucket: Bucket, version: Version, overrides: dict[str, str], now: float
 ) -> list[tuple[bytes, bytes]]:
     return [
         (b"ETag", quoted(version.validator)),
         (b"Last-Modified", last_modified(version, now)),
         *_headers_of(version.attributes, tuple(overrides.items())),
+        *_restricted_headers(request, version.attributes),
         *version_headers(bucket, version),
     ]
+
+
+def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[bytes, bytes]]:
+    """Makes the headers about tags, retention and legal hold. As in AWS, each needs its own permission."""
+    meta, headers = decode(attributes), []
+    if not (meta.tags or meta.lock.mode or meta.lock.hold):
+        return []
+    target = request.target
+    for need, told in (
+        (target.reading("Tagging"), tag_headers(meta)),
+        (
+            Need("s3:GetObjectRetention", target.bucket, target.key),
+            lock_headers(replace(meta.lock, hold=False)),
+        ),
+        (
+            Need("s3:GetObjectLegalHold", target.bucket, target.key),
+            lock_headers(replace(meta.lock, mode="")),
+        ),
+    ):
+        if told and request.access.allows(need, attributes):
+            headers += told
+    return headers
 
 
 @memoize(4 * MIB)
@@ -302,8 +321,6 @@ def _headers_of(
         (b"Accept-Ranges", b"bytes"),
         *response_headers(meta, dict(overrides)),
         *storage_class_headers(meta),
-        *tag_headers(meta),
-        *lock_headers(meta.lock),
         *encryption_headers(meta),
     )
 
@@ -323,16 +340,27 @@ def quoted(validator: str) -> bytes:
     return f'"{validator}"'.encode()
 
 
-async def delete_object(context: Context, request: S3Request) -> Response:
-    """DeleteObject. It succeeds for a missing key or version, too."""
-    version_id = asked_version(request.query)
-    bucket = await find_bucket(context, request)
+class DeleteObject(Parsed, frozen=True):
+    """The arguments of DeleteObject."""
+
+    expect: tuple[Precondition, ...]
+
+
+async def parse_delete_object(_context: Context, request: S3Request) -> DeleteObject:
+    """Parses DeleteObject. Raises S3Error."""
     expect = list(write_conditions(request.headers))
     for name, parse in _DELETE_CONDITIONS.items():
         value = request.headers.get(name.encode())
         if value is not None:
             expect.append(parse(value, name))
-    done = await remove(context, request, bucket, request.key, tuple(expect), version_id)
+    return DeleteObject(tuple(expect), needs=deletion_needs(request.target, expect))
+
+
+async def delete_object(context: Context, request: S3Request, parsed: DeleteObject) -> Response:
+    """DeleteObject. It succeeds for a missing key or version, too."""
+    version_id = request.target.version_id
+    bucket = await find_bucket(context, request)
+    done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
     headers = []
     if done is not None and done.delete_marker:  # a marker was inserted, or removed by its id
         headers += [DELETE_MARKER, (VERSION_ID, version_text(done.version_id).encode())]
@@ -341,8 +369,14 @@ async def delete_object(context: Context, request: S3Request) -> Response:
     return Response(status=204, headers=headers)
 
 
-async def get_object_attributes(context: Context, request: S3Request) -> Response:
-    """GetObjectAttributes."""
+class GetAttributes(Parsed, frozen=True):
+    """The arguments of GetObjectAttributes."""
+
+    wanted: set[str]
+
+
+async def parse_get_attributes(_context: Context, request: S3Request) -> GetAttributes:
+    """Parses GetObjectAttributes, which also needs the permission to read the object. Raises S3Error."""
     wanted = {
         name.strip()
         for value in request.headers.all(b"x-amz-object-attributes")
@@ -355,7 +389,16 @@ async def get_object_attributes(context: Context, request: S3Request) -> Respons
             "Invalid attribute name specified.",
             ArgumentName="x-amz-object-attributes",
         )
-    bucket, found = await find_for_request(context, request)
+    return GetAttributes(wanted, needs=[request.target, request.target.reading()])
+
+
+async def get_object_attributes(
+    context: Context, request: S3Request, parsed: GetAttributes
+) -> Response:
+    """GetObjectAttributes."""
+    wanted = parsed.wanted
+    bucket, found = await _find_to_read(context, request)
+    request.access.check_version(request.target.reading(), found.version.attributes)
     version, meta = found.version, decode(found.version.attributes)
     xml = ""
     if "ETag" in wanted:

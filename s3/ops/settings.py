@@ -1,10 +1,12 @@
-"""Changes the settings of a bucket, for every operation that writes some of them."""
+"""Changes the settings of a bucket or the attributes of a version, for every operation that writes some of them."""
 
 from collections.abc import Callable
 
 from s3.buckets.settings import BucketSettings, change_settings
 from s3.messages import Response
-from s3.request import Context, S3Request, find_bucket
+from s3.object_meta import ObjectMeta, decode, encode
+from s3.request import Context, Need, S3Request, find_bucket
+from s3.versions import version_headers
 
 
 async def write_settings(
@@ -17,3 +19,24 @@ async def write_settings(
     bucket = await find_bucket(context, request)
     await context.objects.change_bucket(bucket, change_settings(change))
     return Response(status=status)
+
+
+async def write_attributes(
+    context: Context,
+    request: S3Request,
+    need: Need,
+    change: Callable[[ObjectMeta], ObjectMeta],
+    status: int = 200,
+) -> Response:
+    """Changes the attributes of the version that `need` is about, and answers with the status.
+
+    The permission is checked against the very attributes that are replaced. `change` may be called again.
+    """
+
+    def checked(attributes: bytes) -> bytes:
+        request.access.check_version(need, attributes)
+        return encode(change(decode(attributes)))
+
+    bucket = await find_bucket(context, request)
+    version = await context.objects.change_attributes(bucket, request.key, need.version_id, checked)
+    return Response(status=status, headers=version_headers(bucket, version))

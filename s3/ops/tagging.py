@@ -2,15 +2,15 @@
 
 from msgspec.structs import replace
 
+from s3.authorization.arguments import tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
 from s3.messages import Response
-from s3.object_meta import decode, encode
-from s3.ops.objects import find_for_request
-from s3.ops.settings import write_settings
-from s3.request import Context, S3Request, find_bucket
+from s3.object_meta import decode
+from s3.ops.settings import write_attributes, write_settings
+from s3.request import Context, Parsed, S3Request, find_bucket
 from s3.tags import MAX_BUCKET_TAGS, MAX_OBJECT_TAGS, parse_tagging, tagging_xml
-from s3.versions import asked_version, version_headers
+from s3.versions import version_headers
 from s3.xml import xml_response
 
 _MAX_BODY_BYTES = 256 * 1024
@@ -18,32 +18,37 @@ _MAX_BODY_BYTES = 256 * 1024
 
 async def get_object_tagging(context: Context, request: S3Request) -> Response:
     """GetObjectTagging."""
-    bucket, found = await find_for_request(context, request, is_read=False)
+    bucket = await find_bucket(context, request)
+    found = await request.access.find_version(request.target)
     tags = decode(found.version.attributes).tags
     return xml_response("Tagging", tagging_xml(tags), *version_headers(bucket, found.version))
 
 
-async def put_object_tagging(context: Context, request: S3Request) -> Response:
-    """PutObjectTagging."""
+class PutTags(Parsed, frozen=True):
+    """The arguments of PutObjectTagging."""
+
+    tags: dict[str, str]
+
+
+async def parse_put_tags(_context: Context, request: S3Request) -> PutTags:
+    """Parses PutObjectTagging. Raises S3Error."""
     tags = parse_tagging(await request.body().read_all(_MAX_BODY_BYTES), MAX_OBJECT_TAGS)
-    return await _set_tags(context, request, tags, 200)
+    return PutTags(tags, needs=[request.target.given(tag_arguments(tags))])
+
+
+async def put_object_tagging(context: Context, request: S3Request, parsed: PutTags) -> Response:
+    """PutObjectTagging."""
+    (need,) = parsed.needs
+    return await write_attributes(
+        context, request, need, lambda meta: replace(meta, tags=parsed.tags), 200
+    )
 
 
 async def delete_object_tagging(context: Context, request: S3Request) -> Response:
     """DeleteObjectTagging."""
-    return await _set_tags(context, request, {}, 204)
-
-
-async def _set_tags(
-    context: Context, request: S3Request, tags: dict[str, str], status: int
-) -> Response:
-    def change(attributes: bytes) -> bytes:
-        return encode(replace(decode(attributes), tags=tags))
-
-    version_id = asked_version(request.query)
-    bucket = await find_bucket(context, request)
-    version = await context.objects.change_attributes(bucket, request.key, version_id, change)
-    return Response(status=status, headers=version_headers(bucket, version))
+    return await write_attributes(
+        context, request, request.target, lambda meta: replace(meta, tags={}), 204
+    )
 
 
 async def get_bucket_tagging(context: Context, request: S3Request) -> Response:

@@ -1,9 +1,7 @@
-"""Parses and evaluates AWS's policy language ("Policies and permissions in IAM", IAM User Guide). Pure.
+"""Parses AWS's policy language, and matches its statements ("Policies and permissions in IAM", IAM User Guide). Pure.
 
-An explicit Deny wins; an action that no statement allows is denied. A policy of a user says what the user may do, that
-of a bucket also who may do it (Principal). One of them suffices in the user's own account; for a bucket of another
-account both must allow it. What this program does not know is refused when a document is written, because to ignore a
-condition would allow too much, or deny too little.
+s3.policies.decision combines the statements to a decision. Whatever this program does not know is refused when a
+document is written, because ignoring a condition would allow too much, or deny too little.
 """
 
 import json
@@ -12,9 +10,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import attrs
-import msgspec
 
 from cluster.base.cache import MIB, memoize
+from s3.encryption.master_keys import master_key
 from s3.policies.conditions import Condition, PolicyError, parse_condition
 from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
 from s3.policies.principals import (
@@ -40,7 +38,7 @@ _STATEMENT_FIELDS = frozenset(
     {"Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"}
 )
 _PRINCIPAL_FIELDS = frozenset({"Principal", "NotPrincipal"})
-# Condition keys that s3.policies.facts answers.
+# Condition keys that s3.authorization.facts answers.
 KEYS = frozenset({
     "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn", "aws:principalisawsservice",
     "aws:principaltype", "aws:referer", "aws:requestedregion", "aws:resourceaccount", "aws:securetransport",
@@ -57,7 +55,6 @@ KEYS = frozenset({
 })  # fmt: skip
 REQUEST_TAG = "s3:requestobjecttag/"  # followed by the key of a tag
 EXISTING_TAG = "s3:existingobjecttag/"
-RESOURCE_ACCOUNT = frozenset({"aws:resourceaccount", "s3:resourceaccount"})
 
 
 def _allow(*actions: str) -> str:
@@ -86,16 +83,6 @@ class Statement:
     bucket: str = ""  # whose policy it is: it says nothing about other buckets, also by NotResource
     ids: Mapping[PrincipalName, str] = attrs.field(factory=dict, eq=False)  # see PrincipalIds
     own_account_only: bool = False  # it is only about callers of the bucket's account
-    needs_facts: bool = attrs.field(init=False, repr=False, eq=False)
-    asks_tags: bool = attrs.field(init=False, repr=False, eq=False)  # that an object has
-
-    @needs_facts.default
-    def _find_need(self) -> bool:
-        return bool(self.conditions) or any(p.has_variables for p in self.resources)
-
-    @asks_tags.default
-    def _find_question(self) -> bool:
-        return any(c.key.startswith(EXISTING_TAG) for c in self.conditions)
 
     def names(self, action: str) -> bool:
         """Whether the statement is about this action."""
@@ -124,12 +111,6 @@ class Statement:
             facts = facts_for_conditions(facts, self.ids)
         return all(condition.holds(facts) for condition in self.conditions)
 
-    def covers(
-        self, action: str, resource: str, facts: Facts = NO_FACTS, *, is_foreign: bool = False
-    ) -> bool:
-        """Whether the statement is about this action on this resource."""
-        return self.names(action) and self.is_about(resource, facts, is_foreign=is_foreign)
-
     def is_about(self, resource: str, facts: Facts = NO_FACTS, *, is_foreign: bool = False) -> bool:
         """Whether the statement is about this resource, where it is about the action."""
         if self.bucket and bucket_in(resource) != self.bucket:
@@ -140,31 +121,11 @@ class Statement:
         return self.not_resource and self.applies(facts, is_foreign=is_foreign)
 
 
-class _FactsOfResource(msgspec.Struct, frozen=True):
-    """The facts of a request to a bucket of another account, or to an object whose tags are asked for."""
-
-    facts: Facts
-    owner: str | None  # the other account
-    tags: Mapping[str, str]
-
-    def get(self, key: str) -> Sequence[str] | None:
-        """See Facts."""
-        if key.startswith(EXISTING_TAG):
-            name = key.removeprefix(EXISTING_TAG)
-            return (
-                tuple(value for tag, value in self.tags.items() if tag.lower() == name)[:1] or None
-            )
-        is_owner = self.owner is not None and key in RESOURCE_ACCOUNT
-        return (self.owner or "",) if is_owner else self.facts.get(key)
-
-
 class Statements(tuple[Statement, ...]):
-    """Statements with what each request asks of them, which is found once for all requests."""
+    """Statements with an index by action, which is filled as requests ask for it."""
 
     def __init__(self, statements: Iterable[Statement] = ()) -> None:
         del statements  # the tuple has them
-        self.needs_facts = any(s.needs_facts for s in self)
-        self.ask_tags = any(s.asks_tags for s in self)
         self._by_action: dict[str, tuple[Statement, ...]] = {}
 
     def about(self, action: str) -> tuple[Statement, ...]:
@@ -181,53 +142,10 @@ def _statements(given: Iterable[Statement]) -> Statements:
 
 @attrs.frozen
 class Grants:
-    """The permissions of an identity, and those that buckets give it."""
+    """The permissions that an identity has by its own policies."""
 
     statements: Statements = attrs.field(factory=Statements, converter=_statements)
-    everything: bool = False  # except for what a statement denies
-    facts: Facts = attrs.field(default=NO_FACTS, eq=False, repr=False)
-    foreign: Mapping[str, str] = {}  # buckets of other accounts, with these
-    tags: Mapping[str, Mapping[str, str]] | None = None  # of objects, by ARN; None: not read
-
-    def knowing(self, facts: Facts) -> "Grants":
-        """Returns these permissions for a request with these facts."""
-        return Grants(self.statements, self.everything, facts, self.foreign, self.tags)
-
-    def may(self, action: str, resource: str) -> bool:
-        """Whether the action is allowed on the resource, an ARN."""
-        by_own, by_bucket = self.everything, False
-        facts, is_foreign = self._facts_of(resource)
-        for statement in self.statements.about(action):
-            if statement.is_about(resource, facts, is_foreign=is_foreign):
-                if not statement.allow:
-                    return False
-                if statement.bucket:
-                    by_bucket = True
-                else:
-                    by_own = True
-        return (by_own and by_bucket) if is_foreign else (by_own or by_bucket)
-
-    def denies(self, action: str, resource: str) -> bool:
-        """Whether the action is denied explicitly."""
-        facts, _ = self._facts_of(resource)
-        about = self.statements.about(action)
-        return any(not s.allow and s.is_about(resource, facts) for s in about)
-
-    def _facts_of(self, resource: str) -> tuple[Facts, bool]:
-        """Returns the facts of a request to a resource, and whether that belongs to another account."""
-        if not (self.foreign or self.tags):
-            return self.facts, False
-        owner = self.foreign.get(bucket_in(resource)) if self.foreign else None
-        tags = self.tags.get(resource) if self.tags else None
-        if owner is None and not tags:
-            return self.facts, False
-        return _FactsOfResource(self.facts, owner, tags or {}), owner is not None
-
-    def may_somewhere(self, action: str) -> bool:
-        """Whether the action may be allowed on some resource: the statements alone do not exclude it."""
-        about = [s for s in self.statements.about(action) if s.applies(self.facts)]
-        denied = any(not s.allow and s.everywhere for s in about)
-        return not denied and (self.everything or any(s.allow for s in about))
+    everything: bool = False  # within its own account, except for what a statement denies
 
 
 EVERYTHING = Grants(everything=True)
@@ -382,8 +300,21 @@ def _condition(operator: str, name: str, given: Any) -> Condition:
         if not isinstance(value, str | int | float):
             raise PolicyError(f"{operator} cannot compare {name} with a list, an object or null")
         text = str(value).lower() if isinstance(value, bool) else str(value)
-        texts.append(normalize_condition_value(key, text))
+        texts.append(_normalize(key, text))
     return parse_condition(operator, key, texts)
+
+
+def _normalize(key: str, text: str) -> str:
+    """Spells the value of a condition as the request's facts are spelled."""
+    if key == "s3:x-amz-copy-source":
+        return text.lstrip("/")
+    if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" and text:
+        return master_key(text)
+    if key == "s3:if-match":
+        return text.strip('"')
+    if key.startswith("s3:x-amz-grant-"):
+        return ", ".join(sorted(grantee.strip().replace('"', "") for grantee in text.split(",")))
+    return normalize_condition_value(key, text)
 
 
 def _principals(

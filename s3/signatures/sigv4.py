@@ -88,6 +88,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     payload: str
     presigned: bool
     signature: str
+    is_form: bool = False
     region: str = ""
     amz_date: str = ""
     scope: str = ""

@@ -10,6 +10,9 @@ import attrs
 import trio
 
 from cluster.base.errors import ClusterError
+from s3.authorization.access import RequestAccess
+from s3.authorization.facts import RequestFacts
+from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.messages import Headers, RequestHead, Response
@@ -112,12 +115,24 @@ class Client:
         verified = Verified(
             access_key="AK", payload=UNSIGNED_PAYLOAD, presigned=False, signature="", region=self.signs_for,
         )  # fmt: skip
+        identity = Identity(access_key="AK", owner="root", grants=self.grants)
+        operation, context = BY_NAME[found.operation], self.context
+        target, now = operation.target_of(found), context.now()
+        facts = RequestFacts(
+            identity=identity,
+            verified=verified,
+            head=head,
+            region=self.region,
+            received=now,
+            now=now,
+        )
+        access = RequestAccess(context, BucketLookup(context.objects), facts, target)
         request = S3Request(
             head=head, route=found, raw_body=Raw(body, is_chunked=is_chunked), verified=verified,
-            identity=Identity(access_key="AK", owner="root", grants=self.grants), request_id="0",
+            identity=identity, request_id="0", target=target, access=access,
         )  # fmt: skip
         try:
-            response = await BY_NAME[found.operation].run(self.context, request)
+            response = await (await operation.authorize(context, request, access))()
         except ClusterError as error:
             raise translate(error, subject_of(found, head.headers)) from error
         return await _read(response)

@@ -267,22 +267,6 @@ async def test_the_root_key_pair_takes_back_a_policy_that_locks_an_account_out(s
 
 
 async def test_a_bucket_that_has_come_to_another_account_is_refused(store):
-    """The store remembers the bucket that the name had before."""
     assert await store.status("ann", "GET", "/own/k") == 200
-    before = store.objects.buckets["own"]
-
-    class Remembering(FakeObjects):
-        known = before
-
-        def known_bucket(self, name):
-            return self.known
-
-        async def get_bucket(self, name):
-            Remembering.known = found = await super().get_bucket(name)
-            return found
-
-    objects = Remembering(buckets=store.objects.buckets, rows=store.objects.rows)
-    store.gateway = gateway(objects, [])
-    objects.buckets["own"] = replace(before, owner="root")
-    assert await store.status("ann", "GET", "/own/k") == 503
+    store.objects.buckets["own"] = replace(store.objects.buckets["own"], owner="root")
     assert await store.status("ann", "GET", "/own/k") == 403

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from s3.acl import CANNED, acl_of_headers, acl_xml, allows, parse_acl
+from s3.acl import CANNED, acl_of_headers, acl_xml, allows, parse_acl, without_owner
 from s3.errors import S3Error
 from s3.messages import Headers
 from s3.policies.language import grants_of
@@ -124,7 +124,7 @@ async def test_a_bucket_may_turn_acls_off(client):
 def test_a_list_is_written_as_it_was_read(name):
     acl = acl_of_headers(Headers([(b"x-amz-acl", name.encode())]))
     body = f"<AccessControlPolicy>{acl_xml(acl, 'root')}</AccessControlPolicy>".encode()
-    assert parse_acl(body, "root") == acl
+    assert without_owner(parse_acl(body, "root"), "root") == acl
     assert allows(acl, "READ", "") == name.startswith("public-read")
     assert allows(acl, "READ", "sales") == (
         name.startswith("public-read") or name == "authenticated-read"

@@ -5,13 +5,12 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.settings import BucketSettings, encode_settings
 from s3.policies.conditions import PolicyError
-from s3.policies.facts import RequestFacts
-from s3.policies.language import KEYS, REQUEST_TAG, grants_of, parse_policy
+from s3.policies.language import KEYS, NO_GRANTS, REQUEST_TAG, grants_of, parse_policy
 from s3.policies.public import is_public
-from s3.request import Credential, Identity
-from s3.router import QueryString
+from s3.request import Credential, Identity, Need
 from tests.s3.client import Client, Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
 from tests.s3.test_gateway import ACCESS, NOW, SECRET, gateway, request
@@ -108,7 +107,10 @@ async def test_the_tags_of_an_object_decide_who_may_read_it(client):
     ):
         got = {key: await ask(client, "GET", f"/bkt/{key}", user, own=own) for key in wanted}
         assert got == wanted
-    assert await ask(client, "PUT", "/bkt/shut?tagging", "", body=b"<Tagging/>") == 403
+    assert (
+        await ask(client, "PUT", "/bkt/shut?tagging", "", body=b"<Tagging><TagSet/></Tagging>")
+        == 403
+    )
     into = [(b"x-amz-copy-source", b"bkt/shut")]
     assert await ask(client, "PUT", "/bkt/copy", "", more=into) == 403
     into = [(b"x-amz-copy-source", b"bkt/open")]
@@ -125,45 +127,43 @@ async def test_a_users_own_policy_may_ask_for_tags(client):
     assert await ask(client, "GET", "/bkt/k", own=own) == 403
 
 
-async def test_an_object_that_comes_in_place_of_a_tagged_one_is_not_read_by_its_tags(client):
+async def test_a_version_is_judged_by_its_own_tags_when_it_replaces_another(client):
+    """The version is replaced after the request was authorized, and before the operation meets it."""
     await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=open"})
-    text = policy(statement("Allow", "*", "GetObject", **TAGGED))
+    text = policy(statement("Allow", "*", "DeleteObjectTagging", **TAGGED))
     await client("PUT", "/bkt", "policy", body=text)
 
-    class Replaced(FakeObjects):
-        looked = 0
-
+    class Replacing(FakeObjects):
         async def get(self, bucket, key, version_id=None):
-            Replaced.looked += 1
-            if Replaced.looked == 2:
-                await client("PUT", "/bkt/open", body=b"secret")
-            return await super().get(bucket, key, version_id)
+            found = await super().get(bucket, key, version_id)
+            await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=shut"})
+            return found
 
-    replaced = Replaced()
-    replaced.buckets, replaced.rows = client.objects.buckets, client.objects.rows
-    asks = Client(replaced)
-    assert await ask(asks, "GET", "/bkt/open", None) == 503
-    assert await ask(asks, "GET", "/bkt/open", None) == 403
+    asks = Client(Replacing(buckets=client.objects.buckets, rows=client.objects.rows))
+    assert await ask(asks, "DELETE", "/bkt/open?tagging", None) == 403
+    assert (await client("GET", "/bkt/open", "tagging")).text("TagSet/Tag/Value") == "shut"
 
 
-async def test_a_bucket_that_is_replaced_while_it_is_asked_for_decides_anew(client):
-    """Nobody gets an object of the new bucket by what the old one allowed."""
-    await client("PUT", "/bkt", "policy", body=policy(statement("Allow", "*", "GetObject")))
+async def test_a_request_reads_its_bucket_and_its_object_once(client):
+    """So nothing can be replaced between the decision and the answer."""
+    await client("PUT", "/bkt/open", headers={"x-amz-tagging": "Kind=open"})
+    await client(
+        "PUT", "/bkt", "policy", body=policy(statement("Allow", "*", "GetObject", **TAGGED))
+    )
+    reads = []
 
-    class Replaced(FakeObjects):
-        looked = 0
-
+    class Counting(FakeObjects):
         async def get_bucket(self, name):
-            Replaced.looked += 1
-            if Replaced.looked == 2:
-                self.buckets[name] = replace(self.buckets[name], attributes=b"")
+            reads.append(name)
             return await super().get_bucket(name)
 
-    replaced = Replaced()
-    replaced.buckets, replaced.rows = client.objects.buckets, client.objects.rows
-    client.objects = replaced
-    assert await ask(client, "GET", "/bkt/k", None) == 503
-    assert await ask(client, "GET", "/bkt/k", None) == 403
+        async def get(self, bucket, key, version_id=None):
+            reads.append(key)
+            return await super().get(bucket, key, version_id)
+
+    asks = Client(Counting(buckets=client.objects.buckets, rows=client.objects.rows))
+    assert await ask(asks, "HEAD", "/bkt/open", None) == 200
+    assert reads == ["bkt", b"open"]
 
 
 async def test_everybody_reads_a_bucket_that_says_so(client):
@@ -345,7 +345,7 @@ def test_principals(principal, who):
         one[field] = one.pop("Principal")
         (parsed,) = parse_policy(policy(one).decode(), of_bucket="bkt")
         return [name for name, (key, user) in callers.items()
-                if parsed.covers("s3:GetObject", "arn:aws:s3:::bkt/k", facts(key, user))]  # fmt: skip
+                if parsed.is_about("arn:aws:s3:::bkt/k", facts(key, user))]  # fmt: skip
 
     assert covered("Allow") == who.split()
     of_account = who == "root"
@@ -365,19 +365,33 @@ def facts(access_key="AK", user="ann", **headers):
     verified = Verified(
         access_key=access_key, payload="", presigned=False, signature="", region="us-east-1", amz_date="20130524T000000Z", scope="x"
     )  # fmt: skip
-    return RequestFacts(
-        access_key=access_key, user=user, user_id=user, owner="root", owner_id="root", resource_owner="root", verified=verified, headers=head.headers, query=QueryString([("prefix", "a")]),
-        remote="10.0.0.1", operation="GetObject", told=None, tls="1.3", is_form=False, is_encrypted=True, now=NOW + 2,
-    )  # fmt: skip
+    identity = Identity(
+        access_key=access_key,
+        user=user,
+        user_id=user,
+        owner="root",
+        owner_id="root",
+        grants=NO_GRANTS,
+    )
+    head = replace(head, remote="10.0.0.1", scheme="https", tls="1.3")
+    known = RequestFacts(
+        identity=identity, verified=verified, head=head, region="", received=NOW + 2, now=NOW + 9
+    )
+    return PermissionFacts(
+        known,
+        Need("s3:PutObject", "bkt", b"k", arguments={f"{REQUEST_TAG}team": "shop"}),
+        "root",
+        None,
+    )
 
 
 def test_every_condition_key_is_answered():
-    known = facts(x_amz_tagging="team=shop", referer="https://x")
+    known = facts(referer="https://x")
     for key in KEYS:
         values = known.get(key)
         assert values is None or all(isinstance(value, str) for value in values)
     wanted = {
-        "aws:username": "ann", "aws:principalarn": "arn:aws:iam::root:user/ann", "aws:sourceip": "10.0.0.1", "s3:prefix": "a",
+        "aws:username": "ann", "aws:principalarn": "arn:aws:iam::root:user/ann", "aws:sourceip": "10.0.0.1",
         "s3:signatureage": "2000", "aws:referer": "https://x", f"{REQUEST_TAG}team": "shop", "s3:requestobjecttagkeys": "team",
         "s3:signatureversion": "AWS4-HMAC-SHA256", "s3:authtype": "REST-HEADER", "aws:securetransport": "true",
     }  # fmt: skip

@@ -82,8 +82,8 @@ class FixedHealth:
 
 
 def all_run(handler):
-    """All operations, with this handler in place of their own."""
-    return [attrs.evolve(operation, run=handler) for operation in S3_OPERATIONS]
+    """All operations, with this handler in place of their parser and handler."""
+    return [attrs.evolve(operation, parse=None, run=handler) for operation in S3_OPERATIONS]
 
 
 def gateway(objects, events, operations=(), grants=EVERYTHING, health=None, **settings):

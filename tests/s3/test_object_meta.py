@@ -43,14 +43,16 @@ def test_attributes_of_parts_come_back(checksum: str, value: str) -> None:
 def test_no_attributes_are_the_default_ones() -> None:
     assert decode(b"") == ObjectMeta()
     assert decode_part(b"") == PartMeta()
-    assert len(encode(ObjectMeta())) <= 43
+    assert len(encode(ObjectMeta())) <= 45
 
 
 def test_an_older_record_is_read() -> None:
     plain = ObjectMeta(content_type="a/b", user={"k": b"v"})
     shorter = encode(plain)
-    assert shorter[0] == 0x9B  # an array of eleven; the last five came later
-    later = sum(len(msgspec.msgpack.encode(value)) for value in ("", {}, (), Lock(), Encryption()))
+    assert shorter[0] == 0x9C  # an array of twelve; the last six came later
+    later = sum(
+        len(msgspec.msgpack.encode(value)) for value in ("", {}, (), Lock(), Encryption(), {})
+    )
     without_last = bytes([0x96]) + shorter[1:-later]
     assert decode(without_last) == plain
 

@@ -1,26 +1,32 @@
 """Every route asks for its actions, and is refused before storage is reached where one of them is missing."""
 
 import json
+import re
 
+import attrs
 import pytest
 
 from cluster.base.errors import UnavailableError
-from s3.errors import S3Error
 from s3.messages import Response
 from s3.object_lock import MAY_BYPASS
 from s3.operations import all_actions
-from s3.ops.permissions import reveals_key
 from s3.policies.language import EVERYTHING, NO_GRANTS, grants_of
 from s3.request import Credential, Identity
 from tests.s3 import client
-from tests.s3.client import Client, md5_header
+from tests.s3.client import Client, Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_gateway import ACCESS, SECRET, Empty, Untouchable, all_run, gateway, request
+from tests.s3.test_gateway import ACCESS, SECRET, Empty, Untouchable, gateway, request
 
 SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey"),)
-LOCKED = ((b"x-amz-object-lock-mode", b"GOVERNANCE"), (b"x-amz-object-lock-legal-hold", b"ON"))
+LOCKED = (
+    (b"x-amz-object-lock-mode", b"GOVERNANCE"),
+    (b"x-amz-object-lock-legal-hold", b"ON"),
+    (b"x-amz-object-lock-retain-until-date", b"2099-01-01T00:00:00Z"),
+)
 PUBLIC = ((b"x-amz-acl", b"public-read"),)
 TAGS = ((b"x-amz-tagging", b"a=b"),)
+SIZE = ((b"x-amz-object-attributes", b"ObjectSize"),)
+IF_MATCH = ((b"if-match", b'"0"'),)
 OLD_SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey?versionId=null"),)
 # A request, and the permissions that it needs: "Action" is on the key where there is one, else on the bucket.
 ROUTES = {
@@ -87,8 +93,8 @@ ROUTES = {
     ("HEAD", "/bucket/some/key?versionId=null"): ["GetObjectVersion"],
     ("DELETE", "/bucket/some/key"): ["DeleteObject"],
     ("DELETE", "/bucket/some/key?versionId=null"): ["DeleteObjectVersion"],
-    ("GET", "/bucket/some/key?attributes"): ["GetObject", "GetObjectAttributes"],
-    ("GET", "/bucket/some/key?attributes&versionId=null"):
+    ("GET", "/bucket/some/key?attributes", SIZE): ["GetObject", "GetObjectAttributes"],
+    ("GET", "/bucket/some/key?attributes&versionId=null", SIZE):
         ["GetObjectVersion", "GetObjectVersionAttributes"],
     ("GET", "/bucket/some/key?tagging"): ["GetObjectTagging"],
     ("GET", "/bucket/some/key?tagging&versionId=null"): ["GetObjectVersionTagging"],
@@ -96,6 +102,14 @@ ROUTES = {
     ("PUT", "/bucket/some/key?tagging&versionId=null"): ["PutObjectVersionTagging"],
     ("DELETE", "/bucket/some/key?tagging"): ["DeleteObjectTagging"],
     ("DELETE", "/bucket/some/key?tagging&versionId=null"): ["DeleteObjectVersionTagging"],
+    ("PUT", "/bucket/some/key", IF_MATCH): ["PutObject", "GetObject"],
+    ("PUT", "/bucket/some/key", ((b"if-none-match", b'"0"'),)): ["PutObject", "GetObject"],
+    ("PUT", "/bucket/some/key", ((b"if-none-match", b"*"),)): ["PutObject"],
+    ("PUT", "/bucket/some/key", SOURCE + IF_MATCH): ["PutObject", "GetObject", "source GetObject"],
+    ("POST", "/bucket/some/key?uploadId=x", IF_MATCH): ["PutObject", "GetObject"],
+    ("DELETE", "/bucket/some/key", IF_MATCH): ["DeleteObject", "GetObject"],
+    ("DELETE", "/bucket/some/key", ((b"x-amz-if-match-size", b"0"),)): ["DeleteObject", "GetObject"],
+    ("DELETE", "/bucket/some/key", ((b"if-match", b"*"),)): ["DeleteObject"],
     ("PUT", "/bucket/some/key", TAGS): ["PutObject", "PutObjectTagging"],
     ("POST", "/bucket/some/key?uploads", TAGS): ["PutObject", "PutObjectTagging"],
     ("PUT", "/bucket/some/key", PUBLIC): ["PutObject", "PutObjectAcl"],
@@ -130,22 +144,38 @@ def resource(need, target):
     return "arn:aws:s3:::bucket/some/key" if is_object else "arn:aws:s3:::bucket"
 
 
+BODIES = {
+    ("PUT", "acl"): b"<AccessControlPolicy><AccessControlList/></AccessControlPolicy>",
+    ("PUT", "tagging"): b"<Tagging><TagSet/></Tagging>",
+    ("PUT", "ownershipControls"): b"<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
+    ("PUT", "retention"): b"<Retention/>",
+    ("PUT", "legal-hold"): b"<LegalHold><Status>ON</Status></LegalHold>",
+    ("POST", "uploadId"): b"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>0</ETag></Part></CompleteMultipartUpload>",
+}  # fmt: skip
+
+
 async def ask(route, identity_grants):
-    """The status, and the operations that were reached."""
+    """The answer, and the operations whose handlers were reached."""
     reached = []
 
-    async def operation(context, asked):
-        if asked.needs_object_acl:  # of a private object
-            raise S3Error("AccessDenied")
+    async def handler(context, asked, parsed=None):
         reached.append(asked.route.operation)
         return Response(status=200)
 
-    objects = FakeObjects()
-    await objects.create_bucket("bucket", "root", b"")
+    store = Client()
+    for path in ("/bucket", "/source", "/source/some/key"):
+        await store("PUT", path)
+    upload = (await store("POST", "/bucket/some/key", "uploads")).text("UploadId")
     method, target, *more = route
-    subject = gateway(objects, [], all_run(operation), identity_grants)
-    answer = await subject.handle(request(method, target, more=more[0] if more else ()), Empty())
-    return answer, reached
+    body = BODIES.get((method, re.match("[^?]*[?]?([^&=]*)", target)[1]), b"")
+    headers = [(b"content-length", b"%d" % len(body)), *(more[0] if more else ())]
+    head = request(
+        method, target.replace("=x", f"={upload}"), more=headers, payload="UNSIGNED-PAYLOAD"
+    )
+    operations = [attrs.evolve(one, run=handler) for one in client.BY_NAME.values()]
+    return await gateway(store.objects, [], operations, identity_grants).handle(
+        head, Raw(body)
+    ), reached
 
 
 async def test_the_matrix_has_every_route():
@@ -184,7 +214,7 @@ async def test_without_policies_nothing_is_told_or_changed(route):
 
 def test_the_actions_that_are_known_are_those_of_the_matrix():
     wanted = {f"s3:{n.removeprefix('source ')}" for needs in ROUTES.values() for n in needs}
-    assert set(all_actions()) == wanted | {"s3:ListAllMyBuckets", MAY_BYPASS}
+    assert set(all_actions()) == wanted | {"s3:ListAllMyBuckets", "s3:TagResource", MAY_BYPASS}
 
 
 async def test_a_user_sees_the_buckets_that_it_may_list():
@@ -218,13 +248,6 @@ async def test_each_key_of_a_delete_asks_for_itself():
     assert (await subject("GET", "/bucket")).texts("Contents/Key") == ["mine/2", "other"]
 
 
-async def test_a_delete_of_which_nothing_is_allowed_does_not_reach_storage():
-    data = b"<Delete><Object><Key>k</Key></Object></Delete>"
-    subject = Client(objects=Untouchable(), grants=NO_GRANTS)
-    answer = await subject("POST", "/bucket", "delete", body=data, headers=md5_header(data))
-    assert answer.texts("Error/Code") == ["AccessDenied"]
-
-
 @pytest.mark.parametrize("more", [(), SOURCE])
 async def test_that_a_key_does_not_exist_is_told_to_those_who_may_list(more):
     objects = FakeObjects()
@@ -249,20 +272,6 @@ async def test_a_slash_in_the_name_of_a_bucket_does_not_make_it_another(target):
     subject = gateway(Untouchable(), [], grants=grants(statement("Allow", "*", "arn:aws:s3:::bucket/*")))  # fmt: skip
     answer = await subject.handle(request("GET", target), Empty())
     assert answer.status in {403, 404}
-
-
-@pytest.mark.parametrize(
-    ("code", "listing", "told"),
-    [
-        ("NoSuchKey", False, False), ("NoSuchVersion", False, False), ("NoSuchKey", True, True),
-        ("NoSuchVersion", True, True), ("NoSuchBucket", False, True), ("PreconditionFailed", False, True),
-    ],
-)  # fmt: skip
-def test_which_errors_are_hidden_from_whom(code, listing, told):
-    given = grants(statement("Allow", "ListBucket" if listing else "GetObject", "*"))
-    identity = Identity(access_key=ACCESS, owner="root", grants=given)
-    head = request("GET", "/bucket/key")
-    assert reveals_key(code, identity, client.route(head), head.headers) is not told
 
 
 async def test_a_star_in_a_key_is_no_pattern():

@@ -9,7 +9,7 @@ import s3
 from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from s3.errors import CODES
 from s3.rate_limits import RateLimit, RateLimits
-from tests.s3.test_gateway import Empty, FixedHealth, Untouchable, gateway, request
+from tests.s3.test_gateway import Empty, FixedHealth, Untouchable, all_run, gateway, request
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ async def test_the_log_has_the_reason_and_the_client_does_not(error, status, rea
         raise error
 
     events, health = [], FixedHealth(faults="node b is down")
-    server = gateway(Untouchable(), events, {"ListBuckets": fail}, health=health)
+    server = gateway(Untouchable(), events, all_run(fail), health=health)
     answer = await server.handle(request("GET", "/"), Empty())
     assert (answer.status, events[-1].reason) == (status, reason)
     assert str(error).encode() not in answer.body

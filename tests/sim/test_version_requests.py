@@ -7,7 +7,7 @@ from cluster.objects import multipart
 from cluster.objects.spill import listing as spilled_listing, registers as spilled
 from cluster.objects.write import attributes
 from cluster.register import spill
-from s3.ops import acl, copying, delete_many, object_lock, tagging
+from s3.ops import acl, copying, delete_many, object_lock, settings
 from tests.sim.mutants import edited
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all, sweep
@@ -21,19 +21,19 @@ UNEXPLAINED = "no order explains"
 # For each bug: the function, the right text, the wrong text, and what the checker says.
 COMMON_BUGS = {
     "a batch reports locked versions as deleted": (delete_many._delete_one, "return error", "return None", UNEXPLAINED),
-    "tags go to the current version": (tagging._set_tags, "asked_version(request.query)", "None", UNEXPLAINED),
+    "tags go to the current version": (settings.write_attributes, "need.version_id", "None", UNEXPLAINED),
     "an ACL is dropped": (acl.put_object_acl, "acl=acl", "acl=()", UNEXPLAINED),
     "a retention is dropped": (object_lock.put_retention, "return new", "return lock", UNEXPLAINED),
     "an upload ends twice": (multipart.complete_upload, "UploadOpen(upload_id=upload), ", "", "ended twice"),
     "a copy takes the current version": (
-        copying._find_source, "source.key, source.version_id)", "source.key, None)", UNEXPLAINED,
+        copying.parse_source, "version_id=version_id", "version_id=None", UNEXPLAINED,
     ),
 }  # fmt: skip
 RARE_BUGS = {
     "a deletion misses a version that has moved back": (
         spilled.change_version, "continue  # it has just moved back", "return _no_such_version(state)  #", UNEXPLAINED,
     ),
-    "a retention can be shortened": (object_lock.put_retention, "may_bypass(request, request.key)", "True", UNEXPLAINED),
+    "a retention can be shortened": (object_lock.put_retention, "_may_bypass(request, request.key, retention_arguments(mode, until_ms))", "True", UNEXPLAINED),
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
     ),

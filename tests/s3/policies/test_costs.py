@@ -1,6 +1,7 @@
 """The most expensive configuration that a tenant can store costs a request little time."""
 
 import time
+from functools import partial
 
 import pytest
 
@@ -8,7 +9,8 @@ from s3.buckets.cors import cors_headers, parse_cors
 from s3.buckets.lifecycle import StoredVersion, expiry, parse_lifecycle
 from s3.errors import S3Error
 from s3.policies.conditions import PolicyError
-from s3.policies.language import Grants, parse_policy
+from s3.policies.decision import Question, evaluate
+from s3.policies.language import Grants, Statements, parse_policy
 from tests.s3.policies.test_language import Facts, policy
 
 LIMIT_SECONDS = 0.25  # of CPU; the cases take a tenth of that, and took seconds without the limits
@@ -55,8 +57,9 @@ def test_a_policy_is_refused_before_it_becomes_expensive(operator, value):
             count *= 2
     for referer in ("a" * 90, "a" * (LONG // 2)):
         facts = Facts({"aws:useragent": "a" * LONG, "aws:referer": referer})
-        may = Grants(statements, facts=facts).may
-        assert cpu_seconds(lambda may=may: may("s3:GetObject", "arn:aws:s3:::b/k")) < LIMIT_SECONDS
+        question = Question("s3:GetObject", "arn:aws:s3:::b/k", facts)
+        decide = partial(evaluate, question, Grants(), Statements(statements), is_foreign=False)
+        assert cpu_seconds(decide) < LIMIT_SECONDS
 
 
 def cors_rules(headers):

@@ -9,21 +9,33 @@ from hypothesis import example, given, strategies as st
 
 from cluster.access.records import BUILT_IN_POLICIES
 from s3.policies.conditions import PolicyError
+from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import (
+    ARN,
     BUILT_IN,
     DENIED,
     EVERYTHING,
     NO_GRANTS,
     Grants,
+    Statements,
     grants_of,
     object_arn,
     parse_policy,
     without_effect,
 )
-from s3.policies.patterns import compile_pattern
+from s3.policies.patterns import NO_FACTS, compile_pattern
 from s3.policies.principals import ACCOUNT_ID
 
 STATEMENT = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*"}
+
+
+def decide(grants, action, resource, facts=NO_FACTS, *, of_bucket=(), is_foreign=False, **mode):
+    question = Question(action, resource, facts, **mode)
+    return evaluate(question, grants, Statements(of_bucket), is_foreign=is_foreign)
+
+
+def may(*arguments, **more):
+    return decide(*arguments, **more) is Decision.ALLOW
 
 
 def policy(*statements, **more):
@@ -82,7 +94,7 @@ def test_what_cannot_be_kept_to_is_refused_with_its_place(text, why):
     with pytest.raises(PolicyError, match=why):
         parse_policy(text)
     assert grants_of((changed(), text)) == DENIED
-    assert DENIED.denies("s3:GetObject", "arn:aws:s3:::b/k")
+    assert decide(DENIED, "s3:GetObject", "arn:aws:s3:::b/k") is Decision.EXPLICIT_DENY
 
 
 @pytest.mark.parametrize(
@@ -188,9 +200,10 @@ STATEMENTS = st.lists(
 def test_the_evaluator_agrees_with_the_reference(one, two, action, resource):
     grants = grants_of((policy(*one), policy(*two)))
     wanted = slow_decide(one + two, action, resource)
-    assert grants.may(action, resource) is wanted
+    assert may(grants, action, resource) is wanted
     if wanted:
-        assert grants.may_somewhere(action)
+        for length in range(len(ARN), len(resource) + 1):
+            assert may(grants, action, resource[:length], is_prefix=True)
 
 
 # -- callers and buckets of several accounts
@@ -264,14 +277,15 @@ def test_accounts_are_kept_apart_as_by_the_reference(own, of_bucket, caller, own
     known = Facts({name: value for name, value in known.items() if value})
     grants = attrs.evolve(
         grants_of((policy(*own),) if own and user else ()),
-        everything=bool(account and not user), facts=known,
-        foreign={"b": owner} if account not in {"", owner} else {},
-    )  # fmt: skip
-    statements = (*grants.statements, *parse_policy(policy(*of_bucket), of_bucket="b"))
-    grants = attrs.evolve(grants, statements=statements)
+        everything=bool(account and not user),
+    )
+    statements = parse_policy(policy(*of_bucket), of_bucket="b")
     resource = f"arn:aws:s3:::b/{key}"
     wanted = slow_allow(own, of_bucket, account, user, owner, action, resource)
-    assert grants.may(action, resource) is wanted
+    is_foreign = account not in {"", owner}
+    assert (
+        may(grants, action, resource, known, of_bucket=statements, is_foreign=is_foreign) is wanted
+    )
 
 
 @given(st.text("ab*?", max_size=8), st.text("ab", max_size=8))
@@ -359,39 +373,41 @@ ANN = Facts({
 )  # fmt: skip
 def test_conditions(operator, key, values, holds):
     (statement,) = parse_policy(changed(Condition={operator: {key: values}}))
-    assert statement.covers("s3:GetObject", "arn:aws:s3:::b/k", ANN) is holds
+    assert statement.is_about("arn:aws:s3:::b/k", ANN) is holds
 
 
 def test_a_variable_in_a_resource_is_the_callers():
     grants = grants_of((changed(Resource="arn:aws:s3:::b/${aws:username}/*"),))
     for user, allowed in (("ann", True), ("bob", False), ("*", False)):
-        own = attrs.evolve(grants, facts=Facts({"aws:username": user}))
-        assert own.may("s3:GetObject", "arn:aws:s3:::b/ann/x") is allowed
-    assert not grants.may("s3:GetObject", "arn:aws:s3:::b/ann/x")
+        assert (
+            may(grants, "s3:GetObject", "arn:aws:s3:::b/ann/x", Facts({"aws:username": user}))
+            is allowed
+        )
+    assert not may(grants, "s3:GetObject", "arn:aws:s3:::b/ann/x")
 
 
 def test_the_order_of_statements_and_policies_does_not_matter():
     deny = policy({"Effect": "Deny", "Action": "s3:*", "Resource": "arn:aws:s3:::b/secret/*"})
     for documents in ((changed(), deny), (deny, changed())):
         grants = grants_of(documents)
-        assert grants.may("s3:GetObject", object_arn("b", b"x"))
-        assert not grants.may("s3:GetObject", object_arn("b", b"secret/x"))
+        assert may(grants, "s3:GetObject", object_arn("b", b"x"))
+        assert not may(grants, "s3:GetObject", object_arn("b", b"secret/x"))
 
 
 def test_a_denial_everywhere_leaves_nowhere():
     deny = policy({"Effect": "Deny", "Action": "s3:List*", "Resource": "*"})
     allow = policy({"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::b"})
-    assert grants_of((allow,)).may_somewhere("s3:ListAllMyBuckets")
-    assert not grants_of((allow, deny)).may_somewhere("s3:ListAllMyBuckets")
-    assert not Grants().may_somewhere("s3:ListAllMyBuckets")
-    assert EVERYTHING.may("anything", "anywhere")
-    assert not NO_GRANTS.may("s3:GetObject", "arn:aws:s3:::b/k")
+    assert may(grants_of((allow,)), "s3:ListAllMyBuckets", ARN, is_prefix=True)
+    assert not may(grants_of((allow, deny)), "s3:ListAllMyBuckets", ARN, is_prefix=True)
+    assert not may(Grants(), "s3:ListAllMyBuckets", ARN, is_prefix=True)
+    assert may(EVERYTHING, "anything", "anywhere")
+    assert not may(NO_GRANTS, "s3:GetObject", "arn:aws:s3:::b/k")
 
 
 def test_actions_are_matched_whatever_their_case_and_resources_are_not():
     grants = grants_of((changed(Action="s3:getOBJECT"),))
-    assert grants.may("s3:GetObject", "arn:aws:s3:::b/k")
-    assert not grants.may("s3:GetObject", "arn:aws:s3:::B/k")
+    assert may(grants, "s3:GetObject", "arn:aws:s3:::b/k")
+    assert not may(grants, "s3:GetObject", "arn:aws:s3:::B/k")
 
 
 def test_actions_without_effect_are_named():
@@ -403,7 +419,7 @@ def test_the_built_in_policies_say_what_their_names_do():
     assert BUILT_IN.keys() == BUILT_IN_POLICIES
     readonly, readwrite = (grants_of((BUILT_IN[n],)) for n in ("readonly", "readwrite"))
     for action in ("s3:GetObject", "s3:ListBucket", "s3:ListAllMyBuckets"):
-        assert readonly.may(action, "arn:aws:s3:::b/k")
+        assert may(readonly, action, "arn:aws:s3:::b/k")
     for action in ("s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:CreateBucket"):
-        assert not readonly.may(action, "arn:aws:s3:::b/k")
-        assert readwrite.may(action, "arn:aws:s3:::b/k")
+        assert not may(readonly, action, "arn:aws:s3:::b/k")
+        assert may(readwrite, action, "arn:aws:s3:::b/k")

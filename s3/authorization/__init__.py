@@ -1,0 +1,1 @@
+"""Decides whether the caller of a request may do what the request asks for (docs/adr/0026)."""

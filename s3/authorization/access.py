@@ -1,0 +1,254 @@
+"""Answers all questions about the permissions of one request.
+
+Operations get their buckets from here, and no permission is decided without the policy of its bucket. So an operation
+works on the very bucket record that has authorized it, and a secondary check cannot miss the bucket's Deny.
+"""
+
+import math
+from collections.abc import Sequence
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
+from cluster.objects.model import Bucket, Object
+from s3.acl import allows
+from s3.authorization.facts import PermissionFacts, RequestFacts
+from s3.buckets.lookup import BucketLookup
+from s3.buckets.settings import BucketSettings, bucket_statements, settings_of
+from s3.errors import S3Error
+from s3.object_meta import decode
+from s3.policies.decision import Decision, Question, evaluate
+from s3.policies.language import ARN, Statements, bucket_arn, object_arn
+from s3.request import Context, Identity, Need
+
+# A body that has arrived within this time is committed without reading the buckets again.
+_FRESH_SECONDS = 0.25
+# Requests for these actions are about the caller's account, so no bucket has a say.
+_OF_ACCOUNT = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket"})
+# The root key pair can take back every bucket policy, even one that denies everything to everybody.
+_ALWAYS_FOR_ROOT = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
+# "Mapping of ACL permissions and access policy permissions", S3 User Guide.
+_BY_BUCKET_ACL = {
+    "s3:ListBucket": "READ", "s3:ListBucketVersions": "READ", "s3:ListBucketMultipartUploads": "READ",
+    "s3:PutObject": "WRITE", "s3:DeleteObject": "WRITE", "s3:AbortMultipartUpload": "WRITE",
+    "s3:ListMultipartUploadParts": "WRITE", "s3:GetBucketAcl": "READ_ACP", "s3:PutBucketAcl": "WRITE_ACP",
+    "s3:PutObjectAcl": "WRITE", "s3:PutObjectTagging": "WRITE",  # of a new object only
+}  # fmt: skip
+_BY_OBJECT_ACL = {
+    "s3:GetObject": "READ", "s3:GetObjectVersion": "READ", "s3:GetObjectAcl": "READ_ACP",
+    "s3:GetObjectVersionAcl": "READ_ACP", "s3:PutObjectAcl": "WRITE_ACP", "s3:PutObjectVersionAcl": "WRITE_ACP",
+}  # fmt: skip
+_NO_STATEMENTS = Statements()
+_MISSING = b""  # the attributes of a version that does not exist, which has neither tags nor an ACL
+
+
+class RequestAccess:
+    """Implements s3.request.Access. `target` is the permission that the table of operations names."""
+
+    def __init__(
+        self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need
+    ) -> None:
+        self._context, self._lookup, self._facts = context, lookup, facts
+        self._of_account = target.action in _OF_ACCOUNT
+        self._buckets: dict[str, Bucket | NotFoundError] = {}
+        self._fresh_until = -math.inf
+        self._versions: dict[tuple[str, bytes | None, bytes | None], Object | NotFoundError] = {}
+        self._possible: tuple[Sequence[Need], bool] | None = None
+        self._required: list[Need] = []
+
+    @property
+    def has_granted(self) -> bool:
+        """Whether `require` has granted any permission."""
+        return bool(self._required)
+
+    async def bucket(self, name: str) -> Bucket:
+        """See Access."""
+        found = await self._look_up(name)
+        if isinstance(found, NotFoundError):
+            raise found
+        return found
+
+    async def require_possible(self, needs: Sequence[Need], *, anywhere: bool = False) -> None:
+        """Refuses a caller who can have none of these permissions, whatever the rest of the request says.
+
+        With `anywhere` it is enough that they may be granted on some object of the bucket, or on some bucket.
+
+        Raises:
+            S3Error: AccessDenied.
+            UnavailableError: The bucket cannot be read.
+        """
+        self._possible = needs, anywhere
+        for need in needs:
+            if await self._may(replace(need, arguments=None), optimistic=True, anywhere=anywhere):
+                return
+        raise S3Error("AccessDenied")
+
+    async def require(self, needs: Sequence[Need]) -> None:
+        """See Access."""
+        for need in needs:
+            if not await self.may(need):
+                raise self._refusal(need)
+        self._required += needs
+
+    async def may(self, need: Need) -> bool:
+        """See Access."""
+        return await self._may(need)
+
+    def allows(self, need: Need, attributes: bytes | None = None) -> bool:
+        """See Access."""
+        return self._decide(need, attributes) is Decision.ALLOW
+
+    async def find_version(self, need: Need) -> Object:
+        """See Access."""
+        found = await self._read_version(need)
+        del self._versions[need.bucket, need.key, need.version_id]  # a second attempt reads again
+        if isinstance(found, NotFoundError):
+            raise S3Error("AccessDenied") if self.must_conceal(found, need) else found
+        self.check_version(need, found.version.attributes)
+        return found
+
+    def check_version(self, need: Need, attributes: bytes) -> None:
+        """See Access."""
+        if not self.allows(need, attributes):
+            raise S3Error("AccessDenied")
+
+    def must_conceal(self, error: ClusterError, need: Need) -> bool:
+        """See Access."""
+        match error:
+            case NotFoundError(kind="key" | "version") | PreconditionError(absent=True):
+                return not self._may_list(need)
+        return False
+
+    async def renew(self, identity: Identity) -> None:
+        """Decides everything that was required so far again, after the client has taken its time to send the body.
+
+        Raises:
+            S3Error: AccessDenied.
+            UnavailableError: A bucket cannot be read.
+        """
+        if trio.current_time() < self._fresh_until and identity == self._facts.identity:
+            return
+        self._facts = replace(self._facts, identity=identity, now=self._context.now())
+        self._fresh_until = -math.inf  # if this call is cancelled, the next one must start again
+        self._buckets = {name: await self._fetch(name) for name in self._buckets}
+        self._versions.clear()
+        if self._possible is not None:
+            await self.require_possible(self._possible[0], anywhere=self._possible[1])
+        for need in self._required:
+            if not await self.may(need):
+                raise S3Error("AccessDenied")
+
+    async def _may(self, need: Need, *, optimistic: bool = False, anywhere: bool = False) -> bool:
+        """Decides on a permission. The version is read only if its tags or its ACL can make a difference."""
+        if not self._of_account:
+            await self._look_up(need.bucket)
+        attributes = None
+        if need.existing:
+            if self.allows(need):
+                return True
+            if self._decide(need, None, optimistic=True) is not Decision.ALLOW:
+                return False
+            found = await self._read_version(need)
+            attributes = _MISSING if isinstance(found, NotFoundError) else found.version.attributes
+        return (
+            self._decide(need, attributes, optimistic=optimistic, anywhere=anywhere)
+            is Decision.ALLOW
+        )
+
+    async def _look_up(self, name: str) -> Bucket | NotFoundError:
+        if name not in self._buckets:
+            self._buckets[name] = await self._fetch(name)
+            if len(self._buckets) == 1:
+                self._fresh_until = trio.current_time() + _FRESH_SECONDS
+        return self._buckets[name]
+
+    async def _fetch(self, name: str) -> Bucket | NotFoundError:
+        try:
+            return await self._lookup.get(name, is_signed=bool(self._facts.identity.access_key))
+        except NotFoundError as error:
+            return error
+
+    async def _read_version(self, need: Need) -> Object | NotFoundError:
+        """Reads a version, and keeps it for `find_version`, so that a public object is read only once."""
+        assert need.key is not None
+        name = need.bucket, need.key, need.version_id
+        if name not in self._versions:
+            try:
+                bucket = await self.bucket(need.bucket)
+                self._versions[name] = await self._context.objects.get(
+                    bucket, need.key, need.version_id
+                )
+            except NotFoundError as error:
+                self._versions[name] = error
+        return self._versions[name]
+
+    def _refusal(self, need: Need) -> Exception:
+        """Chooses the error. As in AWS, a caller who may list the bucket is told that a key is missing."""
+        found = self._versions.get((need.bucket, need.key, None))
+        is_missing = isinstance(found, NotFoundError) and found.kind == "key"
+        is_plain_read = (
+            need.action == "s3:GetObject" and self._decide(need, _MISSING) is Decision.IMPLICIT_DENY
+        )
+        if is_missing and is_plain_read and self._may_list(need):
+            return NotFoundError("key")
+        return S3Error("AccessDenied")
+
+    def _may_list(self, need: Need) -> bool:
+        """Whether the caller may list the bucket, and no condition on the prefix excludes this key."""
+        by_prefix = {"s3:prefix": (need.key or b"").decode()}
+        return all(
+            self.allows(Need("s3:ListBucket", need.bucket, arguments=a)) for a in ({}, by_prefix)
+        )
+
+    def _decide(
+        self,
+        need: Need,
+        attributes: bytes | None,
+        *,
+        optimistic: bool = False,
+        anywhere: bool = False,
+    ) -> Decision:
+        """Decides on a permission whose bucket has been looked up. `attributes` is None if the version has not been read."""
+        identity = self._facts.identity
+        own = identity.grants
+        if own.everything and need.action in _ALWAYS_FOR_ROOT:
+            return Decision.ALLOW
+        owner, of_bucket, settings = identity.owner, _NO_STATEMENTS, None
+        if not self._of_account and isinstance(bucket := self._buckets[need.bucket], Bucket):
+            owner, settings = bucket.owner, settings_of(bucket)
+            if settings.policy:
+                of_bucket = bucket_statements(bucket.name, bucket.attributes)
+        is_foreign = bool(identity.access_key) and owner != identity.owner
+        if own.everything and not (is_foreign or own.statements or of_bucket):
+            return Decision.ALLOW
+        facts = PermissionFacts(
+            self._facts, need, owner, None if attributes is None else decode(attributes).tags
+        )
+        question = Question(
+            need.action, _resource(need, anywhere=anywhere), facts, optimistic, anywhere
+        )
+        by_acl = settings is not None and self._is_granted_by_acl(
+            need, settings, attributes, optimistic=optimistic
+        )
+        return evaluate(question, own, of_bucket, is_foreign=is_foreign, by_acl=by_acl)
+
+    def _is_granted_by_acl(
+        self, need: Need, settings: BucketSettings, attributes: bytes | None, *, optimistic: bool
+    ) -> bool:
+        permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
+        if permission is None:
+            return False
+        if not need.existing:
+            acl = settings.acl
+        elif attributes is None:
+            return optimistic
+        else:
+            acl = decode(attributes).acl
+        return bool(acl) and allows(settings.in_force(acl), permission, self._facts.identity.owner)
+
+
+def _resource(need: Need, *, anywhere: bool) -> str:
+    if anywhere:
+        return object_arn(need.bucket, b"") if need.bucket else ARN
+    return bucket_arn(need.bucket) if need.key is None else object_arn(need.bucket, need.key)

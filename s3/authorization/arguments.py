@@ -1,0 +1,81 @@
+"""Spells the parsed arguments of a request as the values of condition keys. Pure.
+
+These functions take the values that the operation uses, never headers or parameters. So all spellings of one request
+give the same values. As in AWS, an argument that the client leaves out gives no value, whatever its default is.
+"""
+
+from collections.abc import Mapping, Sequence
+
+from cluster.objects.model import Absent, Precondition, Present, ValidatorIn
+from s3.acl import Acl, canned_name, grant_headers
+from s3.authorization.facts import RETAIN_UNTIL
+from s3.encryption.segments import AES256, CUSTOMER, Encryption
+from s3.object_lock import date_text
+from s3.policies.language import REQUEST_TAG
+from s3.request import Need
+
+
+def tag_arguments(tags: Mapping[str, str]) -> dict[str, str]:
+    """Spells the tags that an object gets."""
+    return {REQUEST_TAG + key: value for key, value in tags.items()}
+
+
+def acl_arguments(acl: Acl, canned: str | None, account: str) -> dict[str, str]:
+    """Spells an ACL both as grants and as a canned ACL, whether it came as the one, the other or a document.
+
+    `canned` is the name under which it came, if any, and `account` is the caller's.
+    """
+    arguments = {f"s3:{header}": grantees for header, grantees in grant_headers(acl).items()}
+    if name := canned or canned_name(acl, account):
+        arguments["s3:x-amz-acl"] = name
+    return arguments
+
+
+def retention_arguments(mode: str, until_ms: int) -> dict[str, str]:
+    """Spells a retention. An empty mode means none."""
+    return {"s3:object-lock-mode": mode, RETAIN_UNTIL: date_text(until_ms)} if mode else {}
+
+
+def hold_arguments(*, is_on: bool) -> dict[str, str]:
+    """Spells a legal hold."""
+    return {"s3:object-lock-legal-hold": "ON" if is_on else "OFF"}
+
+
+def encryption_arguments(encryption: Encryption) -> dict[str, str]:
+    """Spells the encryption that a request asks for. A key is given by its name, however the client has written it."""
+    key = "s3:x-amz-server-side-encryption"
+    if encryption.algorithm == CUSTOMER:
+        return {f"{key}-customer-algorithm": AES256}
+    arguments = {key: encryption.algorithm, f"{key}-aws-kms-key-id": encryption.master}
+    return {name: value for name, value in arguments.items() if value}
+
+
+def condition_arguments(expect: Sequence[Precondition]) -> dict[str, str]:
+    """Spells the conditions of a write.
+
+    Only the forms that AWS accepts give a value. Policies written for AWS rely on the others being refused: to them,
+    any If-None-Match means that no object is overwritten.
+    """
+    arguments = {}
+    for condition in expect:
+        match condition:
+            case Absent():
+                arguments["s3:if-none-match"] = "*"
+            case ValidatorIn(validators=(etag,)):
+                arguments["s3:if-match"] = etag
+    return arguments
+
+
+def condition_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
+    """Lists the permission to read the target, if the outcome of a conditional write reveals something about it.
+
+    As in AWS, `If-None-Match: *` does not need it.
+    """
+    return [] if all(isinstance(one, Absent) for one in expect) else [target.reading()]
+
+
+def deletion_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
+    """Lists the permissions for a deletion. Here AWS accepts `If-Match: *`, and requires no permission to read for it."""
+    others = [one for one in expect if not isinstance(one, Present)]
+    arguments = {"s3:if-match": "*"} if len(others) < len(expect) else condition_arguments(expect)
+    return [target.given(arguments), *condition_needs(target, others)]

@@ -1,0 +1,94 @@
+"""Parses what PutObject, CopyObject and CreateMultipartUpload say about the new object, and the permissions for it."""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.objects.model import Precondition
+from s3.acl import acl_of_headers
+from s3.authorization.arguments import (
+    acl_arguments,
+    condition_arguments,
+    condition_needs,
+    encryption_arguments,
+    hold_arguments,
+    retention_arguments,
+    tag_arguments,
+)
+from s3.buckets.encryption import wanted_encryption
+from s3.errors import S3Error
+from s3.object_lock import lock_of_headers
+from s3.object_meta import STANDARD, ObjectMeta, from_headers
+from s3.request import Context, Need, S3Request
+
+
+class NewObject(msgspec.Struct, frozen=True):
+    """The object that a request creates.
+
+    Attributes:
+        meta: Its attributes as the client wants them, before the defaults of the bucket are applied.
+        arguments: The same as the values of condition keys, apart from the tags.
+        actions: The actions that these attributes need in addition to s3:PutObject, apart from the one for tags.
+    """
+
+    meta: ObjectMeta
+    arguments: Mapping[str, str] = {}
+    actions: Sequence[str] = ()
+
+    @property
+    def all_arguments(self) -> dict[str, str]:
+        """The values of all condition keys that describe the object."""
+        return {**self.arguments, **tag_arguments(self.meta.tags)}
+
+    def needs(self, target: Need, more_arguments: Mapping[str, str]) -> list[Need]:
+        """Lists the permissions to create the object."""
+        need = target.given({**self.all_arguments, **more_arguments})
+        actions = [*self.actions, "s3:PutObjectTagging"] if self.meta.tags else self.actions
+        return [need, *(replace(need, action=action) for action in actions)]
+
+    def needs_to_commit(
+        self,
+        target: Need,
+        expect: Sequence[Precondition],
+        more_arguments: Mapping[str, str] | None = None,
+    ) -> list[Need]:
+        """Lists the permissions to create the object, and to make it visible under these conditions."""
+        arguments = {**CREATES, **condition_arguments(expect), **(more_arguments or {})}
+        return self.needs(target, arguments) + condition_needs(target, expect)
+
+
+CREATES = {"s3:objectcreationoperation": "true"}
+PREPARES = {"s3:objectcreationoperation": "false"}
+
+
+def parse_new_object(context: Context, request: S3Request) -> NewObject:
+    """Parses the headers that describe a new object. Raises S3Error."""
+    if "versionId" in request.query:
+        raise S3Error(
+            "InvalidArgument", "This operation does not accept a version-id.",
+            ArgumentName="versionId", ArgumentValue=request.query.get("versionId"),
+        )  # fmt: skip
+    headers = request.headers
+    meta = from_headers(headers)
+    if headers.are_plain:
+        return NewObject(meta)
+    acl, lock, encryption = (
+        acl_of_headers(headers),
+        lock_of_headers(headers, context.now()),
+        wanted_encryption(headers),
+    )
+    arguments = encryption_arguments(encryption) | retention_arguments(lock.mode, lock.until_ms)
+    actions = ["s3:PutObjectRetention"] if lock.mode else []
+    if headers.get(b"x-amz-object-lock-legal-hold"):
+        arguments |= hold_arguments(is_on=lock.hold)
+        actions.append("s3:PutObjectLegalHold")
+    if acl is not None:
+        arguments |= acl_arguments(acl, headers.get(b"x-amz-acl"), request.identity.owner)
+    if acl:
+        actions.append("s3:PutObjectAcl")
+    if b"x-amz-storage-class" in headers:
+        arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
+    return NewObject(
+        replace(meta, acl=acl or (), lock=lock, encryption=encryption), arguments, actions
+    )
