@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos test quick check fmt lint types sim e2e bench env clients debian-packages lock clean
+.PHONY: start cluster chaos test quick check fmt lint types sim e2e interop bench env clients debian-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -68,10 +68,10 @@ test quick sim e2e: export PYTHONDONTWRITEBYTECODE =
 # More tests at a time than there are cores: those with real nodes wait for more than half of their time.
 test: $(STAMP)
 	@$(MAKE) --no-print-directory --jobs=$(WORKERS) clients debian-packages lint types
-	@$(BIN)/pytest --numprocesses $$(($(WORKERS) * 3 / 2)) --dist worksteal --quiet -m "not long"
+	@$(BIN)/pytest --numprocesses $$(($(WORKERS) * 3 / 2)) --dist worksteal --quiet -m "not long and not interop"
 
 quick: $(STAMP)
-	@$(BIN)/pytest --numprocesses $(WORKERS) --quiet -m "not slow and not long and not e2e"
+	@$(BIN)/pytest --numprocesses $(WORKERS) --quiet -m "not slow and not long and not e2e and not interop"
 
 check: lint types quick
 
@@ -95,6 +95,14 @@ sim: $(STAMP)
 
 e2e: $(STAMP) clients debian-packages
 	@$(BIN)/pytest --quiet -m e2e
+
+# Clients that are too large for `make test`. Needs micromamba on the PATH, which installs them from conda-forge.
+.cache/interop/bin/tofu:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/interop --override-channels --channel conda-forge \
+	  opentofu=1.11 terraform-provider-aws=6.46 minio-client=2025.08
+
+interop: $(STAMP) .cache/interop/bin/tofu
+	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
 bench: $(STAMP)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(BENCH)
