@@ -41,7 +41,7 @@ from s3.encryption.segments import (
 from s3.errors import S3Error
 from s3.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.messages import Headers
-from s3.object_meta import ObjectMeta, decode, decode_part, encode
+from s3.object_meta import ENCRYPTION, ObjectMeta, decode, decode_part, encode
 from s3.request import Context
 
 _AT_ONCE = 4 * SEGMENT  # bytes that are hashed and encrypted in one step, by a thread
@@ -276,6 +276,10 @@ async def decrypted(
 
     Raises S3Error if it needs another key of the customer.
     """
+    if not of_source and ENCRYPTION in headers:
+        raise S3Error(
+            "InvalidArgument", f"{ENCRYPTION.decode()} is not supported for this operation."
+        )
     encryption = decode(found.version.attributes).encryption
     sent = _sent_key(encryption, headers, of_source=of_source)
     if not encryption.algorithm:

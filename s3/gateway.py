@@ -40,6 +40,7 @@ from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 from s3.translate import subject_of, translate
+from s3.unsupported import refuse_unsupported
 from s3.xml import DECLARATION, XML_TYPE, element
 
 _SECONDS_FOR_CORS = 5
@@ -234,6 +235,7 @@ class Gateway:
             raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
         require_https(head)
         operation = self._operations[route.operation]
+        refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
         facts = RequestFacts(
             identity=identity,

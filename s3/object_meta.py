@@ -35,9 +35,6 @@ STANDARD = "STANDARD"
 STORAGE_CLASSES = frozenset({
     STANDARD, "REDUCED_REDUNDANCY", "STANDARD_IA", "ONEZONE_IA", "INTELLIGENT_TIERING", "GLACIER_IR",
 })  # fmt: skip
-_UNSUPPORTED = (
-    b"x-amz-website-redirect-location", b"x-amz-write-offset-bytes",
-)  # fmt: skip
 
 
 class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
@@ -115,7 +112,6 @@ def from_headers(headers: Headers) -> ObjectMeta:
     """Reads the attributes that a PUT, a copy with REPLACE or CreateMultipartUpload sets. Raises S3Error."""
     if headers.are_plain:
         return _PLAIN
-    check_unsupported(headers)
     kept = {}
     for name in _STORED:
         value = headers.get(name)
@@ -126,6 +122,8 @@ def from_headers(headers: Headers) -> ObjectMeta:
         if value:
             kept[name.decode()] = value
     storage_class = headers.get(b"x-amz-storage-class") or STANDARD
+    if storage_class not in STORAGE_CLASSES:
+        raise S3Error("InvalidStorageClass", StorageClassRequested=storage_class)
     tags = headers.get(b"x-amz-tagging")
     return ObjectMeta(
         content_type=headers.get(b"content-type") or DEFAULT_CONTENT_TYPE,
@@ -136,14 +134,24 @@ def from_headers(headers: Headers) -> ObjectMeta:
     )
 
 
-def check_unsupported(headers: Headers) -> None:
-    """Refuses headers that would do harm if they were ignored. Raises S3Error."""
-    storage_class = headers.get(b"x-amz-storage-class")
-    if storage_class is not None and storage_class not in STORAGE_CLASSES:
-        raise S3Error("InvalidStorageClass", StorageClassRequested=storage_class)
-    for name, _ in headers.items:
-        if name.startswith(_UNSUPPORTED):
-            raise S3Error("NotImplemented", Header=name.decode())
+def check_repeated(upload: ObjectMeta, headers: Headers) -> None:
+    """Checks the attributes that a part or a completion repeats, because only the upload's creation can set them.
+
+    Raises S3Error if they differ from those of the upload.
+    """
+    if headers.are_plain:
+        return
+    sent = from_headers(headers)
+    if not (
+        sent.user.items() <= upload.user.items()
+        and sent.tags.items() <= upload.tags.items()
+        and sent.storage_class in {"", upload.storage_class}
+        and headers.get(ENCRYPTION) in {None, upload.encryption.algorithm}
+    ):
+        raise S3Error(
+            "InvalidArgument",
+            "Metadata, tags, storage class and encryption must be specified when the upload is created.",
+        )
 
 
 def _user_metadata(headers: Headers) -> dict[str, bytes]:

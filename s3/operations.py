@@ -33,6 +33,14 @@ from s3.ops import (
 )
 from s3.request import Context, Need, Parsed, S3Request
 from s3.router import QueryString, ResourceType, Route
+from s3.unsupported import (
+    BODY_CHECKSUMS,
+    COPY_SOURCE,
+    ETAG_CONDITIONS,
+    GRANTS,
+    NEW_OBJECT,
+    UPLOAD_ATTRIBUTES,
+)
 from s3.versions import asked_version
 
 SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
@@ -62,6 +70,8 @@ class S3Operation(Generic[_ParsedT]):
         parse: Makes the typed request, with all permissions that it needs and the values of their condition keys. It
             runs only for callers who could be allowed, and must not change anything. Without a parser, the action on
             the target is the only permission, and has no condition keys of its own.
+        accepts: The x-amz-* headers, preconditions and restricting query parameters that a request may have if it
+            changes something. Others are refused; see s3.unsupported.
         run: The handler, which gets the typed request as a third argument if there is a parser. It runs only when
             all permissions are granted, and raises S3Error or ClusterError to answer with an error.
     """
@@ -77,6 +87,7 @@ class S3Operation(Generic[_ParsedT]):
     parse: Callable[[Context, S3Request], Awaitable[_ParsedT]] | None = attrs.field(
         default=None, kw_only=True
     )
+    accepts: frozenset[str] = attrs.field(default=BODY_CHECKSUMS, kw_only=True)
     run: Callable[..., Awaitable[Response]] = attrs.field(kw_only=True)
 
     def target_of(self, route: Route) -> Need:
@@ -118,6 +129,20 @@ def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
     return query.get("list-type") == "2"
 
 
+_OF_VERSION = BODY_CHECKSUMS | {"versionId"}
+_NEW_BUCKET = (
+    BODY_CHECKSUMS | GRANTS | {"x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"}
+)
+# `mc rb --force` empties the bucket first. If something is left, it gets BucketNotEmpty.
+_DELETE_BUCKET = BODY_CHECKSUMS | {"x-minio-force-delete"}
+# Some clients send the attributes of new objects with every request. They cannot change what a deletion does.
+_DELETE_OBJECT = (
+    _OF_VERSION
+    | NEW_OBJECT
+    | ETAG_CONDITIONS
+    | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size"}
+)
+
 S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("ListBuckets", "GET", SERVICE,
                 action="s3:ListAllMyBuckets", checks_each=True, run=buckets.list_buckets),
@@ -126,9 +151,11 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("ListObjectsV2", "GET", BUCKET, when=_is_list_v2,
                 action="s3:ListBucket", parse=listing.parse_list, run=listing.list_objects_v2),
     S3Operation("CreateBucket", "PUT", BUCKET,
-                action="s3:CreateBucket", parse=buckets.parse_create_bucket, run=buckets.create_bucket),
+                action="s3:CreateBucket", parse=buckets.parse_create_bucket, run=buckets.create_bucket,
+                accepts=_NEW_BUCKET),
     S3Operation("HeadBucket", "HEAD", BUCKET, action="s3:ListBucket", run=buckets.head_bucket),
-    S3Operation("DeleteBucket", "DELETE", BUCKET, action="s3:DeleteBucket", run=buckets.delete_bucket),
+    S3Operation("DeleteBucket", "DELETE", BUCKET, action="s3:DeleteBucket", run=buckets.delete_bucket,
+                accepts=_DELETE_BUCKET),
     S3Operation("GetBucketLocation", "GET", BUCKET, query="location",
                 action="s3:GetBucketLocation", run=buckets.get_bucket_location),
     S3Operation("ListObjectVersions", "GET", BUCKET, query="versions",
@@ -137,7 +164,8 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 action="s3:ListBucketMultipartUploads", run=multipart.list_multipart_uploads),
     S3Operation("DeleteObjects", "POST", BUCKET, query="delete",
                 action="s3:DeleteObject", version_action="s3:DeleteObjectVersion", checks_each=True,
-                parse=delete_many.parse_delete_objects, run=delete_many.delete_objects),
+                parse=delete_many.parse_delete_objects, run=delete_many.delete_objects,
+                accepts=NEW_OBJECT | BODY_CHECKSUMS),
     S3Operation("GetBucketVersioning", "GET", BUCKET, query="versioning",
                 action="s3:GetBucketVersioning", run=versioning.get_bucket_versioning),
     S3Operation("PutBucketVersioning", "PUT", BUCKET, query="versioning",
@@ -163,7 +191,8 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("GetBucketLifecycle", "GET", BUCKET, query="lifecycle",
                 action="s3:GetLifecycleConfiguration", run=lifecycle.get_bucket_lifecycle),
     S3Operation("PutBucketLifecycle", "PUT", BUCKET, query="lifecycle",
-                action="s3:PutLifecycleConfiguration", run=lifecycle.put_bucket_lifecycle),
+                action="s3:PutLifecycleConfiguration", run=lifecycle.put_bucket_lifecycle,
+                accepts=BODY_CHECKSUMS | {"x-amz-transition-default-minimum-object-size"}),
     S3Operation("DeleteBucketLifecycle", "DELETE", BUCKET, query="lifecycle",
                 action="s3:PutLifecycleConfiguration", run=lifecycle.delete_bucket_lifecycle),
     S3Operation("GetBucketEncryption", "GET", BUCKET, query="encryption",
@@ -194,7 +223,8 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 action="s3:GetBucketWebsite", run=buckets.not_configured),
     S3Operation("GetBucketAcl", "GET", BUCKET, query="acl", action="s3:GetBucketAcl", run=acl.get_bucket_acl),
     S3Operation("PutBucketAcl", "PUT", BUCKET, query="acl",
-                action="s3:PutBucketAcl", parse=acl.parse_put_acl, run=acl.put_bucket_acl),
+                action="s3:PutBucketAcl", parse=acl.parse_put_acl, run=acl.put_bucket_acl,
+                accepts=BODY_CHECKSUMS | GRANTS),
     S3Operation("GetBucketAccelerateConfiguration", "GET", BUCKET, query="accelerate",
                 action="s3:GetAccelerateConfiguration", run=buckets.empty_configuration),
     S3Operation("GetBucketRequestPayment", "GET", BUCKET, query="requestPayment",
@@ -214,35 +244,45 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("GetObject", "GET", OBJECT,
                 action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.get_object),
     S3Operation("PutObject", "PUT", OBJECT,
-                action="s3:PutObject", parse=objects.parse_put_object, run=objects.put_object),
+                action="s3:PutObject", parse=objects.parse_put_object, run=objects.put_object,
+                accepts=NEW_OBJECT | ETAG_CONDITIONS | BODY_CHECKSUMS),
     S3Operation("CopyObject", "PUT", OBJECT, when=_is_copy,
-                action="s3:PutObject", parse=copying.parse_copy_object, run=copying.copy_object),
+                action="s3:PutObject", parse=copying.parse_copy_object, run=copying.copy_object,
+                accepts=NEW_OBJECT | ETAG_CONDITIONS | COPY_SOURCE),
     S3Operation("HeadObject", "HEAD", OBJECT,
                 action="s3:GetObject", version_action="s3:GetObjectVersion", run=objects.head_object),
     S3Operation("DeleteObject", "DELETE", OBJECT,
                 action="s3:DeleteObject", version_action="s3:DeleteObjectVersion",
-                parse=objects.parse_delete_object, run=objects.delete_object),
+                parse=objects.parse_delete_object, run=objects.delete_object,
+                accepts=_DELETE_OBJECT),
     S3Operation("CreateMultipartUpload", "POST", OBJECT, query="uploads",
-                action="s3:PutObject", parse=multipart.parse_create_upload, run=multipart.create_multipart_upload),
+                action="s3:PutObject", parse=multipart.parse_create_upload, run=multipart.create_multipart_upload,
+                accepts=NEW_OBJECT),
     S3Operation("GetObjectRetention", "GET", OBJECT, query="retention",
                 action="s3:GetObjectRetention", version_action="s3:GetObjectRetention", run=object_lock.get_retention),
     S3Operation("PutObjectRetention", "PUT", OBJECT, query="retention",
                 action="s3:PutObjectRetention", version_action="s3:PutObjectRetention",
-                parse=object_lock.parse_put_retention, run=object_lock.put_retention),
+                parse=object_lock.parse_put_retention, run=object_lock.put_retention,
+                accepts=_OF_VERSION),
     S3Operation("GetObjectLegalHold", "GET", OBJECT, query="legal-hold",
                 action="s3:GetObjectLegalHold", version_action="s3:GetObjectLegalHold", run=object_lock.get_legal_hold),
     S3Operation("PutObjectLegalHold", "PUT", OBJECT, query="legal-hold",
                 action="s3:PutObjectLegalHold", version_action="s3:PutObjectLegalHold",
-                parse=object_lock.parse_put_legal_hold, run=object_lock.put_legal_hold),
+                parse=object_lock.parse_put_legal_hold, run=object_lock.put_legal_hold,
+                accepts=_OF_VERSION),
     S3Operation("UploadPart", "PUT", OBJECT, query="uploadId",
-                action="s3:PutObject", parse=multipart.parse_upload_part, run=multipart.upload_part),
+                action="s3:PutObject", parse=multipart.parse_upload_part, run=multipart.upload_part,
+                accepts=UPLOAD_ATTRIBUTES | BODY_CHECKSUMS | {"partNumber"}),
     S3Operation("UploadPartCopy", "PUT", OBJECT, query="uploadId", when=_is_copy,
-                action="s3:PutObject", parse=copying.parse_copy_part, run=copying.upload_part_copy),
+                action="s3:PutObject", parse=copying.parse_copy_part, run=copying.upload_part_copy,
+                accepts=UPLOAD_ATTRIBUTES | COPY_SOURCE | {"partNumber", "x-amz-copy-source-range"}),
     S3Operation("CompleteMultipartUpload", "POST", OBJECT, query="uploadId",
                 action="s3:PutObject",
-                parse=completing.parse_complete_upload, run=completing.complete_multipart_upload),
+                parse=completing.parse_complete_upload, run=completing.complete_multipart_upload,
+                accepts=UPLOAD_ATTRIBUTES | ETAG_CONDITIONS | BODY_CHECKSUMS | {"x-amz-mp-object-size"}),
     S3Operation("AbortMultipartUpload", "DELETE", OBJECT, query="uploadId",
-                action="s3:AbortMultipartUpload", run=multipart.abort_multipart_upload),
+                action="s3:AbortMultipartUpload", run=multipart.abort_multipart_upload,
+                accepts=NEW_OBJECT | BODY_CHECKSUMS),
     S3Operation("ListParts", "GET", OBJECT, query="uploadId",
                 action="s3:ListMultipartUploadParts", run=multipart.list_parts),
     S3Operation("GetObjectAttributes", "GET", OBJECT, query="attributes",
@@ -253,15 +293,18 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 run=tagging.get_object_tagging),
     S3Operation("PutObjectTagging", "PUT", OBJECT, query="tagging",
                 action="s3:PutObjectTagging", version_action="s3:PutObjectVersionTagging",
-                parse=tagging.parse_put_tags, run=tagging.put_object_tagging),
+                parse=tagging.parse_put_tags, run=tagging.put_object_tagging,
+                accepts=_OF_VERSION),
     S3Operation("DeleteObjectTagging", "DELETE", OBJECT, query="tagging",
                 action="s3:DeleteObjectTagging", version_action="s3:DeleteObjectVersionTagging",
-                run=tagging.delete_object_tagging),
+                run=tagging.delete_object_tagging,
+                accepts=_OF_VERSION),
     S3Operation("GetObjectAcl", "GET", OBJECT, query="acl",
                 action="s3:GetObjectAcl", version_action="s3:GetObjectVersionAcl", run=acl.get_object_acl),
     S3Operation("PutObjectAcl", "PUT", OBJECT, query="acl",
                 action="s3:PutObjectAcl", version_action="s3:PutObjectVersionAcl",
-                parse=acl.parse_put_acl, run=acl.put_object_acl),
+                parse=acl.parse_put_acl, run=acl.put_object_acl,
+                accepts=_OF_VERSION | GRANTS),
 )  # fmt: skip
 
 

@@ -46,6 +46,8 @@ async def parse_put_acl(context: Context, request: S3Request) -> PutAcl:
     if acl is None:
         body = await request.body().read_all(_MAX_BODY_BYTES)
         acl = parse_acl(body, (await find_bucket(context, request)).owner)
+    elif request.raw_body.length != 0 and await request.body().read_all(_MAX_BODY_BYTES):
+        raise S3Error("UnexpectedContent", "An ACL must be either in the headers or in the body.")
     arguments = acl_arguments(acl, request.headers.get(b"x-amz-acl"), request.identity.owner)
     return PutAcl(acl, needs=[request.target.given(arguments)])
 

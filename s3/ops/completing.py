@@ -30,6 +30,7 @@ from s3.messages import Headers, Response
 from s3.object_meta import (
     ObjectMeta,
     PartMeta,
+    check_repeated,
     checksum_headers,
     checksum_xml,
     decode,
@@ -117,6 +118,7 @@ async def complete_multipart_upload(
     opened, cipher = found or ObjectMeta(), NO_CIPHER
     encryption = opened.encryption
     if found is not None:
+        check_repeated(found, request.headers)
         # As in S3, the customer's key is required only where the client cares about a checksum.
         needs_key = bool(opened.checksum or announced.checksums or announced.kind)
         cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)

@@ -23,6 +23,7 @@ from s3.object_meta import (
     STANDARD,
     ObjectMeta,
     PartMeta,
+    check_repeated,
     decode,
     decrypt_part,
     encode,
@@ -127,6 +128,7 @@ async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
     number, upload = part_number(request), upload_id(request)
     bucket = await find_bucket(context, request)
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
+    check_repeated(opened, request.headers)
     return UploadPart(
         upload, number, opened, needs=[request.target.given(opened.arguments | PREPARES)]
     )

@@ -172,9 +172,10 @@ resource "aws_s3_object" "page" {
 }
 
 resource "aws_s3_object_copy" "page" {
-  bucket = aws_s3_bucket.site.id
-  key    = "copy.html"
-  source = "${aws_s3_object.page.bucket}/${aws_s3_object.page.key}"
+  bucket            = aws_s3_bucket.site.id
+  key               = "copy.html"
+  tagging_directive = "REPLACE"
+  source            = "${aws_s3_object.page.bucket}/${aws_s3_object.page.key}"
 }
 
 resource "aws_s3_bucket" "vault" {

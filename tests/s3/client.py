@@ -22,6 +22,7 @@ from s3.request import Context, Identity, KeySource, S3Request
 from s3.router import NOT_IMPLEMENTED, S3Router
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 from s3.translate import subject_of, translate
+from s3.unsupported import refuse_unsupported
 from tests.s3.fake_objects import START_MS, FakeObjects
 
 XMLNS = "{http://s3.amazonaws.com/doc/2006-03-01/}"
@@ -112,6 +113,7 @@ class Client:
         found = route(head, ())
         if found.operation == NOT_IMPLEMENTED:
             raise S3Error("NotImplemented")
+        refuse_unsupported(head, BY_NAME[found.operation].accepts)
         verified = Verified(
             access_key="AK", payload=UNSIGNED_PAYLOAD, presigned=False, signature="", region=self.signs_for,
         )  # fmt: skip

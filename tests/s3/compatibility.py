@@ -15,10 +15,10 @@ from tests.s3.client import route
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
 NOTES = {
-    "CreateBucket": "no bucket in another region than `s3.region`",
+    "CreateBucket": "with tags; no bucket in another region than `s3.region`",
     "CreateMultipartUpload": "a key may have 1,000 open uploads",
     "PutBucketAcl": "grants to everybody, to all who sign, and to accounts",
-    "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster",
+    "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
     "PutBucketLifecycleConfiguration": "no transitions: there is one kind of storage",
     "PutBucketPolicy": "condition keys of what does not exist here (access points, VPCs, organizations, tags of buckets) are refused",
     "PutBucketVersioning": "no MFA delete",
@@ -32,6 +32,33 @@ What this version does with each operation of S3. The table is made from AWS's m
 is always true. Beside it there are uploads by HTML forms, presigned URLs of both signature versions, and anonymous
 access by policies and ACLs. Conditional requests take all forms of RFC 9110, also those that S3 refuses. What a quota
 does not allow is refused by 403 QuotaExceeded.
+
+## What is refused
+
+A request is honoured in full, or refused. A test goes through every member of every supported request in AWS's model.
+
+| in a request | answer |
+|---|---|
+| an XML element that S3 does not have, or a second one where S3 allows one | 400 MalformedXML |
+| an element or a header of a missing feature: transitions, MFA, event holds, website redirects, appending, directory buckets | 501 NotImplemented |
+| in a request that changes something, any `x-amz-*` header, precondition or `Content-Range` that the operation does not evaluate | 501 NotImplemented |
+| in such a request, `versionId`, `partNumber`, `prefix` or `delimiter` where it does not apply | 400 InvalidArgument |
+| an extension of MinIO, Ceph, Google Cloud Storage or another server, such as `x-minio-force-delete` on an object, or the `events` of `mc watch` | 501 NotImplemented |
+| metadata, tags, a storage class or an encryption algorithm on a part or a completion that differ from those of the upload | 400 InvalidArgument |
+
+Some members are accepted because they cannot change anything here: `x-amz-request-payer`,
+`x-amz-optional-object-attributes`, `x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
+A bucket key and the minimum object size for transitions are stored and reported. As in S3, a copy ignores the metadata
+and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
+parameters, are ignored.
+
+## Checksums
+
+The algorithms are CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH64, XXHASH3 and XXHASH128. An object whose
+client chooses none gets CRC64NVME over its whole content, also if it is uploaded in parts. In multipart uploads,
+CRC64NVME has the type `FULL_OBJECT`, CRC32 and CRC32C have either type, and the others are `COMPOSITE`.
+
+## Operations
 
 | operation | |
 |---|---|

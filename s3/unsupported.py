@@ -1,0 +1,136 @@
+"""Refuses the headers and query parameters that an operation would otherwise ignore. Pure.
+
+A request that changes something may only have those x-amz-* headers and preconditions that its operation accepts, so a
+feature that S3 gains later is refused without a change here. No request may ask for the extension of another server.
+"""
+
+from s3.bodies.checksums import ALGORITHMS
+from s3.errors import S3Error
+from s3.messages import RequestHead
+
+_METADATA = "x-amz-meta-"
+
+
+def _amz(*names: str) -> frozenset[str]:
+    return frozenset(f"x-amz-{name}" for name in names)
+
+
+# The groups from which the table of operations composes what each operation accepts. Headers are in lower case.
+BODY_CHECKSUMS = frozenset(algorithm.header.decode() for algorithm in ALGORITHMS.values())
+ETAG_CONDITIONS = frozenset({"if-match", "if-none-match"})
+GRANTS = _amz(
+    "acl", *(f"grant-{p}" for p in ("full-control", "read", "read-acp", "write", "write-acp"))
+)
+_CUSTOMER_KEY = [
+    f"server-side-encryption-customer-{name}" for name in ("algorithm", "key", "key-md5")
+]
+# Several clients repeat these for each part of an upload, and for its completion.
+UPLOAD_ATTRIBUTES = _amz(
+    "meta-", "storage-class", "tagging", "server-side-encryption", "server-side-encryption-aws-kms-key-id",
+    "server-side-encryption-bucket-key-enabled", "server-side-encryption-context", *_CUSTOMER_KEY,
+)  # fmt: skip
+NEW_OBJECT = (
+    UPLOAD_ATTRIBUTES
+    | GRANTS
+    | _amz("object-lock-legal-hold", "object-lock-mode", "object-lock-retain-until-date")
+)
+COPY_SOURCE = _amz(
+    "copy-source", "copy-source-if-match", "copy-source-if-modified-since", "copy-source-if-none-match",
+    "copy-source-if-unmodified-since", "source-expected-bucket-owner", *(f"copy-source-{n}" for n in _CUSTOMER_KEY),
+)  # fmt: skip
+
+_ACCEPTED_EVERYWHERE = _amz(
+    # They sign, frame or trace a request, or every operation honours them.
+    "algorithm", "api-version", "cf-id", "content-sha256", "credential", "date", "decoded-content-length",
+    "expected-bucket-owner", "expires", "region-set", "security-token", "signature", "signedheaders", "te", "trailer",
+    "user-agent",
+    # They qualify another header, and ask for nothing without it.
+    "checksum-algorithm", "checksum-mode", "checksum-type", "sdk-checksum-algorithm", "metadata-directive",
+    "object-annotation-directive", "tagging-directive",
+    # They consent to something, and ask for nothing.
+    "bypass-governance-retention", "request-payer",
+    # Clients that change metadata send back the headers of a response.
+    "bucket-region", "expiration", "id-2", "mp-parts-count", "request-id", "tagging-count", "version-id",
+)  # fmt: skip
+# These restrict a change, so that ignoring one changes too much. RFC 9110, 13.1 and 14.5.
+_RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}
+_RESTRICTING_PARAMETERS = frozenset({"delimiter", "partNumber", "prefix", "versionId"})
+# With these values a header asks for what happens without it.
+_DEFAULT_VALUES = frozenset({b"", b"false"})
+_DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
+
+_EXTENSION_PREFIXES = (
+    "x-minio-", "minio-", "x-amz-meta-snowball-auto-extract", "x-amz-meta-minio-snowball-",  # MinIO
+    "x-rgw-", "rgwx-",  # Ceph
+    "x-goog-",  # Google Cloud Storage
+    "cf-copy-destination-", "cf-create-bucket-",  # Cloudflare R2
+    "x-delete-after", "x-delete-at", "x-object-manifest", "x-object-meta-", "x-symlink-",  # OpenStack Swift
+    "x-bz-", "x-cos-", "x-emc-", "x-gmt-", "x-ntap-sg-", "x-obs-", "x-oss-", "x-scal-", "x-seaweedfs-", "x-tigris-",
+    "x-tos-", "x-wasabi-", "ibm-sse-", "retention-expiration-date", "retention-legal-hold-id", "retention-period",
+)  # fmt: skip
+# Google's libraries and proxies add these to every request.
+_HARMLESS_PREFIXES = (
+    "x-goog-api-client", "x-goog-authenticated-user-", "x-goog-gcs-idempotency-token", "x-goog-iap-",
+    "x-goog-project-id", "x-goog-user-project",
+)  # fmt: skip
+_EXTENSION_PARAMETERS = frozenset({
+    "events", "lambdaArn", "replication-check", "replication-metrics", "replication-reset",  # MinIO
+    "replication-reset-status",
+    "append", "bulk-delete", "extract-archive", "layout", "mdsearch", "usage",  # Ceph
+    "billing", "compose", "defaultObjectAcl", "encryptionConfig", "generation", "ifGenerationMatch",  # Google
+    "ifMetagenerationMatch", "storageClass", "websiteConfig",
+    "objectMeta", "symlink",  # Alibaba OSS
+})  # fmt: skip
+
+
+def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
+    """Checks that an operation ignores no header or query parameter that asks for something.
+
+    Args:
+        head: The request, including the headers that a presigned URL carries.
+        accepted: The headers and parameters that the operation accepts, beyond those that all operations do.
+
+    Raises:
+        S3Error: NotImplemented for a header or an extension; InvalidArgument for a parameter of another operation.
+    """
+    is_change = head.method not in {"GET", "HEAD"}
+    if not head.headers.are_plain:
+        for raw_name, value in head.headers.items:
+            name = raw_name.decode("latin-1")
+            if name in accepted or name in _ACCEPTED_EVERYWHERE:
+                continue
+            is_refused = _is_extension(name) or (is_change and _is_feature(name, accepted))
+            if is_refused and not _is_default(raw_name, value):
+                message = f"The header {name} is not supported for this operation."
+                raise S3Error("NotImplemented", message, Header=name)
+    for name, text in head.parameters:
+        if name in accepted and not name.startswith("x-"):
+            continue
+        if name in _EXTENSION_PARAMETERS or _is_extension(name.lower()):
+            raise S3Error("NotImplemented", f"The query parameter {name} is not supported.")
+        if is_change and (name in _RESTRICTING_PARAMETERS or _is_unused_header(name.lower(), head)):
+            raise S3Error(
+                "InvalidArgument", f"This operation does not accept the query parameter {name}.",
+                ArgumentName=name, ArgumentValue=text,
+            )  # fmt: skip
+
+
+def _is_extension(name: str) -> bool:
+    return name.startswith(_EXTENSION_PREFIXES) and not name.startswith(_HARMLESS_PREFIXES)
+
+
+def _is_feature(name: str, accepted: frozenset[str]) -> bool:
+    if name.startswith(_METADATA):
+        return _METADATA not in accepted
+    return name.startswith("x-amz-") or name in _RESTRICTING_HEADERS
+
+
+def _is_default(name: bytes, value: bytes) -> bool:
+    return value.lower() in _DEFAULT_VALUES or (name, value) in _DEFAULT_HEADERS
+
+
+def _is_unused_header(name: str, head: RequestHead) -> bool:
+    """Whether a parameter stands for a header but has not become one, which happens only in presigned URLs."""
+    if not name.startswith("x-amz-") or name in _ACCEPTED_EVERYWHERE or name in BODY_CHECKSUMS:
+        return False
+    return name.encode("utf-8", "surrogateescape") not in head.headers
