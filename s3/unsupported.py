@@ -91,7 +91,8 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
         accepted: The headers and parameters that the operation accepts, beyond those that all operations do.
 
     Raises:
-        S3Error: NotImplemented for a header or an extension; InvalidArgument for a parameter of another operation.
+        S3Error: NotImplemented for a header or an extension; as in S3, InvalidRequest for a checksum, and
+            InvalidArgument for a parameter of another operation.
     """
     is_change = head.method not in {"GET", "HEAD"}
     if not head.headers.are_plain:
@@ -102,7 +103,8 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
             is_refused = _is_extension(name) or (is_change and _is_feature(name, accepted))
             if is_refused and not _is_default(raw_name, value):
                 message = f"The header {name} is not supported for this operation."
-                raise S3Error("NotImplemented", message, Header=name)
+                code = "InvalidRequest" if name.startswith("x-amz-checksum-") else "NotImplemented"
+                raise S3Error(code, message, Header=name)
     for name, text in head.parameters:
         if name in accepted and not name.startswith("x-"):
             continue

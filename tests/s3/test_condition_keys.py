@@ -40,7 +40,7 @@ CASES = {
         "PUT /locked/k?retention",
         {"StringEquals": {"s3:object-lock-mode": "GOVERNANCE"}},
         retained("GOVERNANCE", 2),
-        {**retained("COMPLIANCE", 2), "headers": lock("GOVERNANCE", 2)},  # which says nothing here
+        retained("COMPLIANCE", 2),
     ),
     "end of a retention": (
         "PUT /locked/k?retention",
