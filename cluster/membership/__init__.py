@@ -1,1 +1,1 @@
-"""Detects failed nodes by heartbeats and a vote of the majority; heartbeats also spread the layout."""
+"""Knows which nodes are members, where they are, and whether they answer."""

@@ -1,35 +1,46 @@
 """Knows where the peers can be reached, also while the layout has outdated addresses. Pure.
 
 A node stores its address in the layout, but that takes a quorum, and after a move to another network no quorum can be
-reached at the old addresses. So heartbeats carry addresses, too, and the operator's seeds are tried. No address has to
+reached at the old addresses. So the answers to pings carry addresses, too, and the operator's seeds are tried. No address has to
 be trusted: the peer proves who it is by its certificate.
 """
 
 from collections.abc import Callable, Sequence
+from typing import Annotated
+
+import msgspec
 
 from cluster.base.ids import NodeId
+from cluster.base.wire import Wire
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, Layout
-from cluster.membership.messages import NodeAddress
+
+
+class NodeAddress(Wire, frozen=True):
+    """Where a node listens for peers, as far as the sender knows."""
+
+    node: NodeId
+    address: Annotated[str, msgspec.Meta(max_length=255)]
 
 
 class AddressBook:
-    """The addresses of all members, from the layout in force, from heartbeats, and from seeds."""
+    """The addresses of all members, from the layout in force, from gossip, and from seeds."""
 
-    def __init__(self, me: NodeId, layout: Callable[[], Layout]) -> None:
-        self._me, self._layout = me, layout
+    def __init__(self, me: NodeId, layout: Callable[[], Layout], seeds: Sequence[str] = ()) -> None:
+        self._me = me
+        self.layout = layout  # returns the layout in force
         self.own = ""  # where peers reach this node; empty: not over the network
-        self.seeds: Sequence[str] = ()  # addresses of members, without a word on which ones
+        self.seeds = seeds  # addresses of members, which may belong to any of them
         # What each peer has said itself, or where it has answered; and the address in the layout at that time.
         self._confirmed: dict[NodeId, tuple[str, str]] = {}
         self._reported: dict[NodeId, dict[NodeId, str]] = {}  # by each peer, about the others
 
     def is_member(self, node: NodeId) -> bool:
         """Whether the layout names the node, and no forced recovery has excluded it."""
-        return self._in_layout(node) is not None and node not in self._layout().excluded
+        return self._in_layout(node) is not None and node not in self.layout().excluded
 
     def why_refused(self, node: NodeId) -> str:
         """Returns the reason why the node may not talk to this one; empty: it is a member."""
-        if node in self._layout().excluded:
+        if node in self.layout().excluded:
             return EXCLUDED
         return "" if self.is_member(node) else f"node {node} {NOT_A_MEMBER}"
 
@@ -56,16 +67,16 @@ class AddressBook:
         return address != before
 
     def to_tell(self) -> tuple[NodeAddress, ...]:
-        """Returns the addresses for a heartbeat: this node's own, and the confirmed ones that the layout lacks."""
+        """Returns the addresses for gossip: this node's own, and the confirmed ones that the layout lacks."""
         known = [NodeAddress(self._me, self.own)] if self.own else []
-        for entry in self._layout().nodes:
+        for entry in self.layout().nodes:
             confirmed, stored_then = self._confirmed.get(entry.node, ("", None))
             if stored_then == entry.address != confirmed:
                 known.append(NodeAddress(entry.node, confirmed))
         return tuple(known)
 
     def hear(self, sender: NodeId, addresses: Sequence[NodeAddress]) -> bool:
-        """Takes the addresses of a peer's heartbeat. Returns whether the peer has moved."""
+        """Takes the addresses that a peer tells. Returns whether the peer has moved."""
         if not self.is_member(sender):
             return False
         told = {one.node: one.address for one in addresses if one.address}
@@ -74,4 +85,4 @@ class AddressBook:
         return own is not None and self.confirm(sender, own)
 
     def _in_layout(self, node: NodeId) -> str | None:
-        return next((entry.address for entry in self._layout().nodes if entry.node == node), None)
+        return next((entry.address for entry in self.layout().nodes if entry.node == node), None)

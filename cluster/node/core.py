@@ -36,8 +36,8 @@ from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.names import name_of
-from cluster.membership.detector import DetectorSettings
-from cluster.membership.service import Membership
+from cluster.membership.addresses import AddressBook
+from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.node.clock_watch import ClockWatch
@@ -52,7 +52,6 @@ from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
 
-LAYOUT_PING_SECONDS = 0.5  # between two pings of one peer to fetch its newer layout
 STATUS_SECONDS = 5.0  # to wait for the status of a drive
 
 
@@ -67,7 +66,6 @@ class CoreSettings:
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     peers: PeerSettings | None = None
     server: ServingSettings | None = None
-    detector: DetectorSettings | None = None
 
 
 class Core:
@@ -83,6 +81,7 @@ class Core:
         runtime: Runtime,
         nursery: trio.Nursery,
         settings: CoreSettings | None = None,
+        addresses: AddressBook | None = None,
         upkeep: UpkeepSwitch | None = None,
         writes: WriteCounts | None = None,
     ) -> None:
@@ -95,16 +94,18 @@ class Core:
         self.me, self.runtime = me, runtime
         self._own, self._transport, self._emit = own, transport, runtime.emit
         background = Background(nursery, runtime.emit)
-        self._next_layout_ping: dict[NodeId, float] = {}  # Trio time
         self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._tell_layout)
         self.excluded = (
             trio.Event()
         )  # a peer has said that a forced recovery has shut this node out
+        self.addresses = addresses or AddressBook(me, lambda: layout)
+        self.addresses.layout = lambda: self.layout
+        self.gossip = Gossip(self.agreement, self.addresses, self._ping_now, runtime.emit)
         numbers = count()
         identity = CallerIdentity(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
-            start=runtime.rng.getrandbits(63), on_newer=self._fetch_layout,
+            start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout, on_rumors=self.gossip.receive,
             name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
         )  # fmt: skip
 
@@ -117,9 +118,6 @@ class Core:
         self.peers = Peers(me, lambda: self.layout, make_peer)
         self.clock_watch = ClockWatch(
             me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
-        )
-        self.membership = Membership(
-            me, self.peers, self.agreement, runtime, settings=settings.detector
         )
         self.layout_drives = LayoutDrives(me, lambda: self.layout, own, self.peers.node)
         round_seconds = (settings.table or TableSettings()).round_seconds
@@ -142,9 +140,9 @@ class Core:
             self.table, upkeep or UpkeepSwitch(), notify, settings.healing.layout_seconds
         )
         self.healing = Healing(
-            me, self.agreement, self.table, self.layout_drives, self.membership.detector.is_routable, own, runtime.emit,
+            me, self.agreement, self.table, self.layout_drives, self.peers.is_routable, own, runtime.emit,
             settings.healing, lambda: self.store.requests,
-            count_outages=lambda: settings.is_restart + sum(peer.outages for peer in self.peers.known()),
+            count_outages=lambda: settings.is_restart + sum(peer.monitor.detector.outages for peer in self.peers.known()),
         )  # fmt: skip
         completion = Completion(
             me, self.agreement, self.table, self.layout_drives, own, settings.healing
@@ -175,11 +173,11 @@ class Core:
         )  # fmt: skip
         self.server = DriveServer(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
-            clock=self.clock, runtime=runtime, is_member=self._is_member, on_newer=self._fetch_layout,
+            clock=self.clock, runtime=runtime, is_member=self.addresses.is_member, on_newer=self.gossip.fetch_layout,
             is_excluded=lambda peer: peer in self.layout.excluded,
             on_ping=self._hear_ping, on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
-            on_gossip=self.membership.answer, invalidate=self._invalidate, settings=settings.server,
+            rumors_for=self.gossip.rumors_for, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
 
     @property
@@ -283,44 +281,26 @@ class Core:
                 "agreement": self.agreement.update_copies,
                 "peers": partial(self.peers.run, self.agreement.wait_changed),
                 "clocks": self.clock_watch.run,
-                "membership": self.membership.run,
+                "gossip": self.gossip.run,
                 "reference checks": self.reference_checks.run,
                 "healing": self.healing.run,
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
                 "maintenance": self.maintenance.run,
                 "full sets": self.full_sets.run,
                 "orders for upkeep": self.upkeep.run,
-                "spread of layouts": self._spread_layouts,
                 "transport": partial(self._transport.serve, self.server.handle),
             },
             self._emit,
         )
 
-    async def _spread_layouts(self) -> None:
-        """Send each new layout to all peers at once, with an early round of pings."""
-        while True:
-            await self.agreement.wait_changed()
-            self.membership.wake()
+    def _ping_now(self, peer: NodeId) -> None:
+        self.peers.ping_now(peer)
 
     def _hear_ping(self, peer: NodeId) -> None:
         if not self.is_up(peer):
             # It is back from the stop that it has announced. If not, it repeats the announcement.
             self.store.context.stop_notices.drop(peer)
-        self.peers.node(peer).ping_if_down()
-
-    def _is_member(self, node: NodeId) -> bool:
-        layout = self.layout
-        return node not in layout.excluded and any(entry.node == node for entry in layout.nodes)
-
-    def _fetch_layout(self, peer: NodeId) -> None:
-        """Ping a peer that has a newer layout: the answer brings it.
-
-        One ping is enough for many messages of the peer.
-        """
-        now = trio.current_time()
-        if now >= self._next_layout_ping.get(peer, 0.0):
-            self._next_layout_ping[peer] = now + LAYOUT_PING_SECONDS
-            self.membership.ping_soon(peer)
+            self.peers.ping_now(peer)
 
 
 async def ask_status(drive: Drive) -> DriveStatus:

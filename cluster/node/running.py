@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
@@ -31,11 +30,13 @@ from cluster.erasure.profile import parse_profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
+from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core, CoreSettings
 from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.join.admission import Admission, StartOptions, forget_admission
-from cluster.node.join.optional import enter_if_wanted, open_member_if_reachable
+from cluster.node.join.entering import enter_cluster
+from cluster.node.join.member import ClusterMember, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.token_uses import add_uses
 from cluster.node.preparation import open_state_folder, prepare_drives, write_node_record
@@ -50,10 +51,7 @@ from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
 from cluster.topology.formation import form_sets
-from cluster.transport.late import LateTransport
-
-if TYPE_CHECKING:
-    from cluster.node.join.member import ClusterMember
+from cluster.transport.base import NoTransport
 
 RETRY_SECONDS = 1.0  # between two attempts to finish a start; the first ones follow sooner
 _FIRST_RETRY_SECONDS = 0.05
@@ -83,7 +81,7 @@ class Node:
         node_drives: NodeDrives,
         core: Core,
         keyring: ClusterKeys,
-        member: "ClusterMember | None",
+        member: ClusterMember | None,
         emit: Callable[[object], None],
     ) -> None:
         self.slots = slots
@@ -224,7 +222,7 @@ async def open_node(
     paths = expand_drives(config.drives)
     state = open_state_folder(find_state_folder(config, paths))
     given, files = read_root_key_pair(environment), FileOps()
-    admission = await enter_if_wanted(config, options, paths, state, runtime)
+    admission = await enter_cluster(config, options, paths, state, runtime)
     names = admission.names if admission is not None else None
     plan = await runtime.offload(
         partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
@@ -241,11 +239,15 @@ async def open_node(
         )
         await wait_for_open_drive(slots, lambda why: runtime.emit(NodeWaits("its drives", why)))
         layout = _find_layout(plan, slots, admission, config.node_name)
-        transport = LateTransport()
+        addresses = AddressBook(plan.node, lambda: layout, options.seeds)
+        port = await stack.enter_async_context(
+            open_peer_port(config, state, plan.node, addresses, runtime)
+        )
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)
         core = Core(
-            plan.node, layout, own=lambda: slots.by_id, transport=transport,
+            plan.node, layout, own=lambda: slots.by_id, addresses=addresses,
+            transport=port.transport if port is not None else NoTransport(),
             runtime=runtime, nursery=nursery, settings=_core_settings(config, plan), upkeep=upkeep,
             writes=counted,
         )  # fmt: skip
@@ -256,9 +258,7 @@ async def open_node(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret,
         )  # fmt: skip
-        member = await stack.enter_async_context(
-            open_member_if_reachable(config, options, state, core, runtime)
-        )
+        member = ClusterMember(port, config, state, core) if port is not None else None
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)
 
@@ -271,8 +271,6 @@ async def open_node(
             "unequal drives": partial(log_unequal_drives, core, runtime),
         }
         if member is not None:
-            transport.plug(member.transport)
-            core.peers.ping_those_down()  # the first pings had no transport
             if admission is not None:
                 # The first nodes of a cluster need each other to finish their starts.
                 member.open(await runtime.offload(state.read_key))

@@ -7,6 +7,7 @@ import enum
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
+import trio
 from trio.abc import HalfCloseableStream
 
 from cluster.base.ids import NodeId
@@ -108,3 +109,27 @@ class Transport(Protocol):
     async def serve(self, handler: StreamHandler) -> None:
         """Runs `handler` for every stream that a peer opens, each in its own task, until cancelled."""
         ...
+
+    def disconnect_silent(self, peer: NodeId, since: float) -> None:
+        """Closes the connections to a peer on which nothing has arrived since this Trio time.
+
+        The failure detector calls this for a peer that is down, so that its streams break and the next one dials again.
+        """
+        ...
+
+
+class NoTransport:
+    """The Transport of a node without a peer port."""
+
+    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+        """See Transport."""
+        await trio.lowlevel.checkpoint()
+        raise PeerDownError(f"this node has no peer port to send {traffic.value} to node {peer}")
+
+    async def serve(self, handler: StreamHandler) -> None:
+        """See Transport."""
+        del handler
+        await trio.sleep_forever()
+
+    def disconnect_silent(self, peer: NodeId, since: float) -> None:
+        """See Transport."""

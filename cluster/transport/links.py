@@ -1,5 +1,10 @@
-"""Keeps the connections to all peers: chooses one for a new stream, and finds those that are dead or not needed."""
+"""Keeps the connections to all peers: chooses one for a new stream, and closes those that are lost or not needed.
 
+Whether a peer is up is not decided here, but by cluster.membership.detector. The keepalive only frees the connections
+that its pings do not use, such as those for shards, when a firewall or a crash has silently ended them.
+"""
+
+import math
 from collections.abc import Callable, Iterator
 from typing import Final
 
@@ -7,11 +12,14 @@ import attrs
 import msgspec
 
 from cluster.base.ids import NodeId
+from cluster.layout.document import NOT_A_MEMBER
 from cluster.transport.base import Medium, Traffic
 from cluster.transport.mux.link import MuxLink
 
-BEAT_SECONDS: Final = 0.4
-_SILENT_BEATS = 4  # a peer that has said nothing for 1.6 to 2 seconds is dead
+SWEEP_SECONDS: Final = 1.0
+_KEEPALIVE_SECONDS = 1.5  # of silence before a connection is pinged
+_IDLE_SECONDS = 5.0  # of silence before it is closed
+_REDUNDANT_SWEEPS = 2  # that a second connection stays open, in case the peer still uses it
 Key = tuple[NodeId, Traffic]
 
 
@@ -35,15 +43,7 @@ class LinkEntry:
     medium: Medium
     address: str
     dialler: NodeId
-    silent: int = 0  # beats since the peer was heard
-    spare: int = 0  # beats since it was last needed
-    is_given_up: bool = False  # by this node, and not because the peer was silent
-
-    def doubt(self) -> None:
-        """Gives the peer one second to answer, because it may be gone."""
-        self.link.has_heard()
-        self.silent = max(self.silent, _SILENT_BEATS - 3)
-        self.link.ping()
+    unused_sweeps: int = 0  # since it was last needed
 
     @property
     def status(self) -> LinkStatus:
@@ -62,6 +62,7 @@ class Links:
 
     def __init__(self, me: NodeId, is_member: Callable[[NodeId], bool]) -> None:
         self._me, self._is_member = me, is_member
+        self._swept_at = self._awake_since = -math.inf
         self._entries: dict[Key, list[LinkEntry]] = {}
 
     def __iter__(self) -> Iterator[LinkEntry]:
@@ -80,9 +81,6 @@ class Links:
         entries.remove(entry)
         if not entries:
             del self._entries[entry.peer, entry.traffic]
-        for other in self:
-            if other.peer == entry.peer and not entry.is_given_up:
-                other.doubt()
 
     def find(self, key: Key) -> MuxLink | None:
         """Finds the connection for a new stream. None: one must be dialled."""
@@ -91,23 +89,27 @@ class Links:
                 return entry.link
         return None
 
-    def beat(self, *, is_late: bool) -> None:
-        """Pings silent peers, and closes connections that are dead or not needed.
+    def close_silent(self, peer: NodeId, since: float) -> None:
+        """See Transport.disconnect_silent."""
+        for entry in self:
+            if entry.peer == peer and entry.link.heard_at < since:
+                entry.link.close(f"node {peer} is silent")
 
-        `is_late`: this node was asleep, and could not hear the peers.
-        """
+    def sweep(self, now: float) -> None:
+        """Sends keepalives, and closes the connections that are lost or not needed. Call it every SWEEP_SECONDS."""
+        if now - self._swept_at > 2 * SWEEP_SECONDS:
+            self._awake_since = now  # this process was stalled, which is not the peers' silence
+        self._swept_at = now
         for entry in self:
             link = entry.link
-            is_silent = not (link.has_heard() or is_late)
-            entry.silent = entry.silent + 1 if is_silent else 0
-            is_spare = link is not self.find((entry.peer, entry.traffic)) and not link.open_streams
-            entry.spare = entry.spare + 1 if is_spare and entry.dialler == self._me else 0
+            is_unused = link is not self.find((entry.peer, entry.traffic)) and not link.open_streams
+            is_redundant = is_unused and entry.dialler == self._me
+            entry.unused_sweeps = entry.unused_sweeps + 1 if is_redundant else 0
             if not self._is_member(entry.peer):
-                link.close(f"node {entry.peer} is not in the layout")
-            elif entry.silent >= _SILENT_BEATS:
-                link.close(f"node {entry.peer} is silent")
-            elif entry.spare > _SILENT_BEATS:
-                entry.is_given_up = True
+                link.close(f"node {entry.peer} {NOT_A_MEMBER}")
+            elif now - max(link.heard_at, self._awake_since) >= _IDLE_SECONDS:
+                link.close("the connection has timed out")
+            elif entry.unused_sweeps > _REDUNDANT_SWEEPS:
                 link.close("there is another connection")
-            elif entry.silent:
+            elif now - link.heard_at >= _KEEPALIVE_SECONDS:
                 link.ping()

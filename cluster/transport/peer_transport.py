@@ -24,7 +24,7 @@ from cluster.transport.base import (
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
 from cluster.transport.join_channel import JoinHandler
-from cluster.transport.links import BEAT_SECONDS, Key, LinkEntry, Links, LinkStatus
+from cluster.transport.links import SWEEP_SECONDS, Key, LinkEntry, Links, LinkStatus
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
@@ -101,7 +101,11 @@ class PeerTransport:
             finally:
                 self._serving = None
 
-    # -- beside that
+    def disconnect_silent(self, peer: NodeId, since: float) -> None:
+        """See Transport."""
+        self._links.close_silent(peer, since)
+
+    # -- for the node
 
     def statuses(self) -> Sequence[LinkStatus]:
         """Describes all connections."""
@@ -197,11 +201,10 @@ class PeerTransport:
         finally:
             self._links.remove(entry)
 
-    async def _beat(self) -> None:
+    async def _sweep(self) -> None:
         while True:
-            due = trio.current_time() + BEAT_SECONDS
-            await trio.sleep_until(due)
-            self._links.beat(is_late=trio.current_time() > due + BEAT_SECONDS)
+            await trio.sleep(SWEEP_SECONDS)
+            self._links.sweep(trio.current_time())
 
     def close(self) -> None:
         """Tells all peers that the node stops, and opens no more streams."""
@@ -225,7 +228,7 @@ class PeerTransport:
 
     def start(self, sockets: NetworkSockets, rng: Random) -> None:
         """Begins to accept peers on the sockets, and to keep the connections alive."""
-        services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._beat}
+        services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._sweep}
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))
             services[f"QUIC at {join_address(*udp.address)}"] = self._quic[-1].run

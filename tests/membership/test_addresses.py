@@ -3,8 +3,7 @@
 from msgspec.structs import replace
 
 from cluster.layout.document import Layout, NodeEntry
-from cluster.membership.addresses import AddressBook
-from cluster.membership.messages import NodeAddress
+from cluster.membership.addresses import AddressBook, NodeAddress
 
 
 class Cluster:

@@ -89,6 +89,9 @@ class ProcessTransport:
             raise PeerDownError("we are dead")
         return await self._transport.open_stream(peer, traffic)
 
+    def disconnect_silent(self, peer, since):
+        """The simulated network ends silent connections by itself, and may deliver late until then."""
+
     async def serve(self, handler):
         await self._transport.serve(handler)
 

@@ -13,7 +13,6 @@ from cluster.drives.remote.server import ServingSettings
 from cluster.drives.rows import common_prefixes, deleted_buckets
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
-from cluster.membership.detector import DetectorSettings
 from cluster.metadata import scan
 from cluster.metadata.commit import TableSettings
 from cluster.node.core import CoreSettings
@@ -120,13 +119,10 @@ class Nasty:
                 call_seconds=5.0,
                 ping_seconds=1.0,
                 ping_timeout_seconds=1.0,
+                offline_seconds=3.0,  # within the seconds that faults last
                 max_waiting=turn("max_waiting", 4096, 12),
             ),
             server=ServingSettings(max_calls=turn("max_calls", 1024, 8)),
-            # So that nodes are suspected and condemned within the seconds that faults last.
-            detector=DetectorSettings(
-                ping=2.0, suspect=3.0, offline=4.0, report=4.0, redial=0.5, tick=0.5
-            ),
         )
         return cls(
             core=core,

@@ -382,5 +382,8 @@ class SimTransport:
         del traffic  # one connection is enough here: calls of all kinds break together
         return await self.network.open_stream(self.node, peer)
 
+    def disconnect_silent(self, peer, since):
+        """The simulated network ends silent connections by itself, and may deliver late until then."""
+
     async def serve(self, handler: StreamHandler) -> None:
         await self.network.serve(self.node, handler)

@@ -5,8 +5,7 @@ from random import Random
 import pytest
 
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
-from cluster.membership.detector import PeerStateChanged
-from cluster.membership.peers import PeerState
+from cluster.membership.monitor import PeerChanged
 from tests.sim.cluster import FAULTS, LASTING, LINKS, PROFILE, scenario, space_scenario
 from tests.sim.mutants import Forgetful
 from tests.sim.nasty import Nasty
@@ -30,7 +29,7 @@ def test_one_seed_is_one_run():
 
 
 def test_the_runs_meet_every_fault_and_most_operations_succeed():
-    verdicts = {PeerState.SUSPECT, PeerState.OFFLINE, PeerState.ALIVE}
+    verdicts = {"peer up", "peer down"}
     kinds = {"put", "create", "replace", "get", "delete", "remove"}
     links, harms = {f"links {name}" for name in LINKS}, {f"harm {name}" for name in LASTING}
     outcomes = []
@@ -39,7 +38,8 @@ def test_the_runs_meet_every_fault_and_most_operations_succeed():
         outcomes.extend(op.outcome for op in world.clients.history)
         yield from (op.kind for op in world.clients.history)
         for process in world.processes.values():
-            yield from (e.state for e in process.runtime.events if isinstance(e, PeerStateChanged))
+            changes = (e for e in process.runtime.events if isinstance(e, PeerChanged))
+            yield from ("peer up" if change.is_up else "peer down" for change in changes)
         for _, what, *words in map(str.split, world.trace.lines):
             if what in {"fault", "harm"}:
                 yield words[0] if what == "fault" else f"harm {words[0]}"

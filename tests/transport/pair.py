@@ -12,7 +12,6 @@ from cluster.base.ids import BucketId, ClusterId, DriveId, NodeId
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.drives.remote.server import DriveServer
-from cluster.membership.messages import HeartbeatError
 from cluster.register.keys import object_row
 from cluster.register.messages import (
     Query,
@@ -84,7 +83,7 @@ def open_pair(rng, nursery, ahead_ms, links, settings, bounds):
     server = DriveServer(
         cluster=CLUSTER, node=THERE, epoch=lambda: epochs[THERE], runtime=there, clock=there_clock,
         drives=lambda: {drive.drive_id: drive for drive in bare}, settings=bounds,
-        is_member=peer.members.__contains__, on_newer=peer.newer[THERE].add, on_gossip=peer.gossip,
+        is_member=peer.members.__contains__, on_newer=peer.newer[THERE].add,
         on_ping=peer.pings.append,
     )  # fmt: skip
     nursery.start_soon(network.transport(THERE).serve, server.handle)
@@ -117,14 +116,7 @@ class Peer:
 
     members: set[NodeId] = attrs.field(factory=lambda: {HERE, THERE})
     newer: dict[NodeId, set[NodeId]] = attrs.field(factory=lambda: {HERE: set(), THERE: set()})
-    heard: list[tuple[NodeId, bytes]] = attrs.field(factory=list)
     pings: list[NodeId] = attrs.field(factory=list)
-
-    async def gossip(self, sender, data):
-        self.heard.append((sender, data))
-        if data == b"junk":
-            raise HeartbeatError("junk")
-        return b"answer"
 
 
 class Answers(list):

@@ -2,14 +2,18 @@
 
 import socket
 from contextlib import asynccontextmanager
+from itertools import count
 from random import Random
 
 import pytest
 import trio
 
+from cluster.base.clock import HybridClock
 from cluster.base.errors import ConfigError
-from cluster.transport.base import Medium, PeerDownError, Traffic
-from tests.transport.networks import ONE, TWO, Cluster, Nodes
+from cluster.drives.remote.node import CallerIdentity, RemoteNode
+from cluster.drives.remote.server import DriveServer
+from cluster.transport.base import Medium, Traffic
+from tests.transport.networks import CLUSTER, ONE, TWO, Cluster, Nodes, RealRuntime
 from tests.transport.relay import open_relay
 from tests.transport.test_contract import read_all
 from tests.transport.test_peer_transport import ask, in_three_tries, in_time, serving, wait_until
@@ -81,19 +85,28 @@ async def test_where_tcp_does_not_get_through_quic_does():
 @in_three_tries
 async def test_a_peer_that_falls_silent_is_dead_within_two_seconds_and_found_again(prefer):
     """It neither answers nor closes, as a machine without power; the machine of the tests may be busy."""
-    async with over_relay(prefer=prefer) as (nodes, relay):
-        streams = [await nodes.connect(traffic) for traffic in Traffic]
-        await trio.sleep(1)
+    async with over_relay(prefer=prefer) as (nodes, relay), trio.open_nursery() as nursery:
+        streams = [(await nodes.connect(traffic))[0] for traffic in Traffic]
+        runtime = RealRuntime()
+        clock = HybridClock(runtime.wall_ms, 1)
+        server = DriveServer(
+            cluster=CLUSTER, node=TWO, epoch=lambda: 1, drives=dict, clock=clock, runtime=runtime
+        )
+        me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
+        peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
+        nursery.start_soon(nodes.two.serve, server.handle)
+        nursery.start_soon(peer.run)
+        await peer.wait_up()
         relay.is_silent, began = True, trio.current_time()
-        for ours, theirs in streams:
-            for stream in (ours, theirs):
-                with pytest.raises(trio.BrokenResourceError, match="silent"):
-                    await stream.receive_some()
-        assert 1.2 < trio.current_time() - began < 4
-        with pytest.raises(PeerDownError):
-            await nodes.one.open_stream(TWO)
+        for stream in streams:
+            with pytest.raises(trio.BrokenResourceError, match="silent"):
+                await stream.receive_some()
+        seconds, was_up = trio.current_time() - began, peer.is_up
         relay.is_silent = False
-        await nodes.connect()
+        await peer.wait_up()
+        nursery.cancel_scope.cancel()
+    assert 1.2 < seconds < 4
+    assert not was_up
 
 
 @pytest.mark.parametrize("prefer", ["auto", "quic", "tcp"])
@@ -109,6 +122,8 @@ async def test_a_peer_whose_process_is_gone_is_missed_sooner_than_one_that_is_si
                 for traffic in Traffic:
                     assert await ask(one, TWO, traffic) == b"hello"
             began = trio.current_time()
+            for entry in one._links:
+                entry.link.ping()  # as the next call would
             await wait_until(lambda: not one.statuses())
             assert trio.current_time() - began < 1.5
 

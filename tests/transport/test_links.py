@@ -10,17 +10,14 @@ ME, PEER, OTHER = 2, 1, 3
 
 @attrs.define(eq=False)
 class FakeLink:
-    """A connection whose peer speaks when it is told to."""
+    """A connection that records its pings and its end."""
 
-    speaks: bool = True
+    heard_at: float = 0.0
     is_up: bool = True
     is_cut: bool = False
     open_streams: int = 0
     pings: int = 0
     reason: str = ""
-
-    def has_heard(self):
-        return self.speaks
 
     def ping(self):
         self.pings += 1
@@ -39,49 +36,44 @@ def make(*, members=(PEER, OTHER), medium=Medium.QUIC, **diallers):
     return table, links
 
 
-def beat(table, times, *, is_late=False):
-    for _ in range(times):
-        table.beat(is_late=is_late)
+def sweep(table, *times):
+    for now in times:
+        table.sweep(now)
 
 
-def test_a_silent_peer_is_pinged_and_then_dead():
-    table, links = make(calls=ME)
-    links["calls"].speaks = False
-    beat(table, 3)
-    assert links["calls"].pings == 3
-    assert links["calls"].is_up
-    beat(table, 1)
-    assert links["calls"].reason == "node 1 is silent"
-
-
-def test_a_peer_is_not_accused_of_what_this_node_slept_through():
-    table, links = make(calls=ME)
-    links["calls"].speaks = False
-    beat(table, 3)
-    beat(table, 1, is_late=True)
-    beat(table, 3)
-    assert links["calls"].is_up
-
-
-def test_the_loss_of_one_connection_shortens_the_patience_with_the_others():
+def test_a_quiet_connection_gets_keepalives_and_times_out_without_an_answer():
     table, links = make(calls=ME, shards=ME)
-    links["shards"].speaks = False
-    (lost,) = [entry for entry in table if entry.link is links["calls"]]
-    table.remove(lost)
-    beat(table, 2)
-    assert links["shards"].is_up
-    beat(table, 1)
-    assert not links["shards"].is_up
+    links["calls"].heard_at = 4.0
+    sweep(table, *range(5))
+    assert (links["shards"].is_up, links["shards"].pings) == (True, 3)
+    sweep(table, 5)
+    assert links["shards"].reason == "the connection has timed out"
+    assert (links["calls"].is_up, links["calls"].pings) == (True, 0)
+
+
+def test_no_connection_times_out_because_this_process_was_stalled():
+    table, links = make(calls=ME)
+    sweep(table, 0, 1, 60, 61)
+    assert links["calls"].is_up
+
+
+def test_a_peer_that_is_down_keeps_only_the_connections_that_it_has_just_used():
+    """It may have restarted, and dialled again."""
+    table, links = make(before=ME, shards=ME, after=PEER)
+    links["after"].heard_at = 2.0
+    table.close_silent(OTHER, 3.0)
+    table.close_silent(PEER, 1.0)
+    assert [name for name, link in links.items() if link.is_up] == ["after"]
 
 
 def test_both_nodes_take_the_connection_that_the_lower_id_has_dialled():
     table, links = make(mine=ME, theirs=PEER)
     assert table.find((PEER, Traffic.CALLS)) is links["theirs"]
     links["mine"].open_streams = 1
-    beat(table, 10)
+    sweep(table, *[0] * 10)
     assert links["mine"].is_up
     links["mine"].open_streams = 0
-    beat(table, 5)
+    sweep(table, 0, 0, 0)
     assert links["mine"].reason == "there is another connection"
     assert links["theirs"].is_up
 
@@ -93,5 +85,5 @@ def test_of_two_connections_that_a_node_has_dialled_the_later_one_counts():
 
 def test_who_is_no_member_any_more_is_cut_off():
     table, links = make(members=(OTHER,), calls=PEER)
-    beat(table, 1)
+    sweep(table, 0)
     assert links["calls"].reason == "node 1 is not in the layout"

@@ -50,7 +50,7 @@ async def test_the_death_of_a_process_is_noticed_by_who_waits_for_it(prefer):
 @both_ways
 @in_time
 @in_three_tries
-async def test_a_short_stop_is_a_delay_and_a_long_one_a_death(prefer):
+async def test_a_short_stop_is_a_delay_and_a_long_one_ends_the_connections(prefer):
     with peer(prefer) as (process, address, credentials):
         async with open_client(credentials, prefer, {SERVER: address}) as transport:
             assert await call(transport) == CALL
@@ -64,11 +64,11 @@ async def test_a_short_stop_is_a_delay_and_a_long_one_a_death(prefer):
             assert patience.cancelled_caught
             os.kill(process.pid, signal.SIGSTOP)
             began = trio.current_time()
-            with pytest.raises(trio.BrokenResourceError, match="silent"):
+            with pytest.raises(trio.BrokenResourceError, match="timed out"):
                 await stream.receive_some()
-            assert trio.current_time() - began < 3.5  # 2 seconds, and what a busy machine adds
+            assert trio.current_time() - began < 7.5  # 6 seconds, and what a busy machine adds
             await wait_until(
                 lambda: not transport.statuses()
-            )  # the link for calls may end a beat later
+            )  # the link for calls may end a second later
             os.kill(process.pid, signal.SIGCONT)
             assert await call(transport) == CALL

@@ -37,7 +37,7 @@ from cluster.drives.drive import (
 )
 from cluster.drives.remote.register_codec import MAX_ROW, ReplyTwin, RequestTwin
 from cluster.erasure.shard_format import ShardHeader, block_crc
-from cluster.membership.messages import MAX_HEARTBEAT_BYTES
+from cluster.membership.gossip import Rumors
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.rpc.framing import MAX_MESSAGE
 
@@ -190,12 +190,6 @@ class Ping(Wire, frozen=True, tag=8):
     watermarks: Watermarks
 
 
-class Gossip(Wire, frozen=True, tag=10):
-    """Carry a heartbeat of membership, as opaque bytes. Answered by Gossiped."""
-
-    heartbeat: Annotated[bytes, msgspec.Meta(max_length=MAX_HEARTBEAT_BYTES)]
-
-
 class InvalidateDocuments(Wire, frozen=True, tag=9):
     """Tell that these system documents have changed: the node drops its cached copies. Answered by Invalidated."""
 
@@ -325,18 +319,13 @@ def pack_status(status: DriveStatus) -> Status:
 
 
 class Pong(Wire, frozen=True, tag=7):
-    """The states and watermarks of the node's drives."""
+    """The states and watermarks of the node's drives, its clock, and its gossip."""
 
     states: dict[Bytes16, DriveState]
     watermarks: Watermarks
     wall_ms: Uint63  # the node's wall clock
     jumped_ms: int  # see ClockReading
-
-
-class Gossiped(Wire, frozen=True, tag=10):
-    """The heartbeat that answers another."""
-
-    heartbeat: Annotated[bytes, msgspec.Meta(max_length=MAX_HEARTBEAT_BYTES)]
+    rumors: Rumors
 
 
 class FailureKind(enum.Enum):
@@ -397,7 +386,6 @@ SingleRequest = (
     | AskStatus
     | Ping
     | InvalidateDocuments
-    | Gossip
     | CheckReferences
     | AnnounceStop
 )
@@ -414,7 +402,6 @@ NodeReply = (
     | Pong
     | DriveFailure
     | Invalidated
-    | Gossiped
     | StopOutlook
 )
 

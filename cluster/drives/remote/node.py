@@ -1,8 +1,8 @@
 """Calls another node for its drives: sends the register operations of a tick in one message, and pings the node."""
 
 import math
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import count
 
@@ -21,6 +21,9 @@ from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
 from cluster.layout.document import EXCLUDED
+from cluster.membership.detector import DetectorSettings
+from cluster.membership.gossip import Rumors
+from cluster.membership.monitor import PeerMonitor
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
 from cluster.transport.base import (
     PeerDownError,
@@ -59,25 +62,16 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
+    on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
     name_of: Callable[[NodeId], str] = str  # what messages call a node
 
 
-class PeerChanged(msgspec.Struct, frozen=True):
-    """Event: a peer has begun or stopped to answer."""
-
-    peer: str  # its name
-    is_up: bool
-    reason: str
-
-
 @attrs.frozen(kw_only=True)
-class PeerSettings:
+class PeerSettings(DetectorSettings):
     """Periods and limits of the calls to one peer."""
 
     call_seconds: float = 30.0
-    ping_seconds: float = 1.0
-    ping_timeout_seconds: float = 3.0
     max_waiting: int = 4096  # register operations that are queued or unanswered
 
 
@@ -106,13 +100,11 @@ class RemoteNode:
         self._states: dict[DriveId, DriveState] = {}
         self.dropped: set[DriveId] = set()  # drives that we asked for, and the peer has let go
         self._watermarks: rpc.Watermarks = {}
-        self.is_up, self.reason = False, f"node {self.name} has not answered yet"
-        self.outages = 0  # how often it has stopped to answer
-        self.wall_clock: ClockReading | None = None  # by the last ping; None: it was not answered
+        self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
+        self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
+        self.wall_clock: ClockReading | None = None  # None: the last ping has not told it
+        self._clock_read_at = -math.inf
         self._latency = SmoothedLatency()
-        self._while_up: set[trio.CancelScope] = set()
-        self._changed = trio.Event()
-        self._called = trio.Event()  # see ping_if_down
 
     @property
     def name(self) -> str:
@@ -120,6 +112,16 @@ class RemoteNode:
         return self._me.name_of(self.peer)
 
     # -- the peer's condition
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the peer answers, according to the failure detector."""
+        return self.monitor.detector.is_up
+
+    @property
+    def reason(self) -> str:
+        """Why the peer is down; empty while it is up."""
+        return self.monitor.detector.reason
 
     def state(self, drive: DriveId) -> DriveState:
         """What the drive can do, by the last reply."""
@@ -159,47 +161,13 @@ class RemoteNode:
             if drive in pong.states
         }
 
-    async def wait_up(self) -> None:
-        """Wait until the peer answers."""
-        while not self.is_up:
-            await self._changed.wait()
-
-    def ping_if_down(self) -> None:
-        """Ping the peer now if it counts as down: it has pinged this node, or one of both has just started."""
-        if not self.is_up:
-            self._called.set()
-
-    def _set_reachable(self, *, is_up: bool, reason: str, is_refused: bool = False) -> None:
+    def _mark_down(self, reason: str, *, is_refusal: bool = False) -> None:
         if EXCLUDED in reason:
             self._me.on_excluded()
-        is_new = reason != self.reason
-        self.reason = reason
-        if is_up is not self.is_up or (is_refused and is_new):
-            self.outages += self.is_up and not is_up
-            self.is_up = is_up
-            if not is_up:
-                for scope in self._while_up:
-                    scope.cancel()
-            self._runtime.emit(PeerChanged(self.name, is_up, reason))
-            changed, self._changed = self._changed, trio.Event()
-            changed.set()
+        self.monitor.mark_down(reason, is_refusal=is_refusal)
 
-    @contextmanager
-    def while_up(self) -> Iterator[None]:
-        """Cancel the block when the peer stops answering.
-
-        Raises PeerDownError then, and at once if the peer is down.
-        """
-        if not self.is_up:
-            raise PeerDownError(self.reason)
-        with trio.CancelScope() as scope:
-            self._while_up.add(scope)
-            try:
-                yield
-            finally:
-                self._while_up.discard(scope)
-        if scope.cancelled_caught:
-            raise PeerDownError(self.reason)
+    def _note_clock(self, reading: ClockReading) -> None:
+        self.wall_clock, self._clock_read_at = reading, trio.current_time()
 
     # -- calls
 
@@ -233,14 +201,10 @@ class RemoteNode:
         try:
             return Call(await self._transport.open_stream(self.peer, traffic))
         except PeerDownError as error:
-            wall_ms = error.wall_ms if isinstance(error, RefusedHereError) else None
-            now_ms = self._runtime.steady_ms()
-            self.wall_clock = None if wall_ms is None else ClockReading(wall_ms - now_ms)
-            self._set_reachable(
-                is_up=False,
-                reason=f"node {self.name} cannot be reached: {error}",
-                is_refused=isinstance(error, RefusedHereError),
-            )
+            is_refusal = isinstance(error, RefusedHereError)
+            if isinstance(error, RefusedHereError) and error.wall_ms is not None:
+                self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
+            self._mark_down(f"node {self.name} cannot be reached: {error}", is_refusal=is_refusal)
             raise
 
     async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
@@ -252,7 +216,7 @@ class RemoteNode:
 
     async def refresh_drives(self) -> None:
         """Learn the peer's drives now instead of at the next ping. Without an answer, the last ones stay."""
-        with suppress(*CALL_ERRORS), trio.move_on_after(self.settings.ping_timeout_seconds):
+        with suppress(*CALL_ERRORS), self.while_up():
             reply = await self.ask(rpc.Ping(self._watermarks))
             if isinstance(reply, rpc.Pong):
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
@@ -276,6 +240,7 @@ class RemoteNode:
             raise RefusedError(message.reply)
         if not is_ours:
             raise WireError("the reply comes from another cluster")
+        self.monitor.detector.reset_silence(trio.current_time())
         return message.reply
 
     def _header(self, seconds: float) -> Header:
@@ -309,7 +274,7 @@ class RemoteNode:
         """Send submitted operations, and ping the peer, until cancelled."""
         try:
             async with trio.open_nursery() as self._nursery:
-                self._nursery.start_soon(self._ping)
+                self._nursery.start_soon(self.monitor.run, self._ping, self._after_ping)
                 while True:
                     if not self._operations.has_unsent:
                         await self._submitted.sleep()
@@ -364,38 +329,33 @@ class RemoteNode:
         for answer in reply.answers:
             self._operations.answer(answer)
 
+    # -- pings
+
     async def _ping(self) -> None:
-        settings = self.settings
-        while True:
-            self._called = trio.Event()
-            reason, is_undialled = "", False
-            reply: rpc.NodeReply | None = None
-            asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
-            with trio.move_on_after(settings.ping_timeout_seconds):
-                try:
-                    async with self.open_call(
-                        rpc.Ping(self._watermarks), seconds=settings.ping_timeout_seconds
-                    ) as call:
-                        reply = await self.receive(call)
-                except PeerDownError:
-                    reason, is_undialled = self.reason, True
-                except CALL_ERRORS as error:
-                    reason = f"node {self.name} does not answer: {error}"
-            if isinstance(reply, rpc.Pong):
-                self._latency.add(trio.current_time() - asked_at)
-                # The peer looked at its clock about half way between.
-                offset_ms = reply.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
-                self.wall_clock = ClockReading(offset_ms, reply.jumped_ms)
-                self._states = {DriveId(drive): state for drive, state in reply.states.items()}
-                self._merge_watermarks(reply)
-                self._set_reachable(is_up=True, reason="")
-            else:
-                if not is_undialled:  # otherwise the refusal may have told the time
-                    self.wall_clock = None
-                reason = reason or f"node {self.name} does not answer"
-                self._set_reachable(is_up=False, reason=reason)
-            self._operations.forget(trio.current_time() - settings.call_seconds)
-            if self._operations.is_idle():  # its connection may not be needed any more
-                self._exchanging.cancel()
-            with trio.move_on_after(settings.ping_seconds):
-                await self._called.wait()
+        asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
+        try:
+            pong = await self.ask(rpc.Ping(self._watermarks))
+            if not isinstance(pong, rpc.Pong):
+                raise WireError(f"{type(pong).__name__} is no answer to a ping")
+        except PeerDownError:
+            return  # `_open` has marked the peer down
+        except CALL_ERRORS as error:
+            self._mark_down(f"node {self.name} does not answer: {error}")
+            return
+        self._latency.add(trio.current_time() - asked_at)
+        # The peer has read its clock about half way between.
+        offset_ms = pong.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
+        self._note_clock(ClockReading(offset_ms, pong.jumped_ms))
+        self._states = {DriveId(drive): state for drive, state in pong.states.items()}
+        self._merge_watermarks(pong)
+        self._me.on_rumors(self.peer, pong.rumors)
+        self.monitor.mark_up()
+
+    def _after_ping(self, sent_at: float) -> None:
+        if not self.is_up:
+            self._transport.disconnect_silent(self.peer, sent_at)
+        if self._clock_read_at < sent_at:
+            self.wall_clock = None
+        self._operations.forget(trio.current_time() - self.settings.call_seconds)
+        if self._operations.is_idle():  # its connection may not be needed any more
+            self._exchanging.cancel()

@@ -5,11 +5,8 @@ from collections.abc import Awaitable, Callable, Collection
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.node import RemoteNode
 from cluster.layout.document import Layout
-from cluster.membership.service import PeerUnreachableError
-from cluster.transport.base import PeerDownError
 
 
 class Peers:
@@ -39,10 +36,17 @@ class Peers:
         """The clients of all peers that the layout names now."""
         return [self._nodes[node] for node in self._scopes]
 
-    def ping_those_down(self) -> None:
-        """Ping the peers now that count as down."""
-        for node in self.known():
-            node.ping_if_down()
+    def ping_now(self, node: NodeId) -> None:
+        """Ping a peer at once. Does nothing for this node, and for one that has no client yet."""
+        if node in self._nodes:
+            self._nodes[node].monitor.ping_now()
+
+    def is_routable(self, node: NodeId) -> bool:
+        """Whether background work may be left to a node: it is this one, or a member that is not offline."""
+        if node == self._me:
+            return True
+        is_member = node in self._layout().members
+        return is_member and not self.node(node).monitor.detector.is_offline(trio.current_time())
 
     async def refresh_drives(self) -> None:
         """Ask all peers that are up for their drives, to see those that were added since the last ping."""
@@ -69,15 +73,3 @@ class Peers:
     async def _run_client(node: RemoteNode, scope: trio.CancelScope) -> None:
         with scope:
             await node.run()
-
-    async def ping(self, peer: NodeId, data: bytes) -> bytes:
-        """See cluster.membership.service.PeerCaller."""
-        try:
-            reply = await self.node(peer).ask(rpc.Gossip(data))
-        except PeerDownError as error:
-            raise PeerUnreachableError(str(error), refused=True) from error
-        except CALL_ERRORS as error:
-            raise PeerUnreachableError(str(error), refused=False) from error
-        if not isinstance(reply, rpc.Gossiped):
-            raise PeerUnreachableError(f"{type(reply).__name__} is no heartbeat", refused=False)
-        return reply.heartbeat

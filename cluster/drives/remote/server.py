@@ -26,14 +26,13 @@ from cluster.base.wire import (
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_drive_request
-from cluster.layout.document import EXCLUDED
-from cluster.membership.messages import HeartbeatError
+from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
+from cluster.membership.gossip import Rumors
 from cluster.transport.base import CallStream, TransportError
 from cluster.transport.rpc.calls import Call
 from cluster.transport.rpc.framing import FramingError
 from cluster.transport.rpc.replay import ReplayGuard
 
-OnGossip = Callable[[NodeId, bytes], Awaitable[bytes]]
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
 
 
@@ -78,7 +77,7 @@ class DriveServer:
         on_newer: Callable[[NodeId], None] = lambda _: None,
         on_ping: Callable[[NodeId], None] = lambda _: None,
         jumped_ms: Callable[[], int] = lambda: 0,
-        on_gossip: OnGossip | None = None,
+        rumors_for: Callable[[int], Rumors] = lambda _: Rumors(),
         on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
         invalidate: Callable[[Sequence[bytes]], None] = lambda _names: None,
@@ -86,8 +85,9 @@ class DriveServer:
         """`on_newer` gets each peer that has a newer layout, `on_ping` each one that pings this node.
 
         `invalidate` gets the names of changed system documents. `jumped_ms`: see ClockReading.
+        `rumors_for`: see Gossip.
         """
-        self._is_member, self._on_newer, self._on_gossip = is_member, on_newer, on_gossip
+        self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
         self._jumped_ms = jumped_ms
         self.invalidate = invalidate
@@ -127,7 +127,7 @@ class DriveServer:
         self._under_way += 1
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000) as scope:
-                await self._serve(peer, caller, request)
+                await self._serve(peer, caller, request, message.header.epoch)
                 await call.close()
         finally:
             self._under_way -= 1
@@ -161,10 +161,11 @@ class DriveServer:
 
     def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
         """Why a call is not served; None: it is."""
-        if self._is_excluded(
-            peer
-        ):  # first, so that neither its clock nor its layout has any effect
+        # Membership comes first, so that neither the clock nor the layout of a former member has any effect.
+        if self._is_excluded(peer):
             return CallRefused(Refusal.STRANGER, EXCLUDED)
+        if not self._is_member(peer):
+            return CallRefused(Refusal.STRANGER, f"node {peer} {NOT_A_MEMBER}")
         header = message.header
         refused = refuse_header(header, cluster=self._cluster)
         if header.cluster == self._cluster:
@@ -175,14 +176,11 @@ class DriveServer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
         if not self._guards.setdefault(peer, ReplayGuard()).is_new(header.start, header.number):
             return CallRefused(Refusal.REPEATED, "this call came before")
-        is_call = not isinstance(message.request, rpc.Submit)
-        if is_call and self._under_way >= self._settings.max_calls:
+        is_limited = not isinstance(message.request, (rpc.Submit, rpc.Ping))
+        if is_limited and self._under_way >= self._settings.max_calls:
             return CallRefused(Refusal.OVERLOADED, f"{self._under_way} calls are under way")
         if header.epoch > self._epoch():
             self._on_newer(peer)
-        # Strangers may gossip: that is how a node learns of a layout that it missed, or of its own removal.
-        if not self._is_member(peer) and not isinstance(message.request, rpc.Gossip):
-            return CallRefused(Refusal.STRANGER, f"node {peer} is not in layout {self._epoch()}")
         return None
 
     def _header(self, request: Header) -> Header:
@@ -191,17 +189,11 @@ class DriveServer:
             start=request.start, number=request.number,
         )  # fmt: skip
 
-    async def _serve(self, peer: NodeId, caller: Caller, request: rpc.SingleRequest) -> None:
-        if isinstance(request, rpc.Gossip):
-            if self._on_gossip is None:
-                raise WireError("this node does not gossip")
-            try:
-                answer = await self._on_gossip(peer, request.heartbeat)
-            except HeartbeatError as error:
-                raise WireError(str(error)) from error
-            await caller.reply(rpc.Gossiped(answer), last=True)
-        elif isinstance(request, rpc.Ping):
-            await caller.reply(self._answer_ping(request), last=True)
+    async def _serve(
+        self, peer: NodeId, caller: Caller, request: rpc.SingleRequest, epoch: int
+    ) -> None:
+        if isinstance(request, rpc.Ping):
+            await caller.reply(self._answer_ping(request, epoch), last=True)
             self._on_ping(peer)
         elif isinstance(request, rpc.AnnounceStop):
             if self._on_stop is None:
@@ -220,7 +212,7 @@ class DriveServer:
             else:
                 await serve_drive_request(caller, drive, request)
 
-    def _answer_ping(self, ping: rpc.Ping) -> rpc.Pong:
+    def _answer_ping(self, ping: rpc.Ping, epoch: int) -> rpc.Pong:
         """Check this node's drives against the watermarks that the peer has stored, then tell their states."""
         drives = self._drives()
         for drive_id, watermark in ping.watermarks.items():
@@ -231,4 +223,6 @@ class DriveServer:
         watermarks = {
             bytes(i): drive.watermark for i, drive in drives.items() if drive.watermark is not None
         }
-        return rpc.Pong(states, watermarks, self._runtime.wall_ms(), self._jumped_ms())
+        return rpc.Pong(
+            states, watermarks, self._runtime.wall_ms(), self._jumped_ms(), self._rumors_for(epoch)
+        )

@@ -92,6 +92,11 @@ class StartOptions:
     lobby: Lobby | None = None
 
     @property
+    def seeds(self) -> tuple[str, ...]:
+        """The addresses of members that the operator has given."""
+        return self.invitation.seeds if self.invitation is not None else ()
+
+    @property
     def wants_peers(self) -> bool:
         """Whether the node shall form a cluster with others, or join one."""
         return self.invitation is not None or self.bootstrap > 1

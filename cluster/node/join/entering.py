@@ -14,7 +14,14 @@ from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import NOT_A_MEMBER, Layout, NodeEntry, encode_layout
 from cluster.node.join.address import listen_for_proof, peer_address
-from cluster.node.join.admission import Admission, Invitation, Lobby, StartOptions, keep_admission
+from cluster.node.join.admission import (
+    Admission,
+    Invitation,
+    Lobby,
+    StartOptions,
+    keep_admission,
+    read_admission,
+)
 from cluster.node.join.bootstrap import Gathering
 from cluster.node.join.client import ask_to_join
 from cluster.node.join.messages import PROTOCOL, JoinRequest, Welcome
@@ -81,7 +88,11 @@ async def enter_cluster(
     state: StateFolder,
     runtime: Runtime,
 ) -> Admission | None:
-    """Forms or joins a cluster. None: the drives are not fresh, so this is a restart. Raises ConfigError."""
+    """Forms or joins a cluster, or resumes that. None: this is a restart, or a store of one node. Raises ConfigError."""
+    known = await runtime.offload(partial(read_admission, state))
+    was_joining = state.is_joining and not options.bootstrap
+    if known is not None or not (options.wants_peers or was_joining):
+        return known
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.invitation is not None:

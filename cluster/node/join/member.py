@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from typing import NamedTuple
 
 import trio
 
@@ -10,6 +11,7 @@ from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import SYSTEM, Layout
+from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core
 from cluster.node.join.address import peer_address
 from cluster.node.join.own_entry import keep_own_entry
@@ -30,23 +32,27 @@ from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerName, key_fingerprint
 
 
-class ClusterMember:
-    """This node as a member of the cluster. Made by open_member."""
+class PeerPort(NamedTuple):
+    """A node's open transport, and the identity with which it authenticates."""
 
-    def __init__(
-        self, transport: PeerTransport, identity: PeerIdentity, config: Config, state: StateFolder, core: Core,
-        runtime: Runtime,
-    ) -> None:  # fmt: skip
-        self.transport = transport
+    transport: PeerTransport
+    identity: PeerIdentity
+
+
+class ClusterMember:
+    """This node as a member of the cluster."""
+
+    def __init__(self, port: PeerPort, config: Config, state: StateFolder, core: Core) -> None:
+        self.transport, self.identity = port
         self.desk: JoinDesk | None = None  # None: the node has not come up, and can let nobody in
-        self._identity, self._config, self._state = identity, config, state
-        self._core, self._runtime = core, runtime
+        self._config, self._state = config, state
+        self._core, self._runtime = core, core.runtime
         self._opened = trio.Event()
 
     def open(self, sealing_key: bytes) -> None:
         """Starts to let new nodes in, with this sealing key. Called when this node is up, or the key was replaced."""
         secrets = ClusterSecrets(
-            cluster=self._identity.name.cluster, authority=self._identity.authority, sealing_key=sealing_key
+            cluster=self.identity.name.cluster, authority=self.identity.authority, sealing_key=sealing_key
         )  # fmt: skip
         if self.desk is None:
             self.desk = JoinDesk(secrets, self._runtime, self._admit)
@@ -75,31 +81,37 @@ class ClusterMember:
     async def keep_entry(self) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
-        address = self._core.membership.addresses.own
-        fingerprint = key_fingerprint(self._identity.credentials.certificate)
+        address = self._core.addresses.own
+        fingerprint = key_fingerprint(self.identity.credentials.certificate)
         facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
         await keep_own_entry(self._core, name=self._config.node_name, **facts)
 
     async def renew(self) -> None:
         """Keeps the certificate valid, until cancelled."""
-        await renew_certificate(self._identity, self._state.path, self.transport, self._runtime)
+        await renew_certificate(self.identity, self._state.path, self.transport, self._runtime)
 
 
 @asynccontextmanager
-async def open_member(
-    config: Config, state: StateFolder, core: Core, runtime: Runtime
-) -> AsyncIterator[ClusterMember]:
-    """Opens the transport to the peers while the block runs. Raises ConfigError."""
-    layout = core.layout
+async def open_peer_port(
+    config: Config, state: StateFolder, me: NodeId, book: AddressBook, runtime: Runtime
+) -> AsyncIterator[PeerPort | None]:
+    """Opens the transport to the peers while the block runs. None: the node is alone. Raises ConfigError."""
+    layout = book.layout()
+    if not config.peer_listen:
+        if len(layout.nodes) > 1:
+            raise ConfigError(
+                "this node has peers: name the address where it listens for them by --peer-listen HOST:PORT"
+            )
+        yield None
+        return
     peer_address(config)  # refuses an address that the layout could not name to other nodes
-    identity = await runtime.offload(partial(_find_identity, state, layout, core.me, runtime))
-    book = core.membership.addresses
+    identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
+    listen = _listen_address(config, book.address_of(me))
     async with open_peer_transport(
-        identity.credentials, runtime, _listen_address(config, book.address_of(core.me)),
-        book, config.transport,
-    ) as transport:  # fmt: skip
+        identity.credentials, runtime, listen, book, config.transport
+    ) as transport:
         book.own = peer_address(config, split_address(transport.address)[1])
-        yield ClusterMember(transport, identity, config, state, core, runtime)
+        yield PeerPort(transport, identity)
 
 
 def _find_identity(

@@ -39,7 +39,7 @@ class MuxLink:
         self._slots = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
         self._reason = ""
-        self._has_heard = True
+        self.heard_at = trio.current_time()  # when bytes last arrived
         self.is_cut = False  # nothing passes any more: see PeerTransport.cut_off
 
     @property
@@ -61,11 +61,6 @@ class MuxLink:
         stream = PeerStream(self, self._mux.open())
         self._streams[stream.number] = stream
         return stream
-
-    def has_heard(self) -> bool:
-        """Whether anything has come from the peer since the last call."""
-        heard, self._has_heard = self._has_heard, False
-        return heard
 
     def ping(self) -> None:
         """Asks the peer for an answer."""
@@ -120,7 +115,7 @@ class MuxLink:
         """Takes the bytes that have arrived. Raises nothing."""
         if self.is_cut or not self.is_up:
             return
-        self._has_heard = True
+        self.heard_at = trio.current_time()
         try:
             for frame in self._mux.receive(data_untrusted):
                 self._take(frame)

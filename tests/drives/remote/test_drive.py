@@ -67,7 +67,7 @@ def test_a_call_with_a_wrong_header_is_refused_and_told_why(changes, kind):
             state=KeyState(),
         )
         pair.nursery.start_soon(caller.run)
-        caller.is_up = True
+        caller.monitor.mark_up()
         await ask(RemoteDrive(caller, drive.drive_id), accepting)
         await trio.sleep(1)
         assert drive.disk.index.rows == {}
@@ -95,13 +95,15 @@ async def test_a_newer_layout_is_noticed_by_both_sides(pair):
 
 
 @between_two_nodes()
-async def test_a_node_that_is_no_member_may_only_gossip(pair):
+async def test_a_node_that_is_no_member_is_refused_and_does_not_move_the_clock(pair):
     pair.peer.members.discard(HERE)
-    with pytest.raises(RefusedError) as caught:
-        await pair.node.ask(rpc.AskStatus(pair.bare[0].drive_id))
-    assert caught.value.kind is Refusal.STRANGER
-    assert await pair.node.ask(rpc.Gossip(b"ping")) == rpc.Gossiped(b"answer")
-    assert pair.peer.heard == [(HERE, b"ping")]
+    ahead_ms = pair.here.wall_ms() + 30_000
+    pair.here_clock.advance_past(Ballot(ahead_ms, 0, 0))
+    for request in (rpc.AskStatus(pair.bare[0].drive_id), rpc.Ping({})):
+        with pytest.raises(RefusedError) as caught:
+            await pair.node.ask(request)
+        assert caught.value.kind is Refusal.STRANGER
+    assert pair.there_clock.tick().hlc < ahead_ms
 
 
 @between_two_nodes(settings=PeerSettings(ping_seconds=100.0))
@@ -112,19 +114,9 @@ async def test_a_peer_that_was_down_is_up_again_as_soon_as_it_pings(pair):
         with suppress(*CALL_ERRORS):
             await pair.node.ask(rpc.Ping({}))
     pair.network.heal()
-    pair.node.ping_if_down()
+    pair.node.monitor.ping_now()
     with trio.fail_after(60):
         await pair.node.wait_up()
-
-
-@between_two_nodes()
-async def test_gossip_that_makes_no_sense_ends_the_call_and_not_the_node(pair):
-    with pytest.raises(CALL_ERRORS):
-        await pair.node.ask(rpc.Gossip(b"junk"))
-    assert any(
-        "junk" in event.reason for event in pair.there.events if isinstance(event, CallMalformed)
-    )
-    await pair.node.ask(rpc.Ping({}))
 
 
 @between_two_nodes(ahead_ms=50_000)

@@ -1,0 +1,110 @@
+"""Spreads the layout and the members' addresses in the answers to pings.
+
+Every message carries its sender's epoch. A node that sees a newer one pings the sender at once, and the answer brings
+the layout. A node that has adopted a layout pings all peers, so that they see its epoch.
+"""
+
+from collections.abc import Callable
+from typing import Annotated, Protocol
+
+import msgspec
+import trio
+
+from cluster.base.errors import ClusterError
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Emit, run_together
+from cluster.base.wire import Wire
+from cluster.layout.document import MAX_LAYOUT_BYTES, MAX_NODES, Layout
+from cluster.layout.names import name_of
+from cluster.membership.addresses import AddressBook, NodeAddress
+
+
+class Rumors(Wire, frozen=True):
+    """What the answer to a ping tells about the cluster. `layout` is empty unless the caller's epoch is older."""
+
+    layout: Annotated[bytes, msgspec.Meta(max_length=MAX_LAYOUT_BYTES)] = b""
+    addresses: Annotated[tuple[NodeAddress, ...], msgspec.Meta(max_length=MAX_NODES)] = ()
+
+
+class LayoutHolder(Protocol):
+    """Holds this node's layout; cluster.topology.agreement implements it, above this package."""
+
+    current: Layout  # the layout in force
+    encoded: bytes  # its stored form
+
+    async def adopt(self, data: bytes) -> bool:
+        """Adopts a newer layout durably; True: it was newer. Raises ClusterError for invalid bytes."""
+        ...
+
+    async def wait_changed(self) -> None:
+        """Waits until another layout comes into force."""
+        ...
+
+
+class LayoutNotAdopted(msgspec.Struct, frozen=True):
+    """Event: this node refused a layout that a peer sent."""
+
+    peer: str  # its name
+    reason: str
+
+
+class Gossip:
+    """Exchanges rumors with the peers. `run` must be running."""
+
+    def __init__(
+        self,
+        layouts: LayoutHolder,
+        addresses: AddressBook,
+        ping_now: Callable[[NodeId], None],
+        emit: Emit,
+    ) -> None:
+        self._layouts, self._addresses = layouts, addresses
+        self._ping_now, self._emit = ping_now, emit
+        self._asked_in: dict[
+            NodeId, int
+        ] = {}  # our epoch when each peer was last asked for its layout
+        self._offered: dict[NodeId, bytes] = {}  # the last layout of each peer that awaits adoption
+        self._has_offers = trio.Event()
+        self._refusals: dict[NodeId, str] = {}  # the last one that was logged for each peer
+
+    def rumors_for(self, epoch: int) -> Rumors:
+        """Returns the answer for a caller whose layout has this epoch."""
+        is_older = epoch < self._layouts.current.epoch
+        return Rumors(self._layouts.encoded if is_older else b"", self._addresses.to_tell())
+
+    def receive(self, peer: NodeId, rumors: Rumors) -> None:
+        """Takes a peer's answer. Its layout is adopted in the background, so that a slow drive delays no ping."""
+        self._addresses.hear(peer, rumors.addresses)
+        if rumors.layout:
+            self._offered[peer] = rumors.layout
+            self._has_offers.set()
+
+    def fetch_layout(self, peer: NodeId) -> None:
+        """Pings a peer that has a newer layout: once, however many of its messages say so."""
+        epoch = self._layouts.current.epoch
+        if self._asked_in.get(peer) != epoch:
+            self._asked_in[peer] = epoch
+            self._ping_now(peer)
+
+    async def run(self) -> None:
+        """Adopts the layouts of peers, and announces this node's, until cancelled."""
+        await run_together(self._adopt_offers, self._announce_changes)
+
+    async def _adopt_offers(self) -> None:
+        while True:
+            await self._has_offers.wait()
+            offered, self._offered, self._has_offers = self._offered, {}, trio.Event()
+            for peer, data in offered.items():
+                try:
+                    await self._layouts.adopt(data)
+                except ClusterError as error:
+                    if self._refusals.get(peer) != str(error):
+                        self._refusals[peer] = str(error)
+                        name = name_of(self._layouts.current, peer)
+                        self._emit(LayoutNotAdopted(name, str(error)))
+
+    async def _announce_changes(self) -> None:
+        while True:
+            await self._layouts.wait_changed()
+            for node in self._layouts.current.members:
+                self._ping_now(node)
