@@ -7,11 +7,11 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl
+DEBIAN_PACKAGES := rclone restic curl nginx-light
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos test quick check fmt lint types sim e2e interop bench env clients debian-packages lock clean
+.PHONY: start cluster chaos test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -107,11 +107,22 @@ interop: $(STAMP) .cache/interop/bin/tofu
 bench: $(STAMP)
 	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(BENCH)
 
+.venv/.fuzzer: tests/fuzz/requirements.txt $(STAMP)
+	@echo "installing the fuzzer"
+	@$(BIN)/python $(PIP) install --require-hashes -r $<
+	@touch $@
+
+# Each target (tests/fuzz/targets.py) runs for that long; TARGET= names one or several.
+SECONDS = 300
+fuzz: .venv/.fuzzer
+	@$(BIN)/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
+
 # New pins. Needs uv on the PATH; the files name no index, so that every machine installs from its own.
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
 	@$(UV_COMPILE) pyproject.toml requirements.in --group dev -o requirements-dev.txt
+	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 
 clean:
 	@rm -rf .venv .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache

@@ -1,0 +1,157 @@
+"""Fuzz targets for the bytes that arrive at the peer port. Each returns whether the input was accepted."""
+
+from contextlib import suppress
+from random import Random
+
+from cluster.base.wire import WireError
+from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.register_codec import (
+    pack_reply,
+    pack_request,
+    unpack_reply,
+    unpack_request,
+)
+from cluster.node.join import messages as join
+from cluster.node.join.tokens import Token, TokenError, decode_token, encode_token
+from cluster.transport.base import Traffic
+from cluster.transport.framing import Data, Framing, FramingError
+from cluster.transport.greeting import GreetingError, Hello, unpack_hello
+from cluster.transport.identity import PeerName
+from cluster.transport.mux import Kind, Mux, MuxError
+from cluster.transport.quic.path import LEAST, Paths
+from tests.drives.remote.test_register_codec import HEADER, REPLIES, REQUESTS
+from tests.drives.remote.test_server_fuzz import requests
+
+ID = b"i" * 16
+SENDER = ("192.0.2.1", 4000)
+
+
+def _decode_whole_and_cut(decode, data, error):
+    """Checks that the result does not depend on where the network has cut the bytes."""
+    results = []
+    for pieces in ([data], [data[at : at + 5] for at in range(0, len(data), 5)]):
+        try:
+            results.append(decode(pieces))
+        except error:
+            results.append(None)
+    assert results[0] == results[1]
+    return bool(results[0])
+
+
+def call_frame_seeds():
+    sender = Framing()
+    yield (
+        sender.message(b"hello")
+        + b"hello"
+        + sender.data(4)
+        + b"body"
+        + sender.grant(9)
+        + sender.end()
+    )
+    yield sender.cancel("why")
+
+
+def receive_call_frames(data):
+    def decode(pieces):
+        receiver, seen = Framing(), []
+        for piece in pieces:
+            for event in receiver.receive(piece):
+                seen += bytes(event.payload) if isinstance(event, Data) else [event]
+        return seen
+
+    return _decode_whole_and_cut(decode, data, FramingError)
+
+
+def mux_frame_seeds():
+    sender = Mux(dialled=True)
+    first, second = sender.open(), sender.open()
+    sender.data(first, memoryview(b"some bytes"))
+    sender.ping()
+    sender.end(first)
+    sender.close(first)
+    sender.close(second, kind=Kind.RESET)
+    yield sender.take()
+
+
+def receive_mux_frames(data):
+    def decode(pieces):
+        receiver, seen = Mux(dialled=False), []
+        receiver.data(receiver.open(), memoryview(bytes(1000)))  # so that credit can be valid
+        receiver.take()
+        for piece in pieces:
+            for kind, stream, payload in receiver.receive(piece):
+                seen += bytes(payload) if kind is Kind.DATA else [(kind, stream, bytes(payload))]
+        assert len(receiver.take()) <= len(data)
+        return seen
+
+    return _decode_whole_and_cut(decode, data, MuxError)
+
+
+def hello_seeds():
+    return [
+        Hello(PeerName(ID, 1), 2, traffic).pack() for traffic in (Traffic.CALLS, Traffic.SHARDS)
+    ]
+
+
+def receive_hello(data):
+    size = len(hello_seeds()[0])  # the receiver reads exactly so many bytes
+    data = data[:size].ljust(size)
+    try:
+        return unpack_hello(data).pack() == data
+    except GreetingError:
+        return False
+
+
+def rpc_seeds():
+    submits = [rpc.Submit((rpc.RegisterCall(((ID, 0),), pack_request(one)),)) for one in REQUESTS]
+    for request in (*submits, *requests(ID, Random(0))):
+        yield rpc.REQUESTS.encode(rpc.RequestMessage(HEADER, request))
+    for reply in REPLIES:
+        answers = rpc.Answers((rpc.Answer(0, None, pack_reply(reply)),))
+        yield rpc.REPLIES.encode(rpc.ReplyMessage(HEADER, answers))
+    yield rpc.STAGES.encode(rpc.StageBlocks((4,), (b"crc!",)))
+    yield rpc.STAGES.encode(rpc.StageClose(ID))
+
+
+def decode_rpc(data):
+    """Decodes the input as a request, as a reply, and as a message of a shard upload."""
+    with suppress(WireError):
+        for call in getattr(rpc.REQUESTS.decode(data).request, "operations", ()):
+            unpack_request(call.request)
+        return True
+    with suppress(WireError):
+        for answer in getattr(rpc.REPLIES.decode(data).reply, "answers", ()):
+            unpack_reply(answer.reply)
+        return True
+    with suppress(WireError):
+        rpc.STAGES.decode(data)
+        return True
+    return False
+
+
+def join_seeds():
+    token = Token(cluster=ID, authority=ID * 2, token_id=ID[:8], expires_ms=1, uses=1, mac=ID)
+    request = join.JoinRequest(join.PROTOCOL, encode_token(token), b"csr", "h:1", "m", (ID,), 1)
+    welcome = join.Welcome(1, b"certificate", b"authority", b"key", ID * 2, b"layout")
+    return map(join.encode_word, (request, join.Wait("soon"), join.Refuse("never"), welcome))
+
+
+def decode_join_message(data):
+    with suppress(join.JoinError, TokenError):
+        return decode_token(join.decode_request(data).token)
+    with suppress(join.JoinError):
+        return join.decode_reply(data)
+    return False
+
+
+def datagram_seeds():
+    yield b"\x01size".ljust(LEAST, b"\0")
+
+
+def receive_datagram(data):
+    """An answer is never larger than its question, and never a question itself."""
+    reply = Paths(Random(0)).answer(data, SENDER)
+    if reply is not None:
+        assert len(reply) <= len(data)
+        assert Paths(Random(1)).answer(reply, SENDER) is None
+    return reply is not None
