@@ -1,9 +1,9 @@
 """The HTTP messages of the S3 front end: request head, request body, response. Without parser or socket."""
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from email.utils import formatdate
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 from urllib.parse import unquote_to_bytes
 
 import attrs
@@ -132,6 +132,23 @@ class RequestBody(Protocol):
 
         A cancelled call loses nothing: the next call continues at the same byte. Raises BodyError.
         """
+        ...
+
+
+class EarlyStart(msgspec.Struct, frozen=True, kw_only=True):
+    """How a response begins if its handler takes long: status 200, these headers, the prefix, a space each second."""
+
+    after_seconds: float
+    headers: Callable[[], list[tuple[bytes, bytes]]]
+    prefix: bytes  # with which the body of every result and error begins
+
+
+@runtime_checkable
+class CanStartEarly(Protocol):
+    """A request body whose connection can keep the client from timing out while the handler works."""
+
+    def allow_early_start(self, start: EarlyStart) -> None:
+        """Lets the response begin early. If it does, the status that the handler returns is not sent."""
         ...
 
 

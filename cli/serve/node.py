@@ -208,6 +208,8 @@ class _Running:
             max_connections_per_address=config.max_connections_per_address,
             head_seconds=config.head_seconds,
             idle_seconds=config.idle_seconds,
+            upload_pause_seconds=config.upload_pause_seconds,
+            download_pause_seconds=config.download_pause_seconds,
             stop_seconds=config.stop_seconds,
             proxies=TrustedProxies(config.trusted_proxies),
         )

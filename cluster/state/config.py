@@ -22,7 +22,8 @@ MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and 
 # The beginnings of the names of the settings that a running node takes over at SIGHUP.
 _RELOADABLE = (
     "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
-    "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies",
+    "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
+    "s3.upload_pause_seconds",
 )  # fmt: skip
 
 
@@ -128,6 +129,18 @@ class Config:
     )
     idle_seconds: float = _setting(
         "s3.idle_seconds", 60.0, "an idle connection is closed after that", least=1
+    )
+    upload_pause_seconds: float = _setting(
+        "s3.upload_pause_seconds",
+        30.0,
+        "an upload is cut off if it sends less than 30 KiB in this time",
+        least=1,
+    )
+    download_pause_seconds: float = _setting(
+        "s3.download_pause_seconds",
+        900.0,
+        "a download is cut off if it takes less than 30 KiB in this time",
+        least=1,
     )
     stop_seconds: float = _setting(
         "s3.stop_seconds", 20.0, "requests in flight get that long when the node stops"

@@ -10,7 +10,6 @@ import math
 import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from http import HTTPStatus
 
 import h11
 import msgspec
@@ -18,14 +17,14 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
-from s3.http.guard import MAX_HEAD_BYTES, HeadError, check_head
+from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
 from s3.http.lingering import linger
 from s3.http.progress import ClientProgress
-from s3.messages import BodyError, Handler, Headers, RequestHead, Response
+from s3.http.responses import EarlyResponse, response_head
+from s3.messages import BodyError, EarlyStart, Handler, RequestHead, Response
 
 _RECEIVE_BYTES = 64 * 1024
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
-_STATUS_LINES = {s.value: b"HTTP/1.1 %d %s" % (s.value, s.phrase.encode()) for s in HTTPStatus}
 _IOV = 64
 _LITTLE_BYTES = 64 * 1024
 
@@ -38,6 +37,16 @@ class ResponseBroken(msgspec.Struct, frozen=True, kw_only=True):
 
     request_id: str
     remote: str
+    host: str
+    path: str  # as in the request, percent-encoded
+    reason: str
+
+
+class SlowClientDisconnected(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: a connection was closed because its client stalled in the middle of a request or response."""
+
+    remote: str
+    method: str
     host: str
     path: str  # as in the request, percent-encoded
     reason: str
@@ -65,6 +74,10 @@ class Connection:
         self.progress = ClientProgress(sock)
         self.since = trio.current_time()  # when the current phase began
         self.reading_head = False
+        self.is_download = False  # the current or last response is that of a successful GET
+        self._head: RequestHead | None = None  # of the current or last request
+        self._early: EarlyResponse | None = None
+        self._early_unsent = b""
 
     async def serve(self, max_requests: int) -> None:
         """Answers up to `max_requests`, until the client leaves or sends a malformed request.
@@ -86,7 +99,8 @@ class Connection:
             return False
         self.requests += 1
         head, parser = parse_head(raw, self._remote, self.tls)
-        head = self._resolve(head)
+        self._head = head = self._resolve(head)
+        self.is_download = False
         body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
             # An empty body. Without this botocore misreads the next answer on the connection.
@@ -95,8 +109,15 @@ class Connection:
         response = await self._handler.handle(head, body)
         self._begin_phase(busy=True, handling=False)
         keep = not (response.close or self.closing) and body.is_worth_reading and _keeps_alive(head)
+        self.is_download = head.method == "GET" and response.status < 300
+        early, self._early = self._early, None
         try:
-            await self._respond(head, response, keep=keep)
+            if early is not None and early.has_begun:
+                keep = keep and early.is_chunked
+                unsent, self._early_unsent = self._early_unsent, b""
+                await self._send([unsent + early.finish(response)])
+            else:
+                await self._respond(head, response, keep=keep)
         except BodyError:
             raise
         except Exception as error:
@@ -108,13 +129,40 @@ class Connection:
             await body.skip()
         self._begin_phase(busy=False, handling=False)
         if not body.is_read:
-            await self._linger()
+            await linger(self._sock)
+        elif not (keep or self.closing or isinstance(response.body, bytes)):
+            # Megabytes may still be queued, and the system gives up on a closed socket whose reader pauses.
+            await linger(self._sock, longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
         return keep
+
+    def disconnect_slow_client(self, reason: str) -> None:
+        """Closes the connection, and logs which request that has ended."""
+        head = self._head
+        if head is not None and not self.scope.cancel_called:
+            self._emit(
+                SlowClientDisconnected(
+                    remote=head.remote, method=head.method, host=head.host, path=head.path.decode(), reason=reason
+                )
+            )  # fmt: skip
+        self.scope.cancel()
+
+    def allow_early_start(self, start: EarlyStart) -> None:
+        """See s3.messages.CanStartEarly."""
+        assert self._head is not None
+        self._early = EarlyResponse(start, self._head.http_version, trio.current_time())
+
+    def keep_client_waiting(self, now: float) -> None:
+        """Sends more of an early response, if there is one. It never blocks; errors show when the response ends."""
+        if self._early is not None:
+            with suppress(OSError, BodyError):
+                unsent = self._early_unsent = self._early_unsent or self._early.more(now)
+                self._early_unsent = unsent[os.write(self._sock.fileno(), unsent) :]
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         self.busy, self.reading_head = busy, False
         self.since = trio.current_time()
-        self.progress.restart(math.inf if handling else self.since)
+        if busy:  # otherwise the client may still be reading the last response
+            self.progress.restart(math.inf if handling else self.since)
 
     async def _receive_head(self) -> bytes | None:
         # A client may send many requests at once: others have their turn.
@@ -203,12 +251,12 @@ class Connection:
     async def _respond(self, head: RequestHead, response: Response, *, keep: bool) -> None:
         body = response.body
         if isinstance(body, bytes):
-            start = _head_bytes(head.http_version, response, len(body), keep=keep)
+            start = response_head(head.http_version, response, len(body), keep=keep)
             await self._send_whole(start if head.method == "HEAD" else start + body)
             return
         try:
             assert response.length is not None
-            start = _head_bytes(head.http_version, response, response.length, keep=keep)
+            start = response_head(head.http_version, response, response.length, keep=keep)
             if head.method == "HEAD":
                 await self._send([start])
                 return
@@ -227,16 +275,10 @@ class Connection:
     async def _refuse(self, error: HeadError) -> None:
         response = self._handler.refuse(self._remote, error.status, error.code, str(error))
         assert isinstance(response.body, bytes)
-        start = _head_bytes("1.1", response, len(response.body), keep=False)
+        start = response_head("1.1", response, len(response.body), keep=False)
         await self._send([start + response.body])
         self._begin_phase(busy=False, handling=False)
-        await self._linger()
-
-    async def _linger(self) -> None:
-        try:
-            await linger(self._sock)
-        except OSError as error:
-            raise _lost(error) from error
+        await linger(self._sock)
 
     async def _send_some(self, start: bytes, body: Reader, left: int) -> int:
         """Sends `start`, and as many bytes of the body as the client can take now; returns the number of the latter.
@@ -303,7 +345,7 @@ class Connection:
 
 
 class ConnectionBody:
-    """The body of one request. Implements s3.messages.RequestBody."""
+    """The body of one request. Implements s3.messages.RequestBody and CanStartEarly."""
 
     def __init__(self, connection: Connection, head: RequestHead, parser: h11.Connection) -> None:
         self._connection, self._parser = connection, parser
@@ -326,6 +368,10 @@ class ConnectionBody:
         # A client that waits for "100 Continue" may or may not send its body after the answer.
         is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self.wants_continue
         return self._ended or is_little
+
+    def allow_early_start(self, start: EarlyStart) -> None:
+        """See CanStartEarly."""
+        self._connection.allow_early_start(start)
 
     async def skip(self) -> None:
         """Reads and discards the rest of the body."""
@@ -390,51 +436,6 @@ def _broken(head: RequestHead, response: Response, error: Exception) -> Response
     )
 
 
-def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11.Connection]:
-    """Parses a request head. The parser is ready for the body. Raises HeadError.
-
-    Of the headers that it would only copy, h11 gets none: it takes longer for them than the guard, which is stricter.
-    """
-    checked = check_head(raw)
-    parser = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
-    parser.receive_data(checked.framing)
-    try:
-        request = parser.next_event()
-    except h11.RemoteProtocolError as error:
-        raise HeadError(400, "InvalidRequest", str(error)) from error
-    if not isinstance(request, h11.Request):
-        raise HeadError(400, "InvalidRequest", "a request was expected")
-    path, _, query = request.target.partition(b"?")
-    head = RequestHead(
-        method=request.method.decode(),
-        path=path,
-        query=query,
-        headers=Headers(checked.headers),
-        remote=remote,
-        http_version=request.http_version.decode(),
-        scheme="https" if tls else "http",
-        tls=tls,
-    )
-    return head, parser
-
-
 def _keeps_alive(head: RequestHead) -> bool:
     wish = (head.headers.raw(b"connection") or b"").lower()
     return wish != b"close" if head.http_version == "1.1" else wish == b"keep-alive"
-
-
-def _head_bytes(version: str, response: Response, length: int, *, keep: bool) -> bytes:
-    lines = [_STATUS_LINES.get(response.status) or b"HTTP/1.1 %d Unknown" % response.status]
-    lines += map(b": ".join, response.headers)
-    if response.length is not None:
-        length = response.length
-    if response.status not in {204, 304}:
-        lines.append(b"Content-Length: %d" % length)
-    if not keep:
-        lines.append(b"Connection: close")
-    elif version == "1.0":
-        lines.append(b"Connection: keep-alive")
-    head = b"\r\n".join((*lines, b"", b""))
-    if not head.count(b"\r") == head.count(b"\n") == len(lines) + 1 or b"\0" in head:
-        raise BodyError("a header value of the response would split it")
-    return head

@@ -10,6 +10,9 @@ import string
 from urllib.parse import quote_from_bytes
 
 import attrs
+import h11
+
+from s3.messages import Headers, RequestHead
 
 MAX_HEAD_BYTES = 16 * 1024
 MAX_TARGET_BYTES = 8 * 1024
@@ -40,6 +43,34 @@ class CheckedHead:
 
     headers: list[tuple[bytes, bytes]]  # names in lower case
     framing: bytes  # the head with only those headers that tell where its request ends, and how to answer
+
+
+def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11.Connection]:
+    """Parses a request head. The parser is ready for the body. Raises HeadError.
+
+    Of the headers that it would only copy, h11 gets none: it takes longer for them than the guard, which is stricter.
+    """
+    checked = check_head(raw)
+    parser = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
+    parser.receive_data(checked.framing)
+    try:
+        request = parser.next_event()
+    except h11.RemoteProtocolError as error:
+        raise HeadError(400, "InvalidRequest", str(error)) from error
+    if not isinstance(request, h11.Request):
+        raise HeadError(400, "InvalidRequest", "a request was expected")
+    path, _, query = request.target.partition(b"?")
+    head = RequestHead(
+        method=request.method.decode(),
+        path=path,
+        query=query,
+        headers=Headers(checked.headers),
+        remote=remote,
+        http_version=request.http_version.decode(),
+        scheme="https" if tls else "http",
+        tls=tls,
+    )
+    return head, parser
 
 
 def check_head(head: bytes) -> CheckedHead:

@@ -6,6 +6,7 @@ until they have sent the whole body.
 """
 
 import socket
+from contextlib import suppress
 
 import trio
 
@@ -23,10 +24,10 @@ async def linger(
     quiet: float = QUIET_SECONDS,
     most: int = MOST_BYTES,
 ) -> None:
-    """Ends sending, then discards bytes until the client ends, falls silent, or has sent too much. Raises OSError."""
-    sock.shutdown(socket.SHUT_WR)
+    """Ends sending, then discards bytes until the client ends, falls silent, or has sent too much."""
     end = trio.current_time() + longest
-    with trio.CancelScope() as scope:
+    with trio.CancelScope() as scope, suppress(OSError):  # the client has gone already
+        sock.shutdown(socket.SHUT_WR)
         while most > 0:
             scope.deadline = min(end, trio.current_time() + quiet)
             count = await sock.recv_into(_scratch)

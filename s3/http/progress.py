@@ -46,6 +46,11 @@ class ClientProgress:
         """Counts bytes that the socket has taken."""
         self._moved += count
 
+    @property
+    def has_unsent(self) -> bool:
+        """Whether the socket still holds bytes that the client has not taken."""
+        return _queued_bytes(self._sock) > 0
+
     def is_too_slow(self, seconds: float, least: int) -> bool:
         """Decides whether the client has moved less than `least` bytes in `seconds`.
 

@@ -1,6 +1,7 @@
 """The HTTP server: accepts connections, limits their number, and closes idle and slow ones.
 
-Each connection has a task of its own. One more task checks all of them for their time limits.
+Each connection has a task of its own. One more task checks all of them for their time limits every second, and sends
+whitespace to the clients of long operations.
 """
 
 import heapq
@@ -16,6 +17,7 @@ from cluster.base.listening import address_group
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
+from s3.http.progress import ClientProgress
 from s3.http.proxies import TrustedProxies
 from s3.http.tls import Certificate, carry, plain_pair
 from s3.messages import Handler, RequestHead
@@ -33,8 +35,9 @@ class ServerSettings:
     max_requests_per_connection: int = 100_000
     head_seconds: float = 10.0  # from the first byte of a request head to its last
     idle_seconds: float = 60.0  # between requests
-    rate_seconds: float = 30.0  # in each such span a body, sent or received,
-    rate_bytes: int = 30 * 1024  # must move at least so many bytes
+    upload_pause_seconds: float = 30.0  # in each such span a request must move `rate_bytes`
+    download_pause_seconds: float = 900.0  # the same for the response to a successful GET
+    rate_bytes: int = 30 * 1024
     stop_seconds: float = 20.0  # time for the requests in flight when the server stops
     sweep_seconds: float = 1.0
     proxies: TrustedProxies = attrs.field(factory=TrustedProxies)
@@ -214,6 +217,7 @@ class HttpServer:
         async def serve(version: str) -> None:
             nonlocal is_served
             is_served, connection.tls = True, version
+            connection.progress = ClientProgress(client.socket)
             await self._run(connection, sock, remote)
 
         async def work() -> None:
@@ -247,15 +251,32 @@ class HttpServer:
                 self._emit(ConnectionsRefused(self._refused, open=self._counts.total))
                 self._refused = 0
             for connection in self._connections:
-                spent = now - connection.since
-                if not connection.busy:
-                    if spent > settings.idle_seconds:
-                        connection.scope.cancel()
-                elif connection.reading_head:
-                    if spent > settings.head_seconds:
-                        connection.scope.cancel()
-                elif connection.progress.is_too_slow(settings.rate_seconds, settings.rate_bytes):
-                    connection.scope.cancel()
+                connection.keep_client_waiting(now)
+                _enforce_time_limits(connection, settings, now)
+
+
+def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: float) -> None:
+    spent = now - connection.since
+    pause, setting = (
+        (settings.download_pause_seconds, "s3.download_pause_seconds")
+        if connection.is_download
+        else (settings.upload_pause_seconds, "s3.upload_pause_seconds")
+    )
+    if connection.reading_head:
+        if spent > settings.head_seconds:
+            connection.scope.cancel()
+        return
+    if not connection.busy:
+        if spent <= settings.idle_seconds:
+            return
+        # The end of a download may wait in the socket long after the server has written it.
+        if not (connection.is_download and connection.progress.has_unsent):
+            connection.scope.cancel()
+            return
+    if connection.progress.is_too_slow(pause, settings.rate_bytes):
+        connection.disconnect_slow_client(
+            f"the client moved less than {settings.rate_bytes} bytes in {pause:g} s ({setting})"
+        )
 
 
 def _peer(sock: trio.socket.SocketType) -> str:

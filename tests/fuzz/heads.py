@@ -11,8 +11,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from s3.gateway import Answered
-from s3.http.connection import Connection, parse_head
-from s3.http.guard import HeadError
+from s3.http.connection import Connection
+from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS

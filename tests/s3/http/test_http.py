@@ -12,8 +12,8 @@ from hypothesis import given, strategies as st
 from cluster.base.errors import UnavailableError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
-from s3.http.connection import ResponseBroken, parse_head
-from s3.http.guard import HeadError, check_head
+from s3.http.connection import ResponseBroken
+from s3.http.guard import HeadError, check_head, parse_head
 from s3.http.lingering import linger
 from s3.http.server import (
     ConnectionsRefused,
@@ -458,7 +458,12 @@ async def test_a_bad_head_is_answered_and_ends_the_connection():
 
 @pytest.mark.slow
 async def test_slow_and_idle_clients_are_swept():
-    limits = {"head_seconds": 0.2, "idle_seconds": 0.2, "rate_seconds": 0.2, "sweep_seconds": 0.05}
+    limits = {
+        "head_seconds": 0.2,
+        "idle_seconds": 0.2,
+        "upload_pause_seconds": 0.2,
+        "sweep_seconds": 0.05,
+    }
     async with serving(**limits) as (connect, _, _):
         for start in (
             b"",
@@ -540,6 +545,10 @@ async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections()
 
 @pytest.mark.slow
 async def test_a_client_is_not_blamed_for_the_servers_time():
-    async with serving(rate_seconds=0.2, rate_bytes=1 << 20, sweep_seconds=0.01) as (connect, _, _):
+    async with serving(download_pause_seconds=0.2, rate_bytes=1 << 20, sweep_seconds=0.01) as (
+        connect,
+        _,
+        _,
+    ):
         _, body = await ask(await connect(), b"GET /late HTTP/1.1\r\nHost: h\r\n\r\n")
         assert len(body) == 1 << 20
