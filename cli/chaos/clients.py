@@ -58,6 +58,10 @@ class ClientConnection:
             self._connection.request(method, target, body=body, headers=headers)
             answer = self._connection.getresponse()
             received = {name.lower(): value for name, value in answer.getheaders()}
+            if "transfer-encoding" in received:
+                # The status of a slow copy or completion says nothing, and its version id is in a trailer.
+                answer.read()
+                raise http.client.HTTPException("the response began before the outcome was known")
             return HttpReply(answer.status, answer.read(), received)
         except (OSError, http.client.HTTPException):
             self._connection.close()

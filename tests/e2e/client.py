@@ -3,9 +3,11 @@
 import datetime as dt
 import hashlib
 import http.client
+import re
 import urllib.parse
 from collections.abc import Mapping
 
+from s3.errors import CODES
 from s3.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
 
@@ -35,7 +37,12 @@ class Client:
         try:
             self.connection.request(method, target, body=body, headers=sent)
             answer = self.connection.getresponse()
-            return answer.status, {n.lower(): v for n, v in answer.getheaders()}, answer.read()
+            status, received = answer.status, answer.read()
+            if answer.chunked and (error := re.search(rb"<Error><Code>(.*?)<", received)):
+                status = CODES[error[1].decode()][
+                    0
+                ]  # a slow copy or completion has failed after its 200
+            return status, {n.lower(): v for n, v in answer.getheaders()}, received
         except (OSError, http.client.HTTPException):
             self.connection.close()
             raise

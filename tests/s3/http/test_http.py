@@ -1,6 +1,7 @@
 """The HTTP border: what is refused before it is parsed, and what a connection does with bodies, pipelines and endings."""
 
 import contextlib
+import re
 import socket
 import struct
 
@@ -12,15 +13,16 @@ from hypothesis import given, strategies as st
 from cluster.base.errors import UnavailableError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
-from s3.http.connection import ResponseBroken
+from s3.http.connection import ResponseBroken, SlowClientDisconnected
 from s3.http.guard import HeadError, check_head, parse_head
 from s3.http.lingering import linger
+from s3.http.proxies import TrustedProxies
 from s3.http.server import (
     ConnectionsRefused,
     HttpServer,
     ServerSettings,
 )
-from s3.messages import Response
+from s3.messages import EarlyStart, Response
 from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
@@ -127,6 +129,9 @@ ERRORS = {
 }
 
 
+SENT_EARLY = (b"x-amz-early", b"1")
+
+
 class Echo:
     """Answers with what it was asked; /drop leaves the body unread, /big streams."""
 
@@ -138,8 +143,16 @@ class Echo:
 
     async def handle(self, head, body):
         self.waiting += 1
+        if head.path == b"/early":
+            body.allow_early_start(
+                EarlyStart(after_seconds=0, headers=lambda: [SENT_EARLY], prefix=b"<?>")
+            )
         await self.gate.wait()
         self.waiting -= 1
+        if head.path == b"/early":
+            return Response(
+                status=503, headers=[SENT_EARLY, (b"x-amz-late", b"1")], body=b"<?>result"
+            )
         if head.path == b"/drop":
             return Response(status=403, body=b"no")
         if head.path == b"/big":
@@ -464,7 +477,7 @@ async def test_slow_and_idle_clients_are_swept():
         "upload_pause_seconds": 0.2,
         "sweep_seconds": 0.05,
     }
-    async with serving(**limits) as (connect, _, _):
+    async with serving(**limits) as (connect, _, handler):
         for start in (
             b"",
             b"GET / HT",
@@ -474,6 +487,69 @@ async def test_slow_and_idle_clients_are_swept():
             if start:
                 await stream.send_all(start)
             assert b"200" not in await until_closed(stream)
+        assert [(event.method, event.path) for event in handler.events] == [("PUT", "/x")]
+
+
+async def paused_download(connect, wish):
+    stream = await connect()
+    await stream.send_all(b"GET /big HTTP/1.1\r\nHost: h\r\nConnection: %b\r\n\r\n" % wish)
+    return stream
+
+
+@pytest.mark.parametrize("wish", [b"keep-alive", b"close"])
+async def test_a_paused_download_outlasts_all_other_time_limits(wish):
+    limits = {"idle_seconds": 0.1, "upload_pause_seconds": 0.01, "sweep_seconds": 0.01}
+    async with serving(**limits) as (connect, server, handler):
+        stream = await paused_download(connect, wish)
+        await trio.sleep(0.3)
+        assert len(server._connections) == 1
+        assert (await until_closed(stream)).partition(b"\r\n\r\n")[2] == bytes(1 << 20)
+        assert handler.events == []
+
+
+async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged():
+    limits = {"idle_seconds": 0.1, "download_pause_seconds": 0.02, "sweep_seconds": 0.01}
+    async with serving(**limits) as (connect, server, handler):
+        await paused_download(connect, b"keep-alive")
+        await until(lambda: handler.events and not server._connections)
+        (event,) = handler.events
+        assert isinstance(event, SlowClientDisconnected)
+        assert (event.remote, event.path) == ("127.0.0.1", "/big")
+        assert "s3.download_pause_seconds" in event.reason
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [
+        (b"1.1", rb"Transfer-Encoding: chunked\r\n\r\n3\r\n<\?>\r\n(1\r\n \r\n)+6\r\nresult\r\n0\r\nx-amz-late: 1\r\n\r\n"
+                 rb"HTTP/1.1 200 OK\r\nX-Path: /next.*"),
+        (b"1.0", rb"Connection: close\r\n\r\n<\?> +result"),
+    ],
+)  # fmt: skip
+async def test_a_response_that_starts_early_has_spaces_until_its_result(version, expected):
+    async with serving(sweep_seconds=0.01) as (connect, _, handler):
+        stream, handler.gate, received = await connect(), trio.Event(), b""
+        await stream.send_all(
+            b"PUT /early HTTP/%b\r\nHost: h\r\nConnection: keep-alive\r\n\r\n" % version
+            + b"GET /next HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
+        )
+        while b" " not in received.partition(b"<?>")[2]:
+            received += await stream.receive_some()
+        handler.gate.set()
+        received += await until_closed(stream)
+        assert re.fullmatch(
+            rb"HTTP/1.1 200 OK\r\nx-amz-early: 1\r\n" + expected, received, re.DOTALL
+        )
+
+
+async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address():
+    async with serving(max_connections_per_address=1, proxies=TrustedProxies(["127.0.0.1"])) as (
+        connect,
+        _,
+        _,
+    ):
+        for stream in [await connect(), await connect()]:
+            assert (await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"))[0].status_code == 200
 
 
 async def test_a_new_connection_takes_the_place_of_the_one_that_was_idle_longest():
