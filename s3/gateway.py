@@ -22,7 +22,16 @@ from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.health import HEALTH_PREFIX, Health, answer_health
-from s3.messages import BodyError, Headers, RequestBody, RequestHead, Response, http_date
+from s3.messages import (
+    BodyError,
+    CanStartEarly,
+    EarlyStart,
+    Headers,
+    RequestBody,
+    RequestHead,
+    Response,
+    http_date,
+)
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.rate_limits import RateLimits
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
@@ -169,12 +178,7 @@ class Gateway:
     ) -> Response:  # fmt: skip
         """Adds the headers that every answer has, and emits the event for the log."""
         now = self._context.now()
-        response.headers += [
-            (b"x-amz-request-id", request_id.encode()),
-            (b"x-amz-id-2", request_id.encode()),
-            (b"Date", http_date(int(now))),
-            (b"Server", b"storectl"),
-        ]
+        response.headers += _common_headers(request_id, now)
         self._emit(
             Answered(
                 request_id=request_id,
@@ -246,11 +250,12 @@ class Gateway:
             now=now,
         )
         access = RequestAccess(context, self._bucket_lookup, facts, target)
+        start_early = partial(self._start_early, head, body, route.bucket, request_id)
         if body.length != 0:
             body = _ReauthorizedBody(body, partial(self._reauthorize, credential, access))
         request = S3Request(
             head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
-            target=target, access=access,
+            target=target, access=access, start_early=start_early,
         )  # fmt: skip
         try:
             handler = await operation.authorize(context, request, access)
@@ -262,6 +267,21 @@ class Gateway:
             if access.must_conceal(error, target):
                 raise S3Error("AccessDenied") from None
             raise
+
+    async def _start_early(
+        self, head: RequestHead, body: RequestBody, bucket: str | None, request_id: str,
+        after_seconds: float, headers: list[tuple[bytes, bytes]],
+    ) -> None:  # fmt: skip
+        """See S3Request.keep_client_waiting."""
+        if isinstance(body, CanStartEarly):
+            known = [XML_TYPE, *headers, *await self._browsers.headers_for(head, bucket)]
+            body.allow_early_start(
+                EarlyStart(
+                    after_seconds=after_seconds,
+                    headers=lambda: known + _common_headers(request_id, self._context.now()),
+                    prefix=DECLARATION.encode(),
+                )
+            )
 
     async def _reauthorize(self, credential: Credential | None, access: RequestAccess) -> None:
         """Refuses a request whose key or permissions were revoked while its body arrived. Raises S3Error."""
@@ -360,6 +380,15 @@ class _ReauthorizedBody:
         if not count:
             await self._reauthorize()
         return count
+
+
+def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:
+    return [
+        (b"x-amz-request-id", request_id.encode()),
+        (b"x-amz-id-2", request_id.encode()),
+        (b"Date", http_date(int(now))),
+        (b"Server", b"storectl"),
+    ]
 
 
 def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Response:

@@ -19,6 +19,8 @@ from s3.router import QueryString, Route
 from s3.signatures.sigv4 import Verified
 
 _T = TypeVar("_T")
+_SILENCE_SECONDS = 2.0
+_SILENCE_FOR_VERSION_ID = 20.0  # seconds; the shortest default read timeout of AWS's SDKs is 30
 _LONG_BYTES = 64 * 1024
 
 
@@ -202,6 +204,21 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
     request_id: str
     target: Need
     access: Access
+    start_early: Callable[[float, list[tuple[bytes, bytes]]], Awaitable[None]] | None = None
+
+    async def keep_client_waiting(
+        self, headers: list[tuple[bytes, bytes]], *, makes_version: bool = False
+    ) -> None:
+        """Announces work that may take minutes, in an operation whose result is an XML document.
+
+        If it lasts, the client gets status 200, these headers, and whitespace until the result or the error follows in
+        the body (S3 API reference, CopyObject). The id of a new version is known only at the end, and then comes too
+        late for a header. So with `makes_version` the response starts only just before clients would give up.
+        """
+        if self.start_early is not None:
+            await self.start_early(
+                _SILENCE_FOR_VERSION_ID if makes_version else _SILENCE_SECONDS, headers
+            )
 
     @property
     def headers(self) -> Headers:

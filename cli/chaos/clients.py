@@ -58,14 +58,14 @@ class ClientConnection:
             self._connection.request(method, target, body=body, headers=headers)
             answer = self._connection.getresponse()
             received = {name.lower(): value for name, value in answer.getheaders()}
-            if "transfer-encoding" in received:
-                # The status of a slow copy or completion says nothing, and its version id is in a trailer.
-                answer.read()
-                raise http.client.HTTPException("the response began before the outcome was known")
-            return HttpReply(answer.status, answer.read(), received)
+            reply = HttpReply(answer.status, answer.read(), received)
         except (OSError, http.client.HTTPException):
             self._connection.close()
             raise
+        if "transfer-encoding" in received:
+            # The status of a slow copy or completion says nothing, and its version id is in a trailer.
+            raise http.client.HTTPException("the response began before the outcome was known")
+        return reply
 
     def close(self) -> None:
         """Close the connection."""

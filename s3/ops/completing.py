@@ -152,6 +152,9 @@ async def complete_multipart_upload(
             for item in listed
         ]
 
+    await request.keep_client_waiting(
+        encryption_headers(opened), makes_version=bucket.names_versions
+    )
     choices = choose() if len(listed) <= _PARTS_AT_ONCE else await context.offload(choose)
     try:
         version = await context.objects.complete_upload(

@@ -222,16 +222,14 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     meta = await in_bucket(context, meta, bucket, request.headers)
     meta = protected_by(meta, bucket, context.now())
     meta, key = await with_key(context, meta, request.headers)
+    known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta)]
+    await request.keep_client_waiting(known, makes_version=bucket.names_versions)
     async with _reading(context, found, 0, size) as body:
         put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
         version = await store_object(context, bucket, request.key, put, key, meta.encryption)
     checksum = checksum_xml(with_checksum(meta, copied.checksum))
     response = _copy_result("CopyObjectResult", version.validator, version.mtime_ms, checksum)
-    response.headers += [
-        *_source_headers(source_bucket, found.version),
-        *version_headers(bucket, version),
-        *encryption_headers(meta),
-    ]
+    response.headers += known + version_headers(bucket, version)
     return response
 
 
@@ -297,6 +295,8 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
         attributes = encode(part_with_checksums(copied.checksum, default))
         return Seal(validator=copied.validator, attributes=attributes)
 
+    known = [*_source_headers(source_bucket, found.version), *encryption_headers(opened)]
+    await request.keep_client_waiting(known)
     async with _reading(context, found, start, stop) as body:
         put = PutRequest(source=body, digests=digests, seal=seal)
         put, cipher = await encrypted_part(context, opened.encryption, number, put, request.headers)
@@ -304,8 +304,5 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     checksum = part_checksum_xml(part_with_checksums(copied.checksum, None))
     etag = part_etag(cipher, part)
     response = _copy_result("CopyPartResult", etag, int(context.now() * 1000), checksum)
-    response.headers += [
-        *_source_headers(source_bucket, found.version),
-        *encryption_headers(opened),
-    ]
+    response.headers += known
     return response

@@ -31,13 +31,12 @@ FORGED = {
 
 def examples(language, directory, backend="", port=0):
     """Returns the guide's code blocks in a language, with the addresses and paths of this test."""
-    text = (
-        GUIDE.read_text().replace("127.0.0.1:9000", backend).replace("/etc/ssl/s3", str(directory))
-    )
-    text = text.replace("listen 443", f"listen 127.0.0.1:{port}").replace(":443", f":{port}")
-    return re.findall(
-        rf"```{language}\n(.*?)```", text.replace("s3.example.com", "localhost"), re.DOTALL
-    )
+    ours = {
+        "127.0.0.1:9000": backend, "listen 443": f"listen 127.0.0.1:{port}", ":443": f":{port}",
+        "/etc/ssl/s3": str(directory), "s3.example.com": "localhost",
+    }  # fmt: skip
+    text = re.sub("|".join(map(re.escape, ours)), lambda found: ours[found[0]], GUIDE.read_text())
+    return re.findall(rf"```{language}\n(.*?)```", text, re.DOTALL)
 
 
 def nginx_command(directory, backend, port):

@@ -5,7 +5,7 @@ input again: `.venv/bin/python -m tests.fuzz TARGET --replay FILE`.
 """
 
 import hashlib
-import subprocess
+import multiprocessing
 import sys
 from functools import partial
 from pathlib import Path
@@ -16,7 +16,14 @@ import click
 
 from tests.fuzz.harness import repeat_slices, run_within_budget
 
-with atheris.instrument_imports(include=["s3", "cluster", "h11", "multipart"]):
+# Instrumenting a module is slow, so of the cluster only those are named that decode the bytes of peers.
+INSTRUMENTED = [
+    "s3", "h11", "multipart", "cluster.base.wire", "cluster.drives.remote.register_codec", "cluster.node.join.messages",
+    "cluster.node.join.tokens", "cluster.transport.greeting", "cluster.transport.mux.frames",
+    "cluster.transport.quic.listener", "cluster.transport.quic.path", "cluster.transport.rpc.framing",
+    "aioquic.quic.packet",
+]  # fmt: skip
+with atheris.instrument_imports(include=INSTRUMENTED):
     from tests.fuzz.targets import TARGETS
 
 DIRECTORY = Path(".cache/fuzz")
@@ -29,15 +36,20 @@ SLOWDOWN = 5  # of instrumented code
 @click.option("--replay", type=click.File("rb"), help="Run this input once.")
 def main(names, seconds, replay):
     """Fuzzes the named targets, or all, one after the other."""
+    assert set(INSTRUMENTED) <= set(sys.modules), "a module in INSTRUMENTED has moved"
     if replay is not None:
         run_within_budget(TARGETS[names[0]], replay.read(), SLOWDOWN)
-    elif len(names) == 1:
-        fuzz(names[0], seconds)
-    else:  # libFuzzer ends its process
-        command = [sys.executable, "-m", "tests.fuzz", f"--seconds={seconds}"]
-        failed = [name for name in names or TARGETS if subprocess.call([*command, name])]
-        print(f"findings in: {', '.join(failed)}" if failed else "no findings")
-        sys.exit(bool(failed))
+        return
+    failed = []
+    for name in names or TARGETS:
+        # libFuzzer ends the process that it runs in.
+        child = multiprocessing.get_context("fork").Process(target=fuzz, args=(name, seconds))
+        child.start()
+        child.join()
+        if child.exitcode:
+            failed.append(name)
+    print(f"findings in: {', '.join(failed)}" if failed else "no findings")
+    sys.exit(bool(failed))
 
 
 def fuzz(name, seconds):

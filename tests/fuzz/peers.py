@@ -1,7 +1,11 @@
 """Fuzz targets for the bytes that arrive at the peer port. Each returns whether the input was accepted."""
 
 from contextlib import suppress
+from functools import cache
 from random import Random
+from types import SimpleNamespace
+
+import trio
 
 from cluster.base.wire import WireError
 from cluster.drives.remote import messages as rpc
@@ -14,16 +18,20 @@ from cluster.drives.remote.register_codec import (
 from cluster.node.join import messages as join
 from cluster.node.join.tokens import Token, TokenError, decode_token, encode_token
 from cluster.transport.base import Traffic
-from cluster.transport.framing import Data, Framing, FramingError
 from cluster.transport.greeting import GreetingError, Hello, unpack_hello
-from cluster.transport.identity import PeerName
-from cluster.transport.mux import Kind, Mux, MuxError
-from cluster.transport.quic.path import LEAST, Paths
+from cluster.transport.mux.frames import Kind, Mux, MuxError
+from cluster.transport.quic.connection import MutualTlsConnection
+from cluster.transport.quic.listener import QuicListener
+from cluster.transport.quic.path import MIN_DATAGRAM
+from cluster.transport.rpc.framing import Data, Framing, FramingError
+from cluster.transport.tls.identity import PeerName
 from tests.drives.remote.test_register_codec import HEADER, REPLIES, REQUESTS
 from tests.drives.remote.test_server_fuzz import requests
+from tests.transport.networks import Nodes, issue
 
 ID = b"i" * 16
 SENDER = ("192.0.2.1", 4000)
+PROBE = b"\x01size".ljust(MIN_DATAGRAM, b"\0")
 
 
 def _decode_whole_and_cut(decode, data, error):
@@ -144,14 +152,38 @@ def decode_join_message(data):
     return False
 
 
+@cache
+def _credentials():
+    return issue(Nodes().authority, 1)
+
+
 def datagram_seeds():
-    yield b"\x01size".ljust(LEAST, b"\0")
+    yield PROBE
+    client = MutualTlsConnection(_credentials(), MIN_DATAGRAM)
+    client.connect(SENDER, 0)
+    yield client.datagrams_to_send(0)[0][0]
 
 
 def receive_datagram(data):
-    """An answer is never larger than its question, and never a question itself."""
-    reply = Paths(Random(0)).answer(data, SENDER)
-    if reply is not None:
-        assert len(reply) <= len(data)
-        assert Paths(Random(1)).answer(reply, SENDER) is None
-    return reply is not None
+    """The answers are at most three times as large as the datagram (RFC 9000, 8.1), and get no answer themselves."""
+    replies = trio.run(_answers_to, data)
+    assert sum(map(len, replies)) <= 3 * len(data)
+    assert not any(trio.run(_answers_to, reply) for reply in replies)
+    return bool(replies)
+
+
+async def _answers_to(data):
+    """Returns what a listener sends for a datagram from an address that has proved itself."""
+    sent = []
+    udp = SimpleNamespace(send=lambda reply, _address: sent.append(reply))
+    listener = QuicListener(
+        udp, SimpleNamespace(credentials=_credentials()), Random(0), lambda *_: None
+    )
+    listener.answer(PROBE, SENDER)
+    listener.answer(b"\x02size" + sent.pop()[5:13] + MIN_DATAGRAM.to_bytes(2, "big"), SENDER)
+    listener.answer(data, SENDER)
+    if data and (link := listener.find(data, SENDER)) is not None:
+        link.receive(data, trio.current_time())
+        link.take_events()
+        sent += [reply for reply, _ in link.take_datagrams(trio.current_time())]
+    return sent

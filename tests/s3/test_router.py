@@ -178,8 +178,10 @@ def test_keys_have_limits() -> None:
     ],
 )
 def test_a_bucket_in_the_host(host: bytes, path: str, bucket: str, key: bytes | None) -> None:
-    found = route_of("GET", path, "", (b"host", host), domains=("s3.example.com",))
-    assert (found.bucket, found.key) == (bucket, key)
+    nested = ("example.com", "s3.example.com")
+    for domains in (nested[1:], nested, nested[::-1]):
+        found = route_of("GET", path, "", (b"host", host), domains=domains)
+        assert (found.bucket, found.key) == (bucket, key)
 
 
 @given(

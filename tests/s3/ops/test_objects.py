@@ -269,3 +269,20 @@ async def test_a_part_number_of_a_plain_object(client: Client) -> None:
         assert error.code == "InvalidArgument"
     error = await client.refused("GET", "/bkt/k", "partNumber=1", headers={"Range": "bytes=0-1"})
     assert error.code == "InvalidRequest"
+
+
+async def test_a_range_is_served_only_of_the_version_that_if_range_names(client: Client) -> None:
+    await client.put("/bkt/k", b"abcdef")
+    current = (await client("HEAD", "/bkt/k")).headers
+    others = [
+        etag(b"old"),
+        f"W/{current['etag']}",
+        "Sat, 01 Jan 2000 00:00:00 GMT",
+        "Sun, 01 Jan 2040 00:00:00 GMT",
+        "",
+    ]
+    for condition in (current["etag"], current["last-modified"], *others):
+        got = await client("GET", "/bkt/k", headers={"Range": "bytes=3-", "If-Range": condition})
+        assert (got.status, got.body) == (
+            (200, b"abcdef") if condition in others else (206, b"def")
+        )

@@ -1,0 +1,100 @@
+"""A signed request permits what was signed and nothing else, however its holder spells it."""
+
+import hashlib
+import hmac
+import re
+
+import pytest
+
+from s3.errors import MAX_ECHO_CHARACTERS
+from s3.http.guard import parse_head
+from s3.signatures import sigv4
+from tests.fuzz.heads import verify_version_2, verify_version_4, version_2_seeds, version_4_seeds
+from tests.s3.client import Raw
+from tests.s3.signatures.test_sigv4 import ACCESS, SECRET, check, head_of
+from tests.s3.test_gateway import Untouchable, gateway
+
+VERSIONS = [(verify_version_4, version_4_seeds), (verify_version_2, version_2_seeds)]
+
+
+def respellings(head):
+    """Yields heads that differ in one way. The fuzz target fails if one is authenticated and means something else."""
+    line, _, headers = head.partition(b"\r\n")
+    method, target, version = line.split()
+    path, _, query = target.partition(b"?")
+    items = query.split(b"&")
+    queries = [items[::-1], [*items, b"retention"], [*items, b"x-amz-acl=public-read"]]
+    for at, item in enumerate(filter(None, items)):
+        before, after = items[:at], items[at + 1 :]
+        queries.append([*before, b"%%%02X" % item[0] + item[1:], *after])
+        queries.append([*before, item.partition(b"=")[0] + b"=0", item, *after])
+        if after:  # the next parameter becomes a part of this one's value
+            queries.append([*before, item + b"%26" + after[0].replace(b"=", b"%3D"), *after[1:]])
+    for changed in queries:
+        yield b"%b %b?%b %b\r\n%b" % (method, path, b"&".join(changed), version, headers)
+    yield head.replace(b": red,green", b": red\r\nx-amz-meta-colours: green")
+    yield head + b"\r\nx-amz-acl: public-read"
+
+
+@pytest.mark.parametrize(("verify", "seeds"), VERSIONS)
+def test_no_spelling_changes_what_a_signature_permits(verify, seeds):
+    presigned = [seed for seed in seeds() if b"Signature=" in seed.partition(b"\r\n")[0]]
+    assert {verify(head) for seed in presigned for head in respellings(seed)} == {True, False}
+
+
+@pytest.mark.parametrize(("verify", "seeds"), VERSIONS)
+def test_cloudfront_may_add_its_header(verify, seeds):
+    assert all(verify(seed + b"\r\nX-Amz-Cf-Id: abc==") for seed in seeds())
+
+
+def signed_head(target, names, signed_query, signed_headers):
+    """Makes a head whose signature is computed by hand, over the given parts of the canonical request."""
+    date, scope = "20130524T000000Z", "20130524/us-east-1/s3/aws4_request"
+    lines = f"{signed_headers}host:h\nx-amz-date:{date}\n"
+    canonical = "\n".join(("GET", "/b", signed_query, lines, names, "UNSIGNED-PAYLOAD"))
+    to_sign = "\n".join(
+        (sigv4.ALGORITHM, date, scope, hashlib.sha256(canonical.encode()).hexdigest())
+    )
+    key = sigv4.signing_key(SECRET, date[:8], "us-east-1")
+    signature = hmac.digest(key, to_sign.encode(), "sha256").hex()
+    authorization = (
+        f"{sigv4.ALGORITHM} Credential={ACCESS}/{scope},SignedHeaders={names},Signature={signature}"
+    )
+    sent = {
+        "host": "h",
+        "x-amz-date": date,
+        "x-amz-content-sha256": "UNSIGNED-PAYLOAD",
+        "authorization": authorization,
+    }
+    return head_of("GET", target, sent.items())
+
+
+@pytest.mark.parametrize("signed_query", ["a=&events=x&events=y", "a=&events=y&events=x"])
+def test_repeated_parameters_verify_sorted_or_in_the_order_of_the_client(signed_query):
+    assert check(signed_head("/b?events=y&a&events=x", "host;x-amz-date", signed_query, ""))
+
+
+def test_a_proxy_may_remove_a_signed_expect():
+    assert check(signed_head("/b", "expect;host;x-amz-date", "", "expect:100-continue\n"))
+
+
+async def answer_to(raw):
+    return await gateway(Untouchable(), []).handle(parse_head(raw + b"\r\n\r\n", "")[0], Raw(b""))
+
+
+@pytest.mark.parametrize("number", [0, 4])
+async def test_a_header_may_be_signed_only_once(number):
+    answer = await answer_to(
+        version_4_seeds()[number].replace(b"Headers=host", b"Headers=host;host")
+    )
+    assert answer.status == 400
+    assert b"more than once" in answer.body
+
+
+async def test_an_error_repeats_only_the_beginning_of_a_long_request():
+    raw = (
+        version_4_seeds()[0].replace(b"Headers=host", b"Headers=a;host") + b"\r\na: " + b"x" * 15000
+    )
+    answer = await answer_to(raw)
+    assert b"SignatureDoesNotMatch" in answer.body
+    assert max(map(len, re.findall(rb">([^<]*)<", answer.body))) < 1.1 * MAX_ECHO_CHARACTERS
