@@ -24,10 +24,10 @@ from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.quic.path import MIN_DATAGRAM
 from cluster.transport.rpc.framing import Data, Framing, FramingError
-from cluster.transport.tls.identity import PeerName
+from cluster.transport.tls.identity import PeerName, make_authority
 from tests.drives.remote.test_register_codec import HEADER, REPLIES, REQUESTS
 from tests.drives.remote.test_server_fuzz import requests
-from tests.transport.networks import Nodes, issue
+from tests.transport.networks import CLUSTER, NOW_MS, issue
 
 ID = b"i" * 16
 SENDER = ("192.0.2.1", 4000)
@@ -154,7 +154,7 @@ def decode_join_message(data):
 
 @cache
 def _credentials():
-    return issue(Nodes().authority, 1)
+    return issue(make_authority(CLUSTER, NOW_MS), 1)
 
 
 def datagram_seeds():

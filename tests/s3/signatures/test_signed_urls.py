@@ -51,7 +51,7 @@ def signed_head(target, names, signed_query, signed_headers):
     """Makes a head whose signature is computed by hand, over the given parts of the canonical request."""
     date, scope = "20130524T000000Z", "20130524/us-east-1/s3/aws4_request"
     lines = f"{signed_headers}host:h\nx-amz-date:{date}\n"
-    canonical = "\n".join(("GET", "/b", signed_query, lines, names, "UNSIGNED-PAYLOAD"))
+    canonical = f"GET\n/b\n{signed_query}\n{lines}\n{names}\nUNSIGNED-PAYLOAD"
     to_sign = "\n".join(
         (sigv4.ALGORITHM, date, scope, hashlib.sha256(canonical.encode()).hexdigest())
     )
