@@ -11,8 +11,8 @@ from cli.access_calls import AdminCall, Arguments
 from cluster.admin.status import describe_scrub
 from cluster.admin.unreadable import find_unreadable
 from cluster.base.errors import ConfigError
-from cluster.drives.background_switch import UpkeepOrders
 from cluster.drives.drive import DriveStatus
+from cluster.drives.throttle import UpkeepOrders
 from cluster.layout.names import name_of
 from cluster.node.running import Node
 

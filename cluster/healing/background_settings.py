@@ -10,7 +10,7 @@ from cluster.base.errors import (
     ClusterError,
     OutcomeUnknownError,
 )
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 

@@ -17,9 +17,9 @@ from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import VOTING, Drive
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.throttle import Priority, Throttle
 from cluster.healing.anti_entropy.missing_rows import deliver_hints, fill_missing_rows
 from cluster.healing.anti_entropy.scan import RowWalk
-from cluster.healing.clients_first import ClientsFirst
 from cluster.healing.gc.fences import (
     VanishedBuckets,
     copy_fences,
@@ -39,7 +39,7 @@ from cluster.metadata.table import Table
 from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 
-_MIN_REST_SECONDS = 0.01
+_MIN_DELAY_SECONDS = 0.01
 _SOON_SECONDS = 0.1  # after a change of the layout; then the pauses grow
 
 
@@ -70,17 +70,14 @@ class Healing:
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         emit: Callable[[object], None],
         settings: HealingSettings,
-        count_requests: Callable[[], int] = lambda: 0,
+        throttle: Throttle,
         count_outages: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`count_requests`: how many requests of clients this node has begun.
-
-        `count_outages`: how often this node or a peer was away, as far as this process knows.
-        """
+        """`count_outages` returns how often this node or a peer was away, as far as this process knows."""
         self._me, self._agreement, self._table = me, agreement, table
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
-        self._count_requests, self._count_outages = count_requests, count_outages
+        self._throttle, self._count_outages = throttle, count_outages
         self.layout_driver = LayoutDriver(
             me, agreement, table, layout_drives, is_routable, settings
         )
@@ -115,15 +112,14 @@ class Healing:
     async def _change_layout(self) -> None:
         """Goes on at once while rows are copied, and soon after a change, which other drives have to adopt first."""
         driver, longest = self.layout_driver, self._settings.layout_change_seconds
-        pause, clients_first = longest, ClientsFirst(self._count_requests)
+        pause = longest
         while True:
             with trio.move_on_after(pause) as waiting:
                 await self._agreement.wait_changed()
             begun, layout, pages = trio.current_time(), self._agreement.current, driver.copied_pages
             await driver.step()
-            now = trio.current_time()
             if driver.copied_pages > pages:
-                pause = max(clients_first.rest(now - begun, now), _MIN_REST_SECONDS)
+                pause = self._delay_since(begun)
             elif waiting.cancelled_caught and self._agreement.current is layout:
                 pause *= 2
             else:
@@ -135,15 +131,18 @@ class Healing:
 
         While clients are active, the pause follows the time that a round took.
         """
-        pause, clients_first = seconds, ClientsFirst(self._count_requests)
+        pause = seconds
         while True:
             await trio.sleep(pause)
             begun, wanted = trio.current_time(), None
             with suppress(ClusterError):  # no quorum now: the next round tries again
                 wanted = await work()
-            now = trio.current_time()
-            rest = max(clients_first.rest(now - begun, now), _MIN_REST_SECONDS)
-            pause = seconds if wanted is None else min(seconds, max(wanted, rest))
+            delay = self._delay_since(begun)
+            pause = seconds if wanted is None else min(seconds, max(wanted, delay))
+
+    def _delay_since(self, begun: float) -> float:
+        worked = trio.current_time() - begun
+        return max(self._throttle.delay(Priority.REBALANCE, worked), _MIN_DELAY_SECONDS)
 
     async def _refresh_layout(self) -> None:
         """Reads the layout's register. The node that changes it tells its peers, but it may die before that."""

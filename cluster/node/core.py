@@ -19,7 +19,6 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import Background, keep_all_running
-from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import Drive, DriveState, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
@@ -27,6 +26,7 @@ from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.drives.remote.peers import Peers
 from cluster.drives.remote.server import DriveServer, ServingSettings
 from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.drives.throttle import UpkeepSwitch
 from cluster.healing.background_settings import UpkeepControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.full_sets import FullSets
@@ -131,17 +131,17 @@ class Core:
             clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
             writes=writes, use_sets=SetUsage(self.agreement, self.table).use,
         )  # fmt: skip
+        switch = upkeep or UpkeepSwitch()
+        switch.count_requests = lambda: self.store.requests
         self.reference_checks = ReferenceCheckWorker(
             table=self.table, drives_of=self.layout_drives.drives_of, own=own, layout=lambda: self.layout,
-            runtime=runtime, settings=settings.healing, count_requests=lambda: self.store.requests,
+            runtime=runtime, settings=settings.healing, throttle=switch.throttle(),
         )  # fmt: skip
         notify = tell_peers(self.peers.known)
-        self.upkeep = UpkeepControl(
-            self.table, upkeep or UpkeepSwitch(), notify, settings.healing.layout_seconds
-        )
+        self.upkeep = UpkeepControl(self.table, switch, notify, settings.healing.layout_seconds)
         self.healing = Healing(
             me, self.agreement, self.table, self.layout_drives, self.peers.is_routable, own, runtime.emit,
-            settings.healing, lambda: self.store.requests,
+            settings.healing, switch.throttle(),
             count_outages=lambda: settings.is_restart + sum(peer.monitor.detector.outages for peer in self.peers.known()),
         )  # fmt: skip
         completion = Completion(

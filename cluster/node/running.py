@@ -18,15 +18,16 @@ from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ConfigError, QuorumError, SealedError, UnavailableError
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import keep_all_running
-from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import Drive
 from cluster.drives.local.ballast import ballast_bytes
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.slots.slots import DriveSlots, open_slots
 from cluster.drives.slots.start_plan import Plan, mark_formed
+from cluster.drives.throttle import UpkeepSwitch
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.profile import parse_profile
+from cluster.healing.scrubber.scan import Scrubber
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
@@ -360,7 +361,7 @@ def _drive_settings(
         min_free_ratio=config.min_free_ratio,
         ballast_bytes=ballast_bytes(slot.path for slot in plan.slots),
         hung_seconds=config.drive_timeout_seconds,
-        scrub_seconds=config.scrub_days * 86400,
+        scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
         upkeep=upkeep,
         on_write=writes.add,
     )

@@ -5,6 +5,7 @@ import random
 import shutil
 import tempfile
 from collections.abc import AsyncIterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,7 +16,6 @@ import trio
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, DriveId, OpId, RowKey, UploadId
 from cluster.base.runtime import Runtime
-from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import Drive, DriveState
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE
 from cluster.drives.local.drive import LocalDrive, open_local_drive
@@ -25,7 +25,9 @@ from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.files import shard_path
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.succeeding_drive import SucceedingDrive
+from cluster.drives.throttle import UpkeepSwitch
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
+from cluster.healing.scrubber.scan import Scrubber
 from cluster.register.age_rule import Limits
 from cluster.register.keys import object_row
 from cluster.register.messages import (
@@ -82,6 +84,7 @@ class LocalBench:
             cache_bytes=cache_bytes, read_grace_ms=GRACE_MS, free_seconds=0.05,
             min_free_bytes=0, min_free_ratio=0.0, ballast_bytes=0,
             limits=Limits(ceiling_lease_ms=1000),
+            scrubber=partial(Scrubber, period_seconds=7 * 86400),
             upkeep=UpkeepSwitch(),  # without orders the scrubber changes nothing behind a test's back
         )  # fmt: skip
         self.plan = plan_drives(

@@ -10,10 +10,9 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DataId, NodeId, RowKey
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import DriveError
 from cluster.drives.local.shards.files import list_shards
-from cluster.healing.clients_first import ACTIVE_SECONDS, REST, ClientsFirst
+from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
 from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import Bucket, PartChoice, Seal
@@ -231,17 +230,6 @@ def test_the_most_endangered_bodies_come_first():
         (names[2], 2),
     ]
     assert found[0].lacking == [0]
-
-
-def test_clients_come_first():
-    """While clients are active, upkeep rests longer than it works."""
-    requests = 5
-    clients_first = ClientsFirst(lambda: requests)
-    assert clients_first.rest(60.0, now=1.0) == 0.0
-    requests += 1
-    assert clients_first.rest(0.1, now=2.0) == 0.1 * REST
-    assert clients_first.rest(0.1, now=1.9 + ACTIVE_SECONDS) == 0.1 * REST
-    assert clients_first.rest(0.1, now=2.0 + ACTIVE_SECONDS) == 0.0
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from cluster.access.directory import tell_nobody
 from cluster.base.errors import ConfigError, QuorumError
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
 from cluster.healing.background_settings import UPKEEP_DOCUMENT, UpkeepControl
 from tests.access.world import over_drives, refuse_drives, restore_drives
 

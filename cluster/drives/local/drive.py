@@ -42,7 +42,7 @@ from cluster.drives.local.garbage import GarbageCollector
 from cluster.drives.local.health import DriveHealth
 from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.reconciler import Reconciler
-from cluster.drives.local.scrubber import Scrubber
+from cluster.drives.local.scrubbing import ScrubTarget
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.local_shard import LocalShardFile
 from cluster.drives.local.shards.reads import ShardReads
@@ -57,6 +57,7 @@ from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
 from cluster.drives.running import Brake
+from cluster.drives.throttle import DriveLoad
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
@@ -124,24 +125,28 @@ class LocalDrive:
         )  # fmt: skip
         # Shards that have a writer, or are being removed again:
         self._writing: set[ShardKey] = set()
+        throttle = settings.upkeep.throttle(member.drive)
+        throttle.load = self._measure_load
         self._reconciler = Reconciler(
             self.root, cluster, self._rows, self._commits, threads, files,
-            begin_at=folder.reconciled, find_stages=self._writing.copy,
+            begin_at=folder.reconciled, find_stages=self._writing.copy, throttle=throttle,
         )  # fmt: skip
         self._garbage = GarbageCollector(
-            self.root, self._rows, self._commits, threads, files, self._space, settings
+            self.root, self._rows, threads, files, self._space, settings, throttle
         )
-        self._scrubber = Scrubber(
-            folder.open_check, folder.scrub, acceptor=self._acceptor, registers=self._registers.rows, rows=self._rows,
-            shards=self._shards, commits=self._commits, threads=threads, settings=settings, runtime=runtime,
+        target = ScrubTarget(
+            open_index=folder.open_check, saved=folder.scrub, acceptor=self._acceptor,
+            registers=self._registers.rows, rows=self._rows, shards=self._shards,
+            commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
         )  # fmt: skip
+        self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
         self.upkeep = Upkeep(
             folder, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
             space=self._space, runtime=runtime, settings=settings, writing=self._writing,
             chores=[
                 (settings.flags_seconds, self._write_chosen_flags),
                 (settings.free_seconds, self._reconcile),
-                (settings.free_seconds, self._scrubber.run),
+                *([(settings.free_seconds, self._scrubber.run)] if self._scrubber else []),
                 (settings.collect_seconds, self._garbage.run),
             ],
         )  # fmt: skip
@@ -155,6 +160,9 @@ class LocalDrive:
     def reason(self) -> str:
         """Why the drive is not ACTIVE."""
         return self.health.reason
+
+    def _measure_load(self) -> DriveLoad:
+        return DriveLoad(self._commits.durable, self._shards.reads, self._commits.seconds)
 
     def _run_callback(self, call: Callable[..., None], *arguments: object) -> None:
         """Run a callback on the Trio thread.
@@ -339,7 +347,7 @@ class LocalDrive:
             usage=self._space.usage,
             heal_debt=debt,
             holds_hints=has_hints,
-            scrub=self._scrubber.status(),
+            scrub=self._scrubber.status() if self._scrubber else None,
         )
 
     def pretend(self, fault: PretendedFault) -> None:
@@ -360,7 +368,8 @@ class LocalDrive:
             scope.shield = True
             self._registers.rows.chosen_flags.write()
             if await self._finish_file_work():
-                self._scrubber.save()
+                if self._scrubber:
+                    self._scrubber.save()
                 self._commits.batch.ctl["clean"] = b"1"
                 self._commits.schedule()
             await self._commits.drain()

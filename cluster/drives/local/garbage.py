@@ -6,14 +6,13 @@ from pathlib import Path
 
 import trio
 
-from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.free_space import FreeSpace
-from cluster.drives.local.pace import UpkeepPace
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.files import shard_path
 from cluster.drives.rows.shards import ShardKey, ShardRows
+from cluster.drives.throttle import Priority, Throttle
 
 
 class GarbageCollector:
@@ -23,22 +22,20 @@ class GarbageCollector:
         self,
         root: Path,
         rows: ShardRows,
-        commits: GroupCommit,
         threads: FileThreads,
         files: FileOps,
         space: FreeSpace,
         settings: DriveSettings,
+        throttle: Throttle,
     ) -> None:
-        self._root, self._rows, self._commits = root, rows, commits
+        self._root, self._rows, self._throttle = root, rows, throttle
         self._threads, self._files, self._space, self._settings = threads, files, space, settings
-        self._pace = UpkeepPace()
 
     async def run(self) -> None:
         """Remove all garbage that is due. Raises DriveError, OSError."""
         begun = trio.current_time()
         while (late := await self.collect()) is not None:
-            now = trio.current_time()
-            await trio.sleep(self._pace.rest(now - begun, self._commits.seconds, late, now))
+            await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
             begun = trio.current_time()
 
     async def collect(self) -> float | None:

@@ -18,7 +18,6 @@ from cluster.drives.index.rows import ShardRow
 from cluster.drives.local.directory import RECONCILED
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.pace import UpkeepPace
 from cluster.drives.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
@@ -26,6 +25,7 @@ from cluster.drives.local.shards.files import (
     verify_unknown_shard,
 )
 from cluster.drives.rows.shards import ShardKey, ShardRows
+from cluster.drives.throttle import Priority, Throttle
 
 _FILES_AT_A_TIME = 256
 _SAVE_SECONDS = 10.0  # between two commits of the progress
@@ -50,13 +50,14 @@ class Reconciler:
         *,
         begin_at: int,
         find_stages: Callable[[], set[ShardKey]],
+        throttle: Throttle,
     ) -> None:
         """`begin_at`: the first folder's number; `find_stages`: the shards that this process still writes or removes."""
         self._root, self._cluster = root, cluster
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
         self._find_stages = find_stages
         self._folder, self._saved_at = begin_at, trio.current_time()
-        self._pace = UpkeepPace()
+        self._throttle = throttle
 
     async def run(self) -> None:
         """Reconcile the remaining folders, and return never. Raises DriveError, OSError; the next call continues."""
@@ -65,8 +66,7 @@ class Reconciler:
             while some := await self._threads.run(partial(_next_files, files)):
                 begun = trio.current_time()
                 await self._reconcile(some)
-                now = trio.current_time()
-                await trio.sleep(self._pace.rest(now - begun, self._commits.seconds, 0.0, now))
+                await self._throttle.pause(Priority.CLEANUP, begun)
             self._folder += 1
             if self._folder == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
                 self._saved_at = trio.current_time()

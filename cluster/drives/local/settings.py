@@ -5,7 +5,8 @@ from collections.abc import Callable
 import attrs
 
 from cluster.base.ids import RowKey
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
+from cluster.drives.local.scrubbing import DriveScrubber, ScrubTarget
+from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
 from cluster.register.age_rule import Limits
 
 
@@ -31,7 +32,7 @@ class DriveSettings:
     min_free_bytes: int = 1 << 30  # at most a tenth of a small file system
     min_free_ratio: float = 0.02
     bad_shards_allowed: int = 3  # distinct shards with read errors before the drive is taken out
-    scrub_seconds: float = 7 * 86400.0  # within which all data is checked
+    scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # makes that of an open drive
     limits: Limits = attrs.field(factory=Limits)
     upkeep: UpkeepSwitch = attrs.field(factory=lambda: UpkeepSwitch(UpkeepOrders()))
     on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.objects.write_counts

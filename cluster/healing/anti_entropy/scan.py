@@ -1,10 +1,10 @@
 """Walks over the rows of a drive, page by page, and compares each page with all drives of the set.
 
-    rows known to be chosen      a drive that lacks one notes that, and gets it soon (healing.missing_rows)
+    rows known to be chosen      a drive that lacks one notes that, and gets it soon (missing_rows.py)
     old tombstones               are purged on all drives once all hold them
     parts of closed uploads      are dropped on this drive
 
-The pace follows the work (healing.walk_pace). A row is missed without a hint only where a process has died, or could
+The pace follows the work (schedule.py). A row is missed without a hint only where a process has died, or could
 not be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
 """
 
@@ -18,7 +18,7 @@ from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId, RowKey
 from cluster.drives.drive import ANSWERING, VOTING, Drive
-from cluster.healing.anti_entropy.schedule import WalkPace
+from cluster.healing.anti_entropy.schedule import ScanSchedule
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref, is_settled, span_of
 from cluster.layout.document import SYSTEM, Layout
@@ -55,7 +55,9 @@ class RowWalk:
     def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
         """`pause`: seconds between two passes."""
         now, phase = trio.current_time(), drive[0] / 256
-        self._paces = {kind: WalkPace(n * pause, pause, now, phase) for kind, n in _PERIODS.items()}
+        self._schedules = {
+            kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
+        }
         self._count_outages, self._outages = count_outages, 0
         self._places: dict[RowKind, RowKey | None] = {}
 
@@ -76,11 +78,11 @@ class RowWalk:
         before, self._outages = self._outages, self._count_outages()
         members = copier.table.members_of(copier.set_id).drives
         if self._outages != before or any(one.state not in VOTING for one in members):
-            for pace in self._paces.values():
-                pace.hurry()
-        for kind, pace in self._paces.items():
+            for schedule in self._schedules.values():
+                schedule.hurry()
+        for kind, schedule in self._schedules.items():
             begun, start = trio.current_time(), self._places.get(kind)
-            if begun < pace.due:
+            if begun < schedule.due:
                 continue
             done = Walked(next=start)
             if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # it has no uploads
@@ -88,10 +90,14 @@ class RowWalk:
                     done = await work(kind, start)
             now, self._places[kind] = trio.current_time(), done.next
             if start is not None and done.next == start:
-                pace.note_failure(now)
+                schedule.note_failure(now)
             else:
-                pace.note_page(now - begun, now, had_work=done.rows > 0, is_last=done.next is None)
-        return max(0.0, min(pace.due for pace in self._paces.values()) - trio.current_time())
+                schedule.note_page(
+                    now - begun, now, had_work=done.rows > 0, is_last=done.next is None
+                )
+        return max(
+            0.0, min(schedule.due for schedule in self._schedules.values()) - trio.current_time()
+        )
 
 
 async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> Walked:

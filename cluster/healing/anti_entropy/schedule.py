@@ -1,40 +1,41 @@
-"""Decides when a walk over rows does its next page. Pure."""
+"""Decides when the next page of an anti-entropy scan is due. Pure."""
 
-# Relative to the time of the page. Some work stays: a full drive lacks rows until it has room again.
-_REST, _REST_AFTER_WORK = 100.0, 3.0
-_CALM_PAUSES = 10  # the longest rest within a pass that expects no work
+# Seconds between two pages for each second that the first took. They apply on an idle node, too, because some
+# differences persist: a full drive lacks rows until it has free space again.
+_SPACING, _SPACING_AFTER_WORK = 100.0, 3.0
+_LONGEST_INTERVALS = 10  # between two pages of a pass that expects no differences
 
 
-class WalkPace:
-    """A walk hurries while it has a reason to expect work. Otherwise it spreads its pages over `period` seconds."""
+class ScanSchedule:
+    """A scan hurries while it has a reason to expect differences. Otherwise it spreads a pass over `period` seconds."""
 
-    def __init__(self, period: float, pause: float, now: float, phase: float) -> None:
-        """`pause`: seconds between two passes. `phase`, 0 to 1, keeps the walks of a node's drives apart."""
-        self._period, self._pause = period, pause
-        self._hurried = 0  # passes, with the present one
+    def __init__(self, period: float, interval: float, now: float, phase: float) -> None:
+        """`interval` is the seconds between two passes. `phase`, from 0 to 1, staggers the drives of a node."""
+        self._period, self._interval = period, interval
+        self._hurried = 0  # passes, including the current one
         self._pages = self._pages_before = 0  # of this pass so far, and of the last one
-        self.due = now + phase * _CALM_PAUSES * pause
+        self.due = now + phase * _LONGEST_INTERVALS * interval
 
     def hurry(self) -> None:
-        """Hurries through the rest of this pass, and through a whole further one."""
+        """Hurries through the rest of this pass, and through the whole next one."""
         if not self._hurried:
             self.due = 0.0
         self._hurried = 2
 
     def note_failure(self, now: float) -> None:
-        """A page has to be done again."""
-        self.due = now + self._pause
+        """Schedules another attempt at a page that has failed."""
+        self.due = now + self._interval
 
     def note_page(self, seconds: float, now: float, *, had_work: bool, is_last: bool) -> None:
-        """A page was done, and took so long."""
+        """Schedules the page after one that took `seconds`."""
         self._pages += 1
         if had_work:
             self.hurry()
-        rest = min((_REST_AFTER_WORK if had_work else _REST) * seconds, self._pause)
+        wait = min((_SPACING_AFTER_WORK if had_work else _SPACING) * seconds, self._interval)
         if is_last:
             self._hurried = max(0, self._hurried - 1)
-            self._pages_before, self._pages, rest = self._pages, 0, self._pause
+            self._pages_before, self._pages, wait = self._pages, 0, self._interval
         elif not self._hurried:
             even = self._period / max(self._pages, self._pages_before)
-            rest = max(rest, min(even, _CALM_PAUSES * self._pause))
-        self.due = now + rest
+            wait = max(wait, min(even, _LONGEST_INTERVALS * self._interval))
+        self.due = now + wait

@@ -25,7 +25,7 @@ from cluster.drives.drive import Drive, DriveError
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.index.rows import CheckKind
 from cluster.drives.rows.queues.reference_checks import CHECKS_AT_A_TIME, DueCheck, ReferenceChecks
-from cluster.healing.clients_first import ClientsFirst
+from cluster.drives.throttle import Priority, Throttle
 from cluster.healing.references import decide_bodies
 from cluster.healing.row_repair import for_each
 from cluster.healing.settings import HealingSettings
@@ -63,11 +63,10 @@ class ReferenceCheckWorker:
         layout: Callable[[], Layout],
         runtime: Runtime,
         settings: HealingSettings,
-        count_requests: Callable[[], int] = lambda: 0,
+        throttle: Throttle,
     ) -> None:
-        """`count_requests`: how many requests of clients this node has begun."""
         self._table, self._drives_of, self._own, self._layout = table, drives_of, own, layout
-        self._runtime, self._settings, self._count_requests = runtime, settings, count_requests
+        self._runtime, self._settings, self._throttle = runtime, settings, throttle
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -81,13 +80,11 @@ class ReferenceCheckWorker:
 
     async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
         period, more, spent = self._settings.reference_seconds, False, 0.0
-        clients_first = ClientsFirst(self._count_requests)
         while True:
             # Spread over the period, so that the nodes do not ask all at once.
             spread = period * (0.75 + self._runtime.rng.random() / 2)
-            now = trio.current_time()
-            due = now + (_PAUSE_SECONDS if more else spread)
-            await trio.sleep_until(max(due, now + clients_first.rest(spent, now)))
+            delay = self._throttle.delay(Priority.REBALANCE, spent)
+            await trio.sleep(max(_PAUSE_SECONDS if more else spread, delay))
             begun = trio.current_time()
             more = await work()
             spent = trio.current_time() - begun

@@ -11,9 +11,8 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import NodeId, RowKey
-from cluster.drives.background_switch import UpkeepSwitch
 from cluster.drives.drive import ANSWERING, FULL, Drive, DriveError, DriveUsage
-from cluster.healing.clients_first import ClientsFirst
+from cluster.drives.throttle import Priority, Throttle, UpkeepSwitch
 from cluster.healing.rebalance.data_moves import Mover
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
@@ -54,9 +53,8 @@ class FullSets:
         settings: HealingSettings,
         switch: UpkeepSwitch,
     ) -> None:
-        self._me, self._store, self._context = me, store, store.context
+        self._me, self._context = me, store.context
         self._layout, self._settings, self._switch = layout, settings, switch
-        self._clients_first = ClientsFirst(lambda: store.requests)
         self._places: dict[int, RowKey] = {}  # where to go on in each set
         self.moved_bytes = 0
 
@@ -102,7 +100,7 @@ class FullSets:
 
         async def move(row: RowAt) -> bool:
             if self._goes_on(set_id, end) and not is_part(row.row):
-                await self._move_bodies(row.row, set_id, end)
+                await self._move_bodies(row.row, set_id, end, self._switch.throttle(own.drive_id))
             return True
 
         while self._goes_on(set_id, end):
@@ -123,16 +121,13 @@ class FullSets:
         """Whether the set is still full, and `moved_bytes` has not reached the end of the round."""
         return self.moved_bytes < end and is_full(self._context.drives_of(set_id))
 
-    async def _move_bodies(self, row: RowKey, set_id: int, end: float) -> None:
+    async def _move_bodies(self, row: RowKey, set_id: int, end: float, throttle: Throttle) -> None:
         """Moves the bodies of one record to other sets, until `moved_bytes` reaches `end`. Raises ClusterError."""
         begun, ref = trio.current_time(), healing_ref(row, set_id)
 
         async def rest(moved: float) -> None:
             nonlocal begun
-            now = trio.current_time()
-            worked, least = now - begun, moved / self._switch.speed
-            await trio.sleep(max(self._clients_first.rest(worked, now), least - worked))
-            await self._switch.wait_running()
+            await throttle.pause(Priority.REBALANCE, begun, moved=moved)
             begun = trio.current_time()
 
         async def go_on(part: Part) -> bool:

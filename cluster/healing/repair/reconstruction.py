@@ -5,8 +5,8 @@ page cache, which keeps what clients read. Everything else is left to ChunkRead,
 other nodes, rows of an index, missing, damaged or late.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -18,6 +18,7 @@ from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.shards.files import room_for_pages
+from cluster.drives.throttle import Throttle, UpkeepSwitch
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
@@ -31,7 +32,6 @@ _READ_BACK = 64  # blocks at a time
 _KEPT_BYTES = 256 * 1024  # of a shard's end wait for `close`: that spares a call of the drive
 # The blocks of each lost shard, and the digests of the part.
 _Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
-TakeTurn: TypeAlias = Callable[[int, float], AbstractAsyncContextManager[None]]
 
 
 @attrs.define
@@ -49,9 +49,8 @@ class _LostShard:
 class Rebuilder:
     """Rebuilds shards for one node."""
 
-    def __init__(self, context: StoreContext, take_turn: TakeTurn) -> None:
-        """`take_turn` surrounds each piece of work: it gets its bytes, and how many each drive reads or writes."""
-        self._context, self._take_turn = context, take_turn
+    def __init__(self, context: StoreContext, switch: UpkeepSwitch) -> None:
+        self._context, self._switch = context, switch
         self._threads = FileThreads()  # not those of clients: a hung disk may keep them for ever
 
     async def rebuild(
@@ -65,22 +64,29 @@ class Rebuilder:
         context = self._context
         lost = _open_stages(context, owner, home, part, positions)
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=context.layout().chunk)
+        throttle = self._find_throttle(part.set_id)
         digests: bytes | None = None
         try:
             for run in shape.chunks_for(0, part.size) if lost and part.size else ():
                 piece = Piece(part, shape, run, 0, part.size)
-                async with self._take_turn(piece.held_bytes, piece.held_bytes / part.k):
+                async with throttle.repair_slot(piece.held_bytes, piece.held_bytes / part.k):
                     await context.buffers.reserve(piece.held_bytes)
                     try:
                         digests = await self._rebuild_chunk(owner, piece, lost, digests)
                     finally:
                         context.buffers.unreserve(piece.held_bytes)
-            async with self._take_turn(0, 0):  # it mostly waits for the disk
+            async with throttle.repair_slot(0, 0):  # it mostly waits for the disk
                 await run_together(*(partial(_close, shard, digests or b"") for shard in lost))
         finally:
             for shard in lost:
                 shard.stage.abort()
         return frozenset(shard.header.position for shard in lost if shard.error is None)
+
+    def _find_throttle(self, set_id: int) -> Throttle:
+        """A repair loads all drives of its set alike, so it is charged to the first one that this node has."""
+        positions = self._context.layout().erasure_set(set_id).positions
+        own = (position.drive for position in positions if position.node == self._context.node_id)
+        return self._switch.throttle(next(own, None))
 
     async def _rebuild_chunk(
         self, owner: RowKey, piece: Piece, lost: Sequence[_LostShard], digests: bytes | None

@@ -19,14 +19,12 @@ import trio
 from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.base.runtime import Runtime
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
-from cluster.healing.clients_first import ClientsFirst
+from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref
-from cluster.healing.turns import Turns
 from cluster.layout.document import ErasureSet, Layout
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.store import ObjectStore
@@ -146,8 +144,7 @@ class ShardRepair:
         )  # owed by drives that accepted a state which may never be chosen
         self._left: set[DataId] = set()  # some bodies that lacked shards in the last round
         self._lacking: set[DataId] = set()  # the same of this round
-        turns = Turns(ClientsFirst(lambda: store.requests), self._switch)
-        self._rebuilder = Rebuilder(store.context, turns.take)
+        self._rebuilder = Rebuilder(store.context, self._switch)
         self.count = RepairCount()
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:

@@ -7,9 +7,9 @@ import pytest
 import trio
 
 from cluster.base.ids import RowKey
-from cluster.drives.background_switch import UpkeepOrders, UpkeepSwitch
 from cluster.drives.index.sqlite import Index
 from cluster.drives.local.shards.files import shard_path
+from cluster.drives.throttle import Priority, UpkeepOrders, UpkeepSwitch
 from cluster.register.anti_entropy import ListMissing, MissingRow, MissingRows, Sync, SyncPage
 from cluster.register.messages import Accepted, Body, Done, NeedBodies, ReadBody, Value
 from cluster.register.records import BodyId
@@ -277,11 +277,10 @@ async def test_a_bad_disk_is_no_reason_to_stop(bench):
 
 async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_one(bench):
     async with bench.open() as drive:
-        scrubber = drive._scrubber
         await stage(drive, header(1), LARGE)
 
         def rest():
-            return scrubber._rest_for_clients(1.0, 0.0, trio.current_time())
+            return bench.settings.upkeep.throttle(drive.drive_id).delay(Priority.SCRUB, 1.0)
 
         rest()
         drive._commits.seconds = 5.0  # the last client has felt a busy disk, long ago
@@ -293,17 +292,3 @@ async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_
         assert rest() == 3
         await stage(drive, header(2), SMALL)
         assert rest() >= 3
-
-
-async def test_the_drives_of_a_node_rest_one_after_the_other(tmp_path):
-    """Else the work of many drives would add up."""
-    one, other = LocalBench(tmp_path / "one"), LocalBench(tmp_path / "other")
-    one.settings.upkeep.obey(UpkeepOrders())
-    other.settings = attrs.evolve(other.settings, upkeep=one.settings.upkeep)
-    async with one.open() as first, other.open() as second:
-        begun = trio.current_time()
-        async with trio.open_nursery() as nursery:
-            for drive in (first, second):
-                drive.find_local(header(1))
-                nursery.start_soon(drive._scrubber._rest, 1, begun - 0.05)
-        assert trio.current_time() - begun >= 0.3

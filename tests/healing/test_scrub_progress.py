@@ -7,7 +7,7 @@ import msgspec
 from hypothesis import given, strategies as st
 
 from cluster.base.ids import DataId
-from cluster.drives.local.scrub_plan import EARLY_SHARDS, LATE_SHARDS, OVER, ROWS, ScrubPlan
+from cluster.healing.scrubber.progress import EARLY_SHARDS, LATE_SHARDS, OVER, ROWS, ScrubPlan
 
 DAY = 86_400_000
 PERIOD = 7 * DAY

@@ -4,35 +4,35 @@ import pytest
 import trio
 
 from cluster.healing.anti_entropy.scan import RowWalk
-from cluster.healing.anti_entropy.schedule import WalkPace
+from cluster.healing.anti_entropy.schedule import ScanSchedule
 from tests.healing.world import world
 
 DAY, PAGE = 86_400.0, 0.01
 
 
-def rest(pace, *, had_work=False, is_last=False):
-    pace.note_page(PAGE, 0.0, had_work=had_work, is_last=is_last)
-    return pace.due
+def rest(schedule, *, had_work=False, is_last=False):
+    schedule.note_page(PAGE, 0.0, had_work=had_work, is_last=is_last)
+    return schedule.due
 
 
-def walk(pace, pages):
+def walk(schedule, pages):
     """The seconds of a pass without work, until its last page."""
-    seconds = sum(rest(pace) for _ in range(pages))
-    assert rest(pace, is_last=True) == 60
+    seconds = sum(rest(schedule) for _ in range(pages))
+    assert rest(schedule, is_last=True) == 60
     return seconds
 
 
 @pytest.mark.parametrize(("pages", "seconds"), [(10, 6000), (10_000, DAY), (100_000, 100_000)])
 def test_a_pass_takes_its_period_unless_it_is_very_short_or_very_long(pages, seconds):
-    pace = WalkPace(DAY, 60, 0.0, 0.0)
-    assert walk(pace, pages) < 8 * seconds  # the first does not know how long it is
-    assert walk(pace, pages) == pytest.approx(seconds, rel=0.01)
+    schedule = ScanSchedule(DAY, 60, 0.0, 0.0)
+    assert walk(schedule, pages) < 8 * seconds  # the first does not know how long it is
+    assert walk(schedule, pages) == pytest.approx(seconds, rel=0.01)
 
 
 def test_after_work_the_walk_hurries_until_a_whole_pass_has_found_none():
-    pace = WalkPace(DAY, 60, 0.0, 0.0)
-    assert rest(pace, had_work=True) == 3 * PAGE
-    assert [walk(pace, 10) for _ in range(3)] == [10, 10, 6000]
+    schedule = ScanSchedule(DAY, 60, 0.0, 0.0)
+    assert rest(schedule, had_work=True) == 3 * PAGE
+    assert [walk(schedule, 10) for _ in range(3)] == [10, 10, 6000]
 
 
 @pytest.mark.parametrize("trouble", ["none", "outage", "drive"])

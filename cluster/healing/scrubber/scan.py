@@ -1,4 +1,4 @@
-"""Checks all data on a drive again and again, as slowly as the period allows. What is wrong becomes heal debt.
+"""Verifies all data on a drive in every scrub period, at an even pace. Damaged shards enter the repair queue.
 
 It finds damaged shards, shards without a file, shards that records name and the drive lacks, and damaged rows, which
 become missing rows. For old shards that no record here names it adds reference checks. A damaged page of the index
@@ -13,16 +13,14 @@ import msgspec
 import trio
 
 from cluster.base.ids import DataId, RowKey
-from cluster.base.runtime import Runtime
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
 from cluster.drives.index.check import IndexCheck
-from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.rows import ShardRow
 from cluster.drives.local.directory import SCRUB
-from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.io_priority import low_priority
-from cluster.drives.local.pace import UpkeepPace
-from cluster.drives.local.scrub_plan import (
+from cluster.drives.local.scrubbing import ScrubTarget
+from cluster.drives.throttle import Priority
+from cluster.healing.scrubber.progress import (
     EARLY_SHARDS,
     LATE_SHARDS,
     OVER,
@@ -30,17 +28,10 @@ from cluster.drives.local.scrub_plan import (
     Place,
     ScrubPlan,
 )
-from cluster.drives.local.settings import DriveSettings
-from cluster.drives.local.shards.reads import ShardReads
-from cluster.drives.rows.register_rows import RegisterRows
-from cluster.drives.rows.shards import ShardRows
-from cluster.register.acceptor import Acceptor
 from cluster.register.keys import bucket_of
 
 _ROWS_AT_A_TIME = 64  # decoding them holds the interpreter's lock, for which clients wait
 _SHARDS_AT_A_TIME = 64
-_REST = 3.0  # relative to the time of the work before
-_MOST_REST = 8.0  # also while clients feel the work: a check that was asked for has to end
 _LATE_SHARD_MS = 60_000  # for so long after a PUT a shard may still be on its way
 _SAVE_SECONDS = 60.0  # between two commits of the plan
 _BEFORE_ALL = DataId(bytes(16))
@@ -54,30 +45,15 @@ class _RequestedError(Exception):
 
 
 class Scrubber:
-    """`run` it beside the drive."""
+    """Implements DriveScrubber. Each scan ends within `period_seconds`, unless the drive cannot keep up."""
 
-    def __init__(
-        self,
-        open_index: Callable[[], IndexCheck],
-        saved: bytes | None,
-        *,
-        acceptor: Acceptor,
-        registers: RegisterRows,
-        rows: ShardRows,
-        shards: ShardReads,
-        commits: GroupCommit,
-        threads: FileThreads,
-        settings: DriveSettings,
-        runtime: Runtime,
-    ) -> None:
-        """`saved`: the plan from before the last restart."""
-        self._open_index, self._acceptor, self._registers = open_index, acceptor, registers
-        self._rows, self._shards, self._commits, self._threads = rows, shards, commits, threads
-        self._runtime, self._switch = runtime, settings.upkeep
-        self._period_ms = int(settings.scrub_seconds * 1000)
-        self._plan = ScrubPlan() if saved is None else _decoder.decode(saved)
-        self._pace = UpkeepPace()
-        self._used = (0, 0)  # commits and reads of the drive at the last rest
+    def __init__(self, drive: ScrubTarget, period_seconds: float) -> None:
+        self._open_index, self._acceptor = drive.open_index, drive.acceptor
+        self._registers, self._rows, self._shards = drive.registers, drive.rows, drive.shards
+        self._commits, self._threads, self._runtime = drive.commits, drive.threads, drive.runtime
+        self._throttle, self._switch = drive.throttle, drive.throttle.switch
+        self._period_ms = int(period_seconds * 1000)
+        self._plan = ScrubPlan() if drive.saved is None else _decoder.decode(drive.saved)
         self._saved_at = trio.current_time()
 
     def status(self) -> ScrubStatus | None:
@@ -220,34 +196,18 @@ class Scrubber:
         self._commits.schedule()
 
     async def _rest(self, moved: int, begun: float) -> None:
-        """Rest after a piece of work that has read so many bytes, as clients, the plan and operators want it."""
-        plan, now, now_ms = self._plan, trio.current_time(), self._now_ms()
+        """Waits after reading `moved` bytes: as long as the throttle requires, and until the next piece is due."""
+        plan, now_ms = self._plan, self._now_ms()
         plan.done += moved
-        worked, late = now - begun, plan.late_seconds(now_ms, self._period_ms)
-        least = max(plan.rest_seconds(moved, now_ms, self._period_ms), moved / self._switch.speed)
-        rest = self._rest_for_clients(worked, late, now)
-        if rest:
-            async with self._switch.rests:
-                await self._wait(rest)
-        await self._wait(begun + least - trio.current_time())
-
-    def _rest_for_clients(self, worked: float, late: float, now: float) -> float:
-        """Rest 3 times as long as the work took while clients use the drive, and up to 8 times while they feel it."""
-        before, self._used = self._used, (self._commits.durable, self._shards.reads)
-        if self._used == before:
-            return 0.0
-        rest = _REST * worked
-        if self._used[0] != before[0]:  # without commits their time is of long ago
-            felt = self._pace.rest(worked, self._commits.seconds, late, now)
-            felt = min(felt, _MOST_REST * worked)
-            rest = felt if late else max(felt, rest)
-        return rest
+        due = begun + plan.rest_seconds(moved, now_ms, self._period_ms)
+        late = plan.late_seconds(now_ms, self._period_ms)
+        await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
+        await self._wait(due - trio.current_time())
 
     async def _wait(self, seconds: float) -> None:
         """Wait so long, unless the orders change, and until upkeep is not paused. Raises _RequestedError."""
         self._check_request()  # the orders may have changed since the last wait
-        with trio.move_on_after(max(seconds, 0.0)):
-            await self._switch.wait_changed()
+        await self._switch.sleep(seconds)
         await self._switch.wait_running()
         self._check_request()
 

@@ -1,0 +1,49 @@
+"""The interface between a local drive and its scrubber, which cluster.healing.scrubber implements."""
+
+from collections.abc import Callable
+from typing import Protocol
+
+import attrs
+
+from cluster.base.runtime import Runtime
+from cluster.drives.drive import ScrubStatus
+from cluster.drives.index.check import IndexCheck
+from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.local.file_threads import FileThreads
+from cluster.drives.local.shards.reads import ShardReads
+from cluster.drives.rows.register_rows import RegisterRows
+from cluster.drives.rows.shards import ShardRows
+from cluster.drives.throttle import Throttle
+from cluster.register.acceptor import Acceptor
+
+
+@attrs.frozen(kw_only=True)
+class ScrubTarget:
+    """The parts of an open drive that its scrubber uses."""
+
+    open_index: Callable[[], IndexCheck]
+    saved: bytes | None  # the progress that was saved before the last restart
+    acceptor: Acceptor
+    registers: RegisterRows
+    rows: ShardRows
+    shards: ShardReads
+    commits: GroupCommit
+    threads: FileThreads
+    throttle: Throttle
+    runtime: Runtime
+
+
+class DriveScrubber(Protocol):
+    """Verifies the data of one open drive."""
+
+    async def run(self) -> None:
+        """Scrubs until cancelled. Raises DriveError, OSError or apsw.Error; the next call continues the scan."""
+        ...
+
+    def status(self) -> ScrubStatus | None:
+        """Returns the progress, or None before the first scan has begun."""
+        ...
+
+    def save(self) -> None:
+        """Stores the progress with the next commit."""
+        ...

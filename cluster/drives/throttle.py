@@ -1,0 +1,227 @@
+"""Throttles background work, so that clients hardly notice it and it still keeps up (ADR 28).
+
+Each drive has one Throttle. Work runs at full speed while nothing competes with it. Otherwise each piece is followed by
+a delay, a multiple of the time that the piece took, which depends on the priority. No priority waits for another one,
+so each keeps a share of the time, and none can starve.
+"""
+
+import enum
+import math
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import attrs
+import msgspec
+import trio
+
+from cluster.base.ids import DriveId
+
+ACTIVE_SECONDS = 1.0  # clients count as active for this long after a request
+TARGET_QUEUE_SECONDS = 0.010  # that a commit may wait in the disk's queue
+LATE_SECONDS = 10.0  # work that is overdue for longer, and is not catching up, speeds up
+LEAST_SHARE = 1 / 64  # of the time, for work on a congested drive
+_BASE_SECONDS = 60.0  # the quickest commit is remembered for one to two such periods
+_SMALL_BYTES = 256 * 1024  # repairs up to this size share commits, and mostly wait for them
+_SMALL_AT_ONCE = 4
+
+
+class Priority(enum.Enum):
+    """The kinds of background work. The values are the least and the greatest delay for each second of work."""
+
+    # These two involve other drives, and yield to the clients of this node. With three busy clients on two cores, a
+    # repair runs at half of its full speed, and the p99 of their requests is the same as without a repair.
+    REPAIR = (0.5, 0.5)
+    REBALANCE = (2.0, 2.0)  # also anti-entropy and reference checks
+    # These two yield to every other use of the drive, including the work above, and more so while it is congested.
+    SCRUB = (3.0, 8.0)
+    CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; operators cannot pause it
+
+
+class UpkeepOrders(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The settings of background work that operators choose for the whole cluster."""
+
+    is_paused: bool = False
+    mib_per_second: float = 0.0  # the most that is read or written on each drive; 0: no limit
+    scrub_request: int = 0  # a new number starts a scrub now
+
+
+class DriveLoad(msgspec.Struct, frozen=True):
+    """How many commits and shard reads a drive has done, and how many seconds a commit takes at present."""
+
+    commits: int = 0
+    reads: int = 0
+    commit_seconds: float = 0.0
+
+
+@attrs.define
+class CongestionControl:
+    """Finds the share of the time that one kind of work may take. Pure.
+
+    The time of a commit above that of the quickest recent one was spent in the disk's queue. While that exceeds a
+    target, the share is halved, as LEDBAT does with packets (RFC 6817). Busy clients could then fill the drive with
+    garbage, so the share of work that falls behind is doubled in any case.
+    """
+
+    _share: float = LEAST_SHARE
+    _late_seconds: float = 0.0
+    _quickest: tuple[float, float] = (math.inf, math.inf)  # in this period, and in the one before
+    _period_began: float = -math.inf
+
+    def delay_factor(self, commit_seconds: float, late_seconds: float, now: float) -> float:
+        """Returns the delay for each second of work. Call it once after each piece of work.
+
+        `late_seconds` is how long the oldest remaining work has been due, and infinite for work that cannot wait.
+        """
+        if now - self._period_began >= _BASE_SECONDS:
+            self._quickest, self._period_began = (math.inf, self._quickest[0]), now
+        self._quickest = (min(self._quickest[0], commit_seconds), self._quickest[1])
+        is_congested = commit_seconds - min(self._quickest) > TARGET_QUEUE_SECONDS
+        falls_behind = late_seconds > LATE_SECONDS and late_seconds >= self._late_seconds
+        self._late_seconds = late_seconds
+        self._share *= 0.5 if is_congested and not falls_behind else 2
+        self._share = min(max(self._share, LEAST_SHARE), 1.0)
+        return 1 / self._share - 1
+
+
+class UpkeepSwitch:
+    """What the throttles of a node share: the operators' settings, and whether clients are active.
+
+    Background work is paused until the settings are known. The node sets `count_requests` to a function that returns
+    how many requests of clients it has begun.
+    """
+
+    def __init__(self, orders: UpkeepOrders | None = None) -> None:
+        self.orders = orders
+        self.count_requests: Callable[[], int] = lambda: 0
+        self._changed = trio.Event()
+        self._requests, self._active_until = 0, -math.inf
+        self._throttles: dict[DriveId | None, Throttle] = {}
+        # All drives of a node share one interpreter, so the work of many must not add up while clients are active.
+        self.large_repairs = trio.CapacityLimiter(1)
+        self.small_repairs = trio.CapacityLimiter(_SMALL_AT_ONCE)
+        self.scrub_delays = trio.Lock()
+
+    def throttle(self, drive: DriveId | None = None) -> "Throttle":
+        """Returns the throttle of a drive, or without `drive` the one for work that spans all drives of the node."""
+        if drive not in self._throttles:
+            self._throttles[drive] = Throttle(self)
+        return self._throttles[drive]
+
+    def are_clients_active(self) -> bool:
+        """Whether a client has sent a request to this node within the last second."""
+        now, before, self._requests = trio.current_time(), self._requests, self.count_requests()
+        if self._requests != before:
+            self._active_until = now + ACTIVE_SECONDS
+        return now < self._active_until
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether no new piece of work may begin."""
+        return self.orders is None or self.orders.is_paused
+
+    @property
+    def speed(self) -> float:
+        """The bytes per second that background work may read or write on each drive; infinite without a limit."""
+        limit = self.orders.mib_per_second if self.orders is not None else 0.0
+        return limit * (1 << 20) if limit else math.inf
+
+    @property
+    def scrub_request(self) -> int:
+        """The number of the last request for a scrub."""
+        return 0 if self.orders is None else self.orders.scrub_request
+
+    async def wait_running(self) -> None:
+        """Waits until background work is not paused."""
+        while self.is_paused:
+            await self._changed.wait()
+
+    async def wait_changed(self) -> None:
+        """Waits until the settings change."""
+        await self._changed.wait()
+
+    async def sleep(self, seconds: float) -> None:
+        """Sleeps for this long, or until the settings change."""
+        with trio.move_on_after(max(seconds, 0.0)):
+            await self._changed.wait()
+
+    def obey(self, orders: UpkeepOrders) -> None:
+        """Applies these settings from now on."""
+        if orders != self.orders:
+            self.orders = orders
+            changed, self._changed = self._changed, trio.Event()
+            changed.set()
+
+
+class Throttle:
+    """Paces all background work on one drive. An open local drive sets `load` to a function that measures it."""
+
+    def __init__(self, switch: UpkeepSwitch) -> None:
+        self.switch = switch
+        self.load: Callable[[], DriveLoad] = DriveLoad
+        self._congestion = {p: CongestionControl() for p in (Priority.SCRUB, Priority.CLEANUP)}
+        self._last_load = dict.fromkeys(self._congestion, DriveLoad())
+        self._speed, self._paid_at = math.inf, 0.0  # when the speed limit has covered all bytes
+
+    def delay(self, priority: Priority, worked: float, late_seconds: float = 0.0) -> float:
+        """Returns the seconds to wait after a piece of work that took `worked` seconds.
+
+        `late_seconds` is how long the work has been overdue. Overdue work is only delayed by congestion.
+        """
+        least, most = priority.value
+        if priority not in self._congestion:
+            return worked * least if self.switch.are_clients_active() else 0.0
+        before, load = self._last_load[priority], self.load()
+        self._last_load[priority], factor = load, 0.0
+        if load.commits != before.commits:  # otherwise the time of commits is out of date
+            control = self._congestion[priority]
+            factor = control.delay_factor(load.commit_seconds, late_seconds, trio.current_time())
+        elif load.reads == before.reads:
+            return 0.0
+        return worked * min(max(factor, 0.0 if late_seconds else least), most)
+
+    async def pause(
+        self, priority: Priority, begun: float, *, moved: float = 0.0, late_seconds: float = 0.0
+    ) -> None:
+        """Waits after a piece of work that began at the Trio time `begun`, and read or wrote `moved` bytes."""
+        switch, delay = self.switch, self.delay(priority, trio.current_time() - begun, late_seconds)
+        if priority is Priority.CLEANUP:
+            await trio.sleep(delay)
+            return
+        self._charge(moved, begun)
+        paid_at, orders = self._paid_at, switch.orders
+        if priority is Priority.SCRUB and delay:
+            async with switch.scrub_delays:
+                await switch.sleep(delay)
+        elif delay:
+            await switch.sleep(delay)
+        if moved and switch.orders == orders:
+            await switch.sleep(paid_at - trio.current_time())
+        await switch.wait_running()
+
+    @asynccontextmanager
+    async def repair_slot(self, size: int, moved: float = 0.0) -> AsyncIterator[None]:
+        """Surrounds the repair of `size` bytes of an object, for which each drive reads or writes `moved` bytes.
+
+        On an idle node any number of repairs run at once. While clients are active, one large or four small ones do.
+        """
+        switch = self.switch
+        await switch.wait_running()
+        if wait := self._charge(moved, trio.current_time()):
+            await switch.sleep(wait)
+            await switch.wait_running()
+        async with AsyncExitStack() as stack:
+            if switch.are_clients_active():
+                slots = switch.small_repairs if size <= _SMALL_BYTES else switch.large_repairs
+                await stack.enter_async_context(slots)
+            begun = trio.current_time()
+            yield
+            if delay := self.delay(Priority.REPAIR, trio.current_time() - begun):
+                await trio.sleep(delay)
+
+    def _charge(self, moved: float, begun: float) -> float:
+        """Charges bytes to the speed limit. Returns for how many seconds after `begun` earlier work has used it up."""
+        if self._speed != self.switch.speed:
+            self._speed, self._paid_at = self.switch.speed, begun
+        start = max(self._paid_at, begun) if self._speed < math.inf else begun
+        self._paid_at = start + moved / self._speed
+        return start - begun

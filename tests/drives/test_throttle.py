@@ -1,0 +1,203 @@
+"""Background work takes the time that clients leave, and at least as much as its backlog needs."""
+
+import itertools
+import math
+from functools import partial
+
+import attrs
+import pytest
+import trio
+
+from cluster.drives.throttle import (
+    ACTIVE_SECONDS,
+    LATE_SECONDS,
+    LEAST_SHARE,
+    TARGET_QUEUE_SECONDS,
+    CongestionControl,
+    DriveLoad,
+    Priority,
+    UpkeepOrders,
+    UpkeepSwitch,
+)
+
+PIECE = 64  # bodies of garbage in a piece of work
+IDLE, BUSY = 0.002, 0.002 + 2 * TARGET_QUEUE_SECONDS  # seconds that a commit takes
+
+
+@attrs.define
+class Drive:
+    """Removes a piece of garbage in 20 ms, and gets `made` bodies of it a second. Seconds go by as it works."""
+
+    made: float = 0.0
+    left: float = 0.0
+    now: float = 0.0
+    removed: int = 0
+    control: CongestionControl = attrs.field(factory=CongestionControl)
+
+    def run(self, seconds, commit):
+        """Run for some seconds. Returns how many bodies were removed a second."""
+        end, before = self.now + seconds, self.removed
+        while self.now < end:
+            if self.left < PIECE:
+                self._pass(1.0)
+                continue
+            self._pass(0.02)
+            self.left -= PIECE
+            self.removed += PIECE
+            late = self.left / self.made if self.made else 0.0
+            self._pass(0.02 * self.control.delay_factor(commit, late, self.now))
+        return (self.removed - before) / seconds
+
+    def _pass(self, seconds):
+        self.now += seconds
+        self.left += self.made * seconds
+
+
+def test_an_idle_drive_works_all_the_time():
+    drive = Drive(left=1e9)
+    drive.run(5, IDLE)
+    assert drive.run(10, IDLE) == pytest.approx(PIECE / 0.02, rel=0.01)
+
+
+def test_what_clients_feel_slows_the_work_down_until_they_are_gone():
+    drive = Drive(left=1e9)
+    drive.run(10, IDLE)
+    drive.run(5, BUSY)
+    assert drive.run(30, BUSY) < 2 * LEAST_SHARE * PIECE / 0.02
+    drive.run(10, IDLE)
+    assert drive.run(10, IDLE) == pytest.approx(PIECE / 0.02, rel=0.01)
+
+
+@pytest.mark.parametrize("made", [10, 100, 1000, 3000])
+def test_garbage_is_removed_as_fast_as_clients_make_it_though_they_feel_that(made):
+    drive = Drive(made=made)
+    drive.run(1, IDLE)
+    drive.run(300, BUSY)
+    assert drive.run(300, BUSY) == pytest.approx(made, rel=0.05)
+    assert drive.left < 3 * LATE_SECONDS * made
+
+
+def test_an_old_backlog_that_gets_no_longer_leaves_clients_alone():
+    """After a day without power all garbage is a day late, and none of it is urgent."""
+    control, now = CongestionControl(), 0.0
+    control.delay_factor(IDLE, 86_400, now)
+    for step in range(100):
+        delay = 0.02 * control.delay_factor(BUSY, 86_400 - step, now)
+    assert delay == pytest.approx(0.02 * (1 / LEAST_SHARE - 1))
+
+
+def test_work_that_cannot_wait_does_not():
+    control = CongestionControl()
+    for _ in range(10):
+        delay = 0.02 * control.delay_factor(BUSY, math.inf, 0.0)
+    assert delay == 0
+
+
+def test_a_disk_that_has_become_slower_for_good_is_known_after_two_minutes():
+    control = CongestionControl()
+    control.delay_factor(IDLE, 0, 0.0)
+    for now in range(200):
+        delay = 0.02 * control.delay_factor(BUSY, 0, float(now))
+    assert delay == 0
+
+
+MIB = 1 << 20
+
+
+class BusyNode:
+    """A drive on a node whose clients never pause, and whose commits are slow after the first one."""
+
+    def __init__(self, **settings):
+        self.switch = UpkeepSwitch(UpkeepOrders(**settings))
+        self.throttle, counter = self.switch.throttle(b"drive"), itertools.count(1)
+        self.switch.count_requests = lambda: next(counter)
+        self.throttle.load = lambda: DriveLoad(
+            next(counter), 0, BUSY if trio.current_time() > 0.05 else IDLE
+        )
+
+    async def share_of_time(self, *priorities, late=0.0, moved=0):
+        """Runs these kinds of work side by side for ten seconds. Returns the share of the time that each has worked."""
+        worked = dict.fromkeys(priorities, 0.0)
+
+        async def work(priority):
+            while True:
+                begun = trio.current_time()
+                if priority is Priority.REPAIR:
+                    async with self.throttle.repair_slot(MIB, moved):
+                        await trio.sleep(0.01)
+                else:
+                    await trio.sleep(0.01)
+                    await self.throttle.pause(priority, begun, moved=moved, late_seconds=late)
+                worked[priority] += 0.001
+
+        with trio.move_on_after(10):
+            async with trio.open_nursery() as nursery:
+                for priority in priorities:
+                    nursery.start_soon(work, priority)
+        return list(worked.values())
+
+
+async def test_under_load_each_priority_keeps_its_share_whatever_else_runs(autojump_clock):
+    shares = await BusyNode().share_of_time(*Priority)
+    assert shares == pytest.approx([2 / 3, 1 / 3, 1 / 9, LEAST_SHARE], rel=0.1)
+
+
+async def test_an_overdue_scrub_runs_at_full_speed_under_load(autojump_clock):
+    repair, scrub = await BusyNode().share_of_time(Priority.REPAIR, Priority.SCRUB, late=60.0)
+    assert (repair, scrub) == pytest.approx((2 / 3, 1), rel=0.05)
+
+
+async def test_all_kinds_of_work_share_the_speed_limit(autojump_clock):
+    node = BusyNode(mib_per_second=5.0)
+    shares = await node.share_of_time(Priority.REPAIR, Priority.SCRUB, moved=MIB)
+    assert sum(shares) * 100 == pytest.approx(5.0, rel=0.05)  # pieces per second
+    assert min(shares) > 0
+
+
+async def test_the_scrubbers_of_a_busy_node_serve_their_delays_in_turn(autojump_clock):
+    """Otherwise the work of many drives would add up."""
+    switch = UpkeepSwitch(UpkeepOrders())
+    async with trio.open_nursery() as nursery:
+        for drive in (b"one", b"two"):
+            switch.throttle(drive).load = lambda: DriveLoad(reads=1)
+            nursery.start_soon(switch.throttle(drive).pause, Priority.SCRUB, -1.0)
+    assert trio.current_time() == 6
+
+
+async def most_at_once(throttle, size):
+    """Returns how many of ten repairs ran at the same time."""
+    running, most = 0, 0
+
+    async def work():
+        nonlocal running, most
+        async with throttle.repair_slot(size):
+            running += 1
+            most = max(most, running)
+            await trio.sleep(0.01)
+            running -= 1
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(10):
+            nursery.start_soon(work)
+    return most
+
+
+async def test_repairs_are_only_limited_while_clients_are_active(autojump_clock):
+    switch = UpkeepSwitch(UpkeepOrders())
+    throttle = switch.throttle(b"drive")
+    assert await most_at_once(throttle, MIB) == 10
+    switch.count_requests = lambda: 1
+    assert await most_at_once(throttle, MIB) == 1
+    assert await most_at_once(throttle, 1000) == 4
+    await trio.sleep(ACTIVE_SECONDS)
+    assert await most_at_once(throttle, MIB) == 10
+
+
+async def test_lifting_the_speed_limit_ends_the_wait_for_it(autojump_clock):
+    node = BusyNode(mib_per_second=0.001)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(partial(node.throttle.pause, Priority.REBALANCE, 0.0, moved=MIB))
+        await trio.sleep(5)
+        node.switch.obey(UpkeepOrders())
+    async with node.throttle.repair_slot(MIB, MIB):
+        assert trio.current_time() == 5
