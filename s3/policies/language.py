@@ -309,7 +309,8 @@ def _normalize(key: str, text: str) -> str:
     if key == "s3:x-amz-copy-source":
         return text.lstrip("/")
     if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" and text:
-        return master_key(text)
+        name = master_key(text)
+        return "*" if name.startswith("arn:") and name.endswith("*") else name
     if key == "s3:if-match":
         return text.strip('"')
     if key.startswith("s3:x-amz-grant-"):
