@@ -3,7 +3,7 @@
 A request whose signature is wrong reaches no storage. An unsigned one is authorized like any other.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -16,6 +16,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
 from s3.authorization.access import RequestAccess
 from s3.authorization.facts import RequestFacts
+from s3.authorization.held_bodies import ReauthorizedBody
 from s3.browsers.cross_origin import Browsers
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
@@ -220,7 +221,7 @@ class Gateway:
             return await self._browsers.answer_preflight(head, found.bucket)
         if found.operation == POST_OBJECT:
             return await self._take_form(head, body, request_id, trail)
-        verified, credential = await self._authenticate(sent, head, found)
+        verified, credential = await self._authenticate(sent, head)
         return await self._run(
             head, found, body, verified, credential, request_id=request_id, trail=trail
         )
@@ -242,17 +243,12 @@ class Gateway:
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
         facts = RequestFacts(
-            identity=identity,
-            verified=verified,
-            head=head,
-            region=context.region,
-            received=now,
-            now=now,
-        )
+            identity=identity, verified=verified, head=head, region=context.region, received=now, now=now
+        )  # fmt: skip
         access = RequestAccess(context, self._bucket_lookup, facts, target)
         start_early = partial(self._start_early, head, body, route.bucket, request_id)
         if body.length != 0:
-            body = _ReauthorizedBody(body, partial(self._reauthorize, credential, access))
+            body = ReauthorizedBody(body, access, self._credentials, credential)
         request = S3Request(
             head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
             target=target, access=access, start_early=start_early,
@@ -283,16 +279,6 @@ class Gateway:
                 )
             )
 
-    async def _reauthorize(self, credential: Credential | None, access: RequestAccess) -> None:
-        """Refuses a request whose key or permissions were revoked while its body arrived. Raises S3Error."""
-        if credential is None:
-            return await access.renew(ANONYMOUS)
-        access_key = credential.identity.access_key
-        current = await self._credentials.find(access_key)
-        if current is None or current.secret != credential.secret:
-            raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
-        return await access.renew(current.identity)
-
     async def _take_form(
         self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
     ) -> Response:
@@ -303,18 +289,12 @@ class Gateway:
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
         )  # fmt: skip
         stored = await self._run(
-            form.head,
-            form.route,
-            form.body,
-            form.verified,
-            form.credential,
-            request_id=request_id,
-            trail=trail,
-        )
+            form.head, form.route, form.body, form.verified, form.credential, request_id=request_id, trail=trail
+        )  # fmt: skip
         return form.answer(stored)
 
     async def _authenticate(
-        self, sent: RequestHead, head: RequestHead, found: Route
+        self, sent: RequestHead, head: RequestHead
     ) -> tuple[Verified, Credential | None]:
         """Verifies the signature and finds its credential, which is None for an unsigned request.
 
@@ -358,28 +338,6 @@ class _Trail:
     route: Route = NOWHERE
     identity: Identity | None = None
     reason: str = ""  # why the request has failed
-
-
-@attrs.frozen
-class _ReauthorizedBody:
-    """A RequestBody that reports its end only after `reauthorize` has passed.
-
-    The client decides how long its body takes. Nothing is committed before a body has ended, so this check covers every
-    operation.
-    """
-
-    _body: RequestBody
-    _reauthorize: Callable[[], Awaitable[None]]
-
-    @property
-    def length(self) -> int | None:
-        return self._body.length
-
-    async def readinto(self, buffer: memoryview) -> int:
-        count = await self._body.readinto(buffer)
-        if not count:
-            await self._reauthorize()
-        return count
 
 
 def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:

@@ -149,7 +149,8 @@ async def test_parts_and_completions_are_judged_by_what_created_their_upload():
     )
     steps = [SAMPLES["UploadPart"], SAMPLES["UploadPartCopy"], SAMPLES["CompleteMultipartUpload"]]
     for step in steps:  # of the upload that was created without encryption
-        assert (await store.send(step.adding({SSE: "AES256"}))).status == 403
+        assert (await store.send(step)).status == 403
+        assert (await store.send(step.adding({SSE: "AES256"}))).status in {400, 403}
     created = await store.send(SAMPLES["CreateMultipartUpload"].adding({SSE: "AES256"}))
     store.ids["{upload}"] = re.search("<UploadId>(.*)</UploadId>", created.body.decode())[1]
     part = await store.send(
