@@ -1,58 +1,81 @@
-"""Asks the node of a state folder on behalf of a command: HTTP with JSON over a unix socket.
+"""Sends admin requests to the node of a state directory, as HTTP with JSON over its unix socket.
 
-This module loads nothing of the node, because every command waits for its imports.
+This module imports nothing of the server, because every command has to wait for its imports.
 """
 
 import http.client
 import json
 import socket
 from pathlib import Path
-from typing import Any
-from urllib.parse import quote
+from typing import TypeVar, cast
+from urllib.parse import urlencode
 
+import msgspec
+
+from cli import exits
+from cli.exits import fail
+from cluster.admin.api.base import AdminError, AdminRequest
 from cluster.base.unix_path import short_path
 from cluster.state.directory import SOCKET
 
+_R = TypeVar("_R")
+_EXIT_STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}
 
-class AdminError(Exception):
-    """The node refused a call. `status` is the HTTP status."""
 
-    def __init__(self, status: int, message: str) -> None:
-        super().__init__(message)
-        self.status = status
+def call_node(state: Path | None, request: AdminRequest[_R], *, if_silent: str = "") -> _R:
+    """Executes a request for a command. Ends the command if the node refuses it or does not answer.
+
+    `if_silent` replaces the message for a node that does not answer.
+    """
+    try:
+        return send_request(require_state(state), request)
+    except AdminError as error:
+        fail(str(error), _EXIT_STATUSES.get(error.status, exits.FAILED))
+    except OSError as error:
+        fail(if_silent or f"no node answers at {state}: {error}", exits.UNREACHABLE)
+
+
+def require_state(state: Path | None) -> Path:
+    """Returns the state directory. Ends the command if none was given."""
+    if state is None:
+        fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
+    return state
+
+
+def send_request(state: Path, request: AdminRequest[_R]) -> _R:
+    """Executes a request, and waits up to 90 seconds for its response.
+
+    Raises:
+        AdminError: The node has refused the request.
+        OSError: No node answers, or its response cannot be decoded.
+    """
+    method, target = request.route.split()
+    fields, body = msgspec.to_builtins(request), None
+    if request.is_change():
+        body = json.dumps(fields)
+    elif given := {name: value for name, value in fields.items() if value is not None}:
+        target += "?" + urlencode(given, doseq=True, errors="surrogateescape")
+    connection = _UnixConnection(state)
+    try:
+        connection.request(method, target, body)
+        response = connection.getresponse()
+        content = json.loads(response.read())
+        if response.status != 200:
+            raise AdminError(response.status, content["error"])
+        return cast("_R", msgspec.convert(content, request.response_type()))
+    except (http.client.HTTPException, ValueError, msgspec.ValidationError) as error:
+        raise OSError(f"the response is incomplete, or from another version: {error}") from error
+    finally:
+        connection.close()
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, state: Path) -> None:
         super().__init__("localhost", timeout=90)
-        self._folder = folder
+        self._state = state
 
     def connect(self) -> None:
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self.sock.settimeout(self.timeout)
-        with short_path(self._folder / SOCKET) as path:
+        with short_path(self._state / SOCKET) as path:
             self.sock.connect(path)
-
-
-def read_from_node(folder: Path, path: str, /, **query: str) -> Any:
-    """Reads from the node of a state folder. Raises OSError if no node answers, AdminError if it refuses."""
-    text = "&".join(f"{name}={quote(value, safe='')}" for name, value in query.items())
-    return _exchange(folder, "GET", f"{path}?{text}" if text else path, None)
-
-
-def change_at_node(folder: Path, path: str, /, **arguments: str) -> Any:
-    """Changes something at the node of a state folder. Raises like read_from_node."""
-    return _exchange(folder, "POST", path, json.dumps(arguments))
-
-
-def _exchange(folder: Path, method: str, target: str, body: str | None) -> Any:
-    connection = _UnixConnection(folder)
-    try:
-        connection.request(method, target, body)
-        answer = connection.getresponse()
-        content = json.loads(answer.read())
-    finally:
-        connection.close()
-    if answer.status != 200:
-        raise AdminError(answer.status, content["error"])
-    return content

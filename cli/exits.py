@@ -1,18 +1,48 @@
 """The exit statuses of storectl, on which scripts may rely."""
 
 import sys
-from typing import NoReturn
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, NoReturn
+
+from cli.output.text import escaped
+from cluster.base.errors import ConfigError, UnavailableError
 
 OK = 0
 FAILED = 1  # the command was understood, but has failed
 USAGE = 2  # the command line is wrong (click's own status)
-CONFIG = 3  # a setting, a folder, a key or a policy cannot be used; the message says what to do
-UNREACHABLE = 4  # no node answers at that state folder
+CONFIG = 3  # a setting, directory, key or policy cannot be used; the message says what to do
+UNREACHABLE = 4  # no node answers at that state directory
 NOT_FOUND = 5  # the named user, key or object does not exist
-UNAVAILABLE = 6  # the cluster cannot answer now: quorum lost
+UNAVAILABLE = 6  # the cluster cannot answer now: a quorum is lost, or a required node is down
 
 
 def fail(message: str, status: int) -> NoReturn:
-    """Ends the command with a message."""
-    print(f"storectl: {message}", file=sys.stderr)
+    """Ends the command with a message, in which control characters other than line feeds are escaped."""
+    lines = "\n".join(map(escaped, message.split("\n")))
+    print(f"storectl: {lines}", file=sys.stderr)
     sys.exit(status)
+
+
+@contextmanager
+def exit_on_error() -> Iterator[None]:
+    """Ends the process with a message if a starting node raises an error that the operator has to resolve."""
+    found: tuple[str, int] | None = None
+    try:
+        yield
+    except* ConfigError as group:
+        found = _first(group), CONFIG
+    except* UnavailableError as group:
+        found = f"the store cannot be opened: {_first(group)}", UNAVAILABLE
+    except* OSError as group:
+        found = _first(group), FAILED
+    # Debian 12's Python wraps an exit from within `except*` in a group, and the process ends with a traceback.
+    if found is not None:
+        fail(*found)
+
+
+def _first(group: BaseExceptionGroup[Any]) -> str:
+    error: BaseException = group
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return str(error)

@@ -13,7 +13,7 @@ _GROUPS = {
     "cluster": ("cli.commands.cluster", "cluster_group"),
     "config": ("cli.commands.cluster", "config_group"),
     "drive": ("cli.commands.drives", "drive"),
-    "encryption-key": ("cli.commands.encryption_keys", "encryption_key"),
+    "encryption-key": ("cli.commands.access", "encryption_key"),
     "heal": ("cli.commands.healing", "heal"),
     "key": ("cli.commands.access", "key"),
     "layout": ("cli.commands.layout", "layout"),
@@ -27,8 +27,8 @@ _GROUPS = {
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
     "list": ("cli.commands.nodes", "node_list"),
-    "maintenance": ("cli.commands.restart", "node_maintenance"),
-    "ok-to-stop": ("cli.commands.restart", "node_ok_to_stop"),
+    "maintenance": ("cli.commands.nodes", "node_maintenance"),
+    "ok-to-stop": ("cli.commands.nodes", "node_ok_to_stop"),
     "remove": ("cli.commands.nodes", "node_remove"),
     "retire": ("cli.commands.nodes", "node_retire"),
     "start": ("cli.commands.start", "node_start"),
@@ -38,26 +38,26 @@ _NODE_COMMANDS = {
 
 
 class _Commands(Mapping[str, click.Command]):
-    """Loads a command when it is used: a node would keep the others in memory for all its life."""
+    """Imports a command only when it is used, so that it starts quickly."""
 
-    def __init__(self, places: Mapping[str, tuple[str, str]]) -> None:
-        self._places = places
+    def __init__(self, locations: Mapping[str, tuple[str, str]]) -> None:
+        self._locations = locations
 
     def __getitem__(self, word: str) -> click.Command:
-        module, name = self._places[word]
+        module, name = self._locations[word]
         command: click.Command = getattr(importlib.import_module(module), name)
         return command
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._places)
+        return iter(self._locations)
 
     def __len__(self) -> int:
-        return len(self._places)
+        return len(self._locations)
 
 
 @click.group(commands=_Commands(_NODE_COMMANDS))
 def node() -> None:
-    """Run a node, let others join, and see who is there."""
+    """Start, list, retire and remove nodes."""
 
 
 @click.group(commands=_Commands(_GROUPS), context_settings={"help_option_names": ["-h", "--help"]})
@@ -65,8 +65,8 @@ def node() -> None:
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.
 
-    Exit statuses: 0 done, 1 failed, 2 wrong command line, 3 a setting, folder, key or policy cannot be used,
-    4 no node answers, 5 not found, 6 quorum lost.
+    Exit statuses: 0 success, 1 failure, 2 wrong command line, 3 a setting, directory, key or policy cannot be used,
+    4 no node answers, 5 not found, 6 a quorum is lost or a required node is down.
     """
 
 

@@ -6,14 +6,16 @@ import socket
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import attrs
 
 from cli.chaos import faults
 from cli.chaos.records import Wrong
-from cli.client import AdminError, change_at_node, read_from_node
+from cli.client import send_request
 from cli.demo.local_cluster import DRIVES, LocalNode, StartError
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.healing import GetScrubStatus, StartScrub
+from cluster.admin.api.status import ClusterStatus, FaultTolerance, GetClusterStatus
 from cluster.state.directory import CREDENTIALS_FILE
 from cluster.state.secrets import KeyPair
 
@@ -49,7 +51,7 @@ class ChaosCluster:
         ]  # fmt: skip
         self.wrong: list[Wrong] = []  # objects that a fault has checked itself, and missed
         self.drained: set[str] = set()  # S3 addresses to which a load balancer would send nothing
-        self._usual: Any = None  # the losses that the whole store tolerates
+        self._usual: FaultTolerance | None = None  # the losses that the whole store tolerates
         self._checks_before: dict[str, int] | None = (
             None  # None: all damage that was done has been looked for
         )
@@ -61,11 +63,11 @@ class ChaosCluster:
 
     def drives(self) -> list[ChaosDrive]:
         """The drives that belong to an erasure set, in the order of their paths."""
-        rows = [row for row in self.status()["drives"] if row["set"] is not None]
+        rows = [row for row in self.status().drives if row.set is not None]
         nodes = {node.folder: node for node in self.nodes}
         return [
-            ChaosDrive(row["drive"], nodes[Path(row["path"]).parent], Path(row["path"]))
-            for row in sorted(rows, key=lambda one: one["path"])
+            ChaosDrive(row.drive, nodes[Path(row.path).parent], Path(row.path))
+            for row in sorted(rows, key=lambda one: one.path)
         ]
 
     def choose_drive(self) -> ChaosDrive:
@@ -75,12 +77,12 @@ class ChaosCluster:
     def start_scrub(self, node: LocalNode) -> None:
         """Start a scrub of all drives. The store does not count as whole until it has ended."""
         self._checks_before = self._begun_checks()
-        change_at_node(node.state, "/scrub/start")
+        send_request(node.state, StartScrub())
 
     def _begun_checks(self) -> dict[str, int]:
         """When each drive has begun the check of its data; without those that are not over."""
-        rows = read_from_node(self.nodes[0].state, "/scrub")["drives"]
-        return {row["drive"]: row["begun_ms"] for row in rows if row["share"] == 1}
+        rows = send_request(self.nodes[0].state, GetScrubStatus()).drives
+        return {row.drive: row.begun_ms or 0 for row in rows if row.progress == 1}
 
     def _is_checked(self) -> bool:
         """Whether all drives have checked their data since the last damage: until then nobody knows what is wrong."""
@@ -94,17 +96,17 @@ class ChaosCluster:
             self._checks_before = None
         return True
 
-    def status(self) -> Any:
+    def status(self) -> ClusterStatus:
         """The status from the first node that answers. Raises OSError."""
         problem: Exception = OSError("no node answers")
         for node in self.nodes:
             try:
-                return read_from_node(node.state, "/cluster/status")
-            except (OSError, ValueError, AdminError) as error:
+                return send_request(node.state, GetClusterStatus())
+            except (OSError, AdminError) as error:
                 problem = error
         raise OSError(f"no node answers: {problem}")
 
-    def wait(self, condition: Callable[[Any], bool]) -> float | None:
+    def wait(self, condition: Callable[[ClusterStatus], bool]) -> float | None:
         """The time at which the status met the condition; None: it has not within three minutes."""
         deadline = time.monotonic() + _WHOLE_SECONDS
         while time.monotonic() < deadline:
@@ -119,8 +121,8 @@ class ChaosCluster:
     def learn_usual(self) -> None:
         """Learn what losses the whole store tolerates: right after its start shards may still be late."""
 
-        def is_whole(status: Any) -> bool:
-            self._usual = status["tolerates"]
+        def is_whole(status: ClusterStatus) -> bool:
+            self._usual = status.tolerates
             return _lacks_nothing(status)
 
         if self.wait(is_whole) is None:
@@ -129,24 +131,24 @@ class ChaosCluster:
     def wait_whole(self) -> float | None:
         """The time at which the store was as whole as before the faults; None: it never was."""
 
-        def is_whole(status: Any) -> bool:
+        def is_whole(status: ClusterStatus) -> bool:
             return (
                 self._is_checked()
                 and _lacks_nothing(status)
-                and bool(status["tolerates"] == self._usual)
+                and bool(status.tolerates == self._usual)
             )
 
         return self.wait(is_whole)
 
 
-def _lacks_nothing(status: Any) -> bool:
+def _lacks_nothing(status: ClusterStatus) -> bool:
     """Whether all nodes and drives work, and no shard is known to be missing."""
-    placed = [row for row in status["drives"] if row["set"] is not None]
+    placed = [row for row in status.drives if row.set is not None]
     return bool(
-        status["ready"]
-        and status["heal_debt"] == 0
-        and all(node["is_up"] for node in status["nodes"])
-        and all(row["state"] == "active" for row in placed)
+        status.ready
+        and status.missing_shards == 0
+        and all(node.is_up for node in status.nodes)
+        and all(row.state == "active" for row in placed)
     )
 
 

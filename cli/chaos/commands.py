@@ -14,11 +14,14 @@ from typing import NamedTuple
 import click
 
 from cli import exits
-from cli.asking import ask, show
 from cli.chaos import faults
-from cli.client import AdminError
+from cli.client import call_node, require_state
+from cli.commands.options import JSON, STATE
 from cli.exits import fail
-from cli.options import JSON, STATE
+from cli.output.console import show
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.faults import DriveFaultKind
+from cluster.admin.api.status import GetClusterStatus
 from cluster.state.directory import ENDPOINT_FILE
 
 _OWN_STORE = click.option(
@@ -101,8 +104,7 @@ def chaos_node() -> None:
 
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
     """The state folder, if the store may be broken. Ends the command otherwise."""
-    if state is None:
-        fail("name the node by --state DIR or STORECTL_STATE", exits.USAGE)
+    state = require_state(state)
     if not i_may_lose_data and not any(
         (folder / faults.MARK).exists() for folder in state.absolute().parents
     ):
@@ -123,14 +125,14 @@ class _Drive(NamedTuple):
 
 def _find_drive(state: Path, name: str) -> _Drive:
     """Finds a drive by its directory, or the beginning of its id. Ends the command unless there is exactly one."""
-    drives, path = ask(state, "/cluster/status")["drives"], str(Path(name).absolute())
-    rows = [row for row in drives if row["drive"].startswith(name) or row["path"] == path]
+    drives, path = call_node(state, GetClusterStatus()).drives, str(Path(name).absolute())
+    rows = [row for row in drives if row.drive.startswith(name) or row.path == path]
     if len(rows) != 1:
         fail(
             f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
             exits.NOT_FOUND,
         )
-    return _Drive(state, rows[0]["drive"], Path(rows[0]["path"]))
+    return _Drive(state, rows[0].drive, Path(rows[0].path))
 
 
 def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) -> None:
@@ -158,7 +160,7 @@ def _corrupt(drive: _Drive) -> None:
     print(f"{damaged} shard files were damaged")
 
 
-def _pretend(fault: str) -> Callable[[_Drive], None]:
+def _pretend(fault: DriveFaultKind) -> Callable[[_Drive], None]:
     def work(drive: _Drive) -> None:
         faults.pretend(drive.state, drive.drive_id, fault)
 

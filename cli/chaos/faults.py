@@ -5,7 +5,13 @@ import random
 import shutil
 from pathlib import Path
 
-from cli.client import change_at_node
+from cli.client import send_request
+from cluster.admin.api.faults import (
+    DriveFaultKind,
+    InjectClockError,
+    InjectDriveFault,
+    InjectPartition,
+)
 
 MARK = "made-by-storectl-chaos"  # a file above a store that may be broken without being asked
 _AWAY = ".killed"  # behind the name of a drive's folder that is away
@@ -50,17 +56,17 @@ def corrupt_drive(folder: Path, rng: random.Random) -> int:
 
 def cut_off(state: Path, *, is_cut_off: bool) -> None:
     """Have a running node lose everything that it sends to other nodes, or gets from them; False ends that."""
-    change_at_node(state, "/chaos/node", cut_off="yes" if is_cut_off else "no")
+    send_request(state, InjectPartition(is_cut_off))
 
 
 def shift_clock(state: Path, error_ms: int) -> None:
     """Have a running node read its wall clock so far ahead (negative: behind); 0 ends that."""
-    change_at_node(state, "/chaos/clock", error_ms=str(error_ms))
+    send_request(state, InjectClockError(error_ms))
 
 
-def pretend(state: Path, drive: str, fault: str) -> None:
+def pretend(state: Path, drive: str, fault: DriveFaultKind) -> None:
     """Have a running node treat a drive's disk as hanging ("hang"), "slow", "full" or failing ("errors").
 
     "none" ends that.
     """
-    change_at_node(state, "/chaos/drive", drive=drive, fault=fault)
+    send_request(state, InjectDriveFault(drive, fault))

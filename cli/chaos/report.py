@@ -4,7 +4,7 @@ from typing import Any
 
 from cli.chaos.clients import Felt
 from cli.chaos.run import Verdict
-from cli.output.table import paragraph, table
+from cli.output.console import paragraph, table
 
 
 def describe(verdict: Verdict) -> dict[str, Any]:
@@ -48,7 +48,7 @@ def show_verdict(verdict: Verdict) -> None:
         for fault in verdict.faults
     ]
     names = ("fault", "lasted", "whole after", "operations", "errors", "stall", "target")
-    table(names, rows, colours={"NEVER": "red"})
+    table(names, rows)
     print()
     felt = verdict.felt
     counts = ", ".join(f"{count} {kind}" for kind, count in sorted(felt.operations.items()))
@@ -68,7 +68,7 @@ def show_verdict(verdict: Verdict) -> None:
     paragraph(f"operations on versions, without retries, checked for linearizability: {outcomes}")
     paragraph(f"acknowledged objects lost or wrong: {len(verdict.wrong)} of {verdict.objects}")
     for wrong in verdict.wrong[:20]:
-        paragraph(f"{wrong.key}: {wrong.found}", mark="  ", colour="red")
+        paragraph(f"{wrong.key}: {wrong.found}", label="  ", colour="red")
     paragraph(f"seed {verdict.seed}: " + ("passed" if verdict.is_good else "FAILED"))
 
 

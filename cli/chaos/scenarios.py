@@ -3,14 +3,17 @@
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from cli.chaos import faults
 from cli.chaos.cluster import NODES, ChaosCluster, ChaosDrive
 from cli.chaos.full_drive import fill_drive
 from cli.chaos.rolling_restart import restart_all_nodes
-from cli.client import change_at_node, read_from_node
+from cli.client import send_request
 from cli.demo.local_cluster import DRIVES
+from cluster.admin.api.drives import ListDrives, ReadmitDrives
+from cluster.admin.api.faults import DriveFaultKind
+from cluster.admin.api.status import ClusterStatus
 from storectl.__main__ import STORECTL_COMMAND
 
 _CLOCK_ERRORS_MS = (10 * 60_000, 2 * 3_600_000, 400 * 86_400_000)
@@ -78,7 +81,7 @@ def _jump_clocks(cluster: ChaosCluster, drive: ChaosDrive) -> None:
             time.sleep(5)
 
 
-def _pretended(kind: str, seconds: float) -> Inject:
+def _pretended(kind: DriveFaultKind, seconds: float) -> Inject:
     def inject(_: ChaosCluster, drive: ChaosDrive) -> None:
         faults.pretend(drive.node.state, drive.name, kind)
         time.sleep(seconds)
@@ -87,7 +90,7 @@ def _pretended(kind: str, seconds: float) -> Inject:
     return inject
 
 
-def _on_many_drives(kind: str, state: str, counts: Sequence[int]) -> Inject:
+def _on_many_drives(kind: DriveFaultKind, state: str, counts: Sequence[int]) -> Inject:
     """Pretend a fault on one of `counts` drives at once, until one of them is in `state`."""
 
     def inject(cluster: ChaosCluster, _: ChaosDrive) -> None:
@@ -98,17 +101,17 @@ def _on_many_drives(kind: str, state: str, counts: Sequence[int]) -> Inject:
         time.sleep(5)
         for drive in drives:
             faults.pretend(drive.node.state, drive.name, "none")
-        cluster.wait(lambda status: status["ready"])
+        cluster.wait(lambda status: status.ready)
         for drive in drives:  # a long run makes the drives flap: do not wait out their penalties
-            rows = read_from_node(drive.node.state, "/drives")
-            if any(row["drive"] == drive.name and "held out" in row["reason"] for row in rows):
-                change_at_node(drive.node.state, "/drive/readmit", drives=drive.name)
+            rows = send_request(drive.node.state, ListDrives())
+            if any(row.drive == drive.name and "held out" in row.reason for row in rows):
+                send_request(drive.node.state, ReadmitDrives((drive.name,)))
 
     return inject
 
 
-def _state_of(status: Any, drive: ChaosDrive) -> str:
-    return next((str(row["state"]) for row in status["drives"] if row["drive"] == drive.name), "")
+def _state_of(status: ClusterStatus, drive: ChaosDrive) -> str:
+    return next((str(row.state) for row in status.drives if row.drive == drive.name), "")
 
 
 SCENARIOS: Mapping[str, Scenario] = {

@@ -1,1 +1,1 @@
-"""The commands of `storectl`, one module for each group."""
+"""The commands of storectl. Most of them send one admin request, and print its response."""

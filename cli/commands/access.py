@@ -1,4 +1,4 @@
-"""`storectl user`, `storectl key`, `storectl policy`."""
+"""`storectl user`, `key`, `policy` and `encryption-key`: control who may access the store, and with which keys."""
 
 import json
 import sys
@@ -8,16 +8,19 @@ from typing import IO
 import click
 
 from cli import exits
-from cli.asking import ask, show, tell
-from cli.commands.quota_options import quota_options, set_quota
+from cli.client import call_node
+from cli.commands.options import JSON, STATE, check_quota_options, quota_options
 from cli.exits import fail
-from cli.options import JSON, STATE
-from cli.output import render
+from cli.output import access as output
+from cli.output.console import paragraph, show
+from cli.output.text import escaped
+from cluster.admin.api import iam as api
+from cluster.admin.api.buckets import SetUserQuota
 
 
 @click.group()
 def user() -> None:
-    """Manage users, who may have access keys."""
+    """Manage users and their quotas."""
 
 
 @user.command("add")
@@ -26,9 +29,9 @@ def user() -> None:
 @click.option("--account", "owner", default="", help="The account of the user (default: root).")
 @STATE
 def user_add(name: str, policies: tuple[str, ...], owner: str, state: Path | None) -> None:
-    """Create a user. Without a policy it may do nothing."""
-    tell(state, "/user/add", user=name, policies=",".join(policies), account=owner)
-    print(f"user {name} added")
+    """Create a user. A user without a policy has no permissions."""
+    call_node(state, api.AddUser(name, policies, owner))
+    paragraph(f"user {name} added")
 
 
 @user.command("list")
@@ -36,34 +39,34 @@ def user_add(name: str, policies: tuple[str, ...], owner: str, state: Path | Non
 @JSON
 def user_list(*, state: Path | None, as_json: bool) -> None:
     """List all users with their policies."""
-    show(ask(state, "/users"), render.users, as_json=as_json)
+    show(call_node(state, api.ListUsers()), output.print_users, as_json=as_json)
 
 
 @user.command("disable")
 @click.argument("name")
 @STATE
 def user_disable(name: str, state: Path | None) -> None:
-    """Disable a user: all nodes refuse its keys within 2 s."""
-    tell(state, "/user/disable", user=name)
-    print(f"user {name} disabled")
+    """Disable a user. All nodes refuse its access keys within 2 seconds."""
+    call_node(state, api.DisableUser(name))
+    paragraph(f"user {name} disabled")
 
 
 @user.command("enable")
 @click.argument("name")
 @STATE
 def user_enable(name: str, state: Path | None) -> None:
-    """Accept a user's keys again."""
-    tell(state, "/user/enable", user=name)
-    print(f"user {name} enabled")
+    """Enable a user that was disabled."""
+    call_node(state, api.EnableUser(name))
+    paragraph(f"user {name} enabled")
 
 
 @user.command("remove")
 @click.argument("name")
 @STATE
 def user_remove(name: str, state: Path | None) -> None:
-    """Remove a user and all its keys. Its buckets and objects stay."""
-    tell(state, "/user/remove", user=name)
-    print(f"user {name} removed, with its keys")
+    """Remove a user and its access keys. Its buckets and objects are kept."""
+    call_node(state, api.RemoveUser(name))
+    paragraph(f"user {name} removed, with its keys")
 
 
 @user.command("quota")
@@ -71,10 +74,12 @@ def user_remove(name: str, state: Path | None) -> None:
 @quota_options
 @STATE
 def user_quota(
-    *, name: str, size: int, objects: int | None, is_free: bool, state: Path | None
+    *, name: str, size: int, objects: int | None, unlimited: bool, state: Path | None
 ) -> None:
-    """Limit what all buckets may hold together that a user has created."""
-    set_quota("user", name, size, objects, is_free=is_free, state=state)
+    """Limit the total size of the buckets that a user has created."""
+    limits = check_quota_options(size, objects, unlimited=unlimited)
+    call_node(state, SetUserQuota(name, *limits))
+    paragraph(f"user {name} has {'no quota' if unlimited else 'a quota'} now")
 
 
 @user.command("attach")
@@ -82,9 +87,9 @@ def user_quota(
 @click.argument("policy")
 @STATE
 def user_attach(name: str, policy: str, state: Path | None) -> None:
-    """Give a user a policy."""
-    tell(state, "/user/attach", user=name, policy=policy)
-    print(f"policy {policy} attached to user {name}")
+    """Attach a policy to a user."""
+    call_node(state, api.AttachPolicy(name, policy))
+    paragraph(f"policy {policy} attached to user {name}")
 
 
 @user.command("detach")
@@ -92,9 +97,9 @@ def user_attach(name: str, policy: str, state: Path | None) -> None:
 @click.argument("policy")
 @STATE
 def user_detach(name: str, policy: str, state: Path | None) -> None:
-    """Take a policy from a user."""
-    tell(state, "/user/detach", user=name, policy=policy)
-    print(f"policy {policy} detached from user {name}")
+    """Detach a policy from a user."""
+    call_node(state, api.DetachPolicy(name, policy))
+    paragraph(f"policy {policy} detached from user {name}")
 
 
 @click.group()
@@ -107,39 +112,43 @@ def key() -> None:
 @STATE
 @JSON
 def key_create(*, name: str, state: Path | None, as_json: bool) -> None:
-    """Create an access key. Its secret is shown now and never again."""
-    show(tell(state, "/key/create", user=name), render.new_key, as_json=as_json)
+    """Create an access key. Its secret is shown only once."""
+    show(call_node(state, api.CreateAccessKey(name)), output.print_key_pair, as_json=as_json)
 
 
 @key.command("list")
 @STATE
 @JSON
 def key_list(*, state: Path | None, as_json: bool) -> None:
-    """List all access keys with their users, without the root key."""
-    show(ask(state, "/keys"), render.keys, as_json=as_json)
+    """List the access keys of all users. The root key is not listed."""
+    show(call_node(state, api.ListAccessKeys()), output.print_keys, as_json=as_json)
 
 
 @key.command("rotate")
 @click.argument("access_key", required=False)
-@click.option("--root", is_flag=True, help="The root key pair, instead of a user's key.")
+@click.option("--root", is_flag=True, help="Rotate the root key pair instead of a user's key.")
 @STATE
 @JSON
 def key_rotate(*, access_key: str | None, root: bool, state: Path | None, as_json: bool) -> None:
     """Give an access key a new secret, or the cluster a new root key pair.
 
-    All nodes refuse the old one within 2 s.
+    All nodes refuse the old secret within 2 seconds.
     """
     if root == (access_key is not None):
-        fail("name an access key, or --root", exits.USAGE)
+        fail("name an access key, or give --root", exits.USAGE)
     if not root:
-        show(tell(state, "/key/rotate", key=access_key or ""), render.new_key, as_json=as_json)
+        show(
+            call_node(state, api.RotateAccessKey(access_key or "")),
+            output.print_key_pair,
+            as_json=as_json,
+        )
         return
-    pair = tell(state, "/key/rotate-root")
-    show(pair, render.new_root_key, as_json=as_json)
-    if pair["was_given"]:
+    pair = call_node(state, api.RotateRootKey())
+    show(pair, output.print_key_pair, as_json=as_json)
+    if pair.was_given:
         print(
             "storectl: warning: this node was started with STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY: "
-            "change them there, or leave them out, or the next start is refused",
+            "update or unset these variables, or its next start will be refused",
             file=sys.stderr,
         )
 
@@ -148,32 +157,32 @@ def key_rotate(*, access_key: str | None, root: bool, state: Path | None, as_jso
 @click.argument("access_key")
 @STATE
 def key_disable(access_key: str, state: Path | None) -> None:
-    """Disable an access key: all nodes refuse it within 2 s."""
-    tell(state, "/key/disable", key=access_key)
-    print(f"key {access_key} disabled")
+    """Disable an access key. All nodes refuse it within 2 seconds."""
+    call_node(state, api.DisableAccessKey(access_key))
+    paragraph(f"key {access_key} disabled")
 
 
 @key.command("enable")
 @click.argument("access_key")
 @STATE
 def key_enable(access_key: str, state: Path | None) -> None:
-    """Accept an access key again."""
-    tell(state, "/key/enable", key=access_key)
-    print(f"key {access_key} enabled")
+    """Enable an access key that was disabled."""
+    call_node(state, api.EnableAccessKey(access_key))
+    paragraph(f"key {access_key} enabled")
 
 
 @key.command("remove")
 @click.argument("access_key")
 @STATE
 def key_remove(access_key: str, state: Path | None) -> None:
-    """Remove an access key for good."""
-    tell(state, "/key/remove", key=access_key)
-    print(f"key {access_key} removed")
+    """Remove an access key permanently."""
+    call_node(state, api.RemoveAccessKey(access_key))
+    paragraph(f"key {access_key} removed")
 
 
 @click.group()
 def policy() -> None:
-    """Manage policies, which say what users may do."""
+    """Manage the IAM policies that can be attached to users."""
 
 
 @policy.command("set")
@@ -181,15 +190,17 @@ def policy() -> None:
 @click.argument("file", type=click.File(encoding="utf-8"))
 @STATE
 def policy_set(name: str, file: IO[str], state: Path | None) -> None:
-    """Write or replace a policy from a JSON file (- is standard input)."""
+    """Create or replace a policy from a JSON file, or from standard input (-)."""
     try:
         document = file.read()
     except UnicodeDecodeError:
         fail(f"{file.name} is not UTF-8", exits.CONFIG)
-    done = tell(state, "/policy/set", policy=name, document=document)
-    print(f"policy {name} set")
-    for action in done["without_effect"]:
-        print(f"storectl: warning: {action} names no action of this version", file=sys.stderr)
+    done = call_node(state, api.SetPolicy(name, document))
+    paragraph(f"policy {name} set")
+    for action in done.without_effect:
+        print(
+            f"storectl: warning: {escaped(action)} names no action of this version", file=sys.stderr
+        )
 
 
 @policy.command("list")
@@ -197,7 +208,7 @@ def policy_set(name: str, file: IO[str], state: Path | None) -> None:
 @JSON
 def policy_list(*, state: Path | None, as_json: bool) -> None:
     """List all policies, including the built-in ones."""
-    show(ask(state, "/policies"), render.policies, as_json=as_json)
+    show(call_node(state, api.ListPolicies()), output.print_policies, as_json=as_json)
 
 
 @policy.command("show")
@@ -205,13 +216,62 @@ def policy_list(*, state: Path | None, as_json: bool) -> None:
 @STATE
 def policy_show(name: str, state: Path | None) -> None:
     """Print the document of a policy."""
-    print(json.dumps(json.loads(ask(state, "/policy", policy=name)["document"]), indent=2))
+    print(json.dumps(json.loads(call_node(state, api.GetPolicy(name)).document), indent=2))
 
 
 @policy.command("remove")
 @click.argument("name")
 @STATE
 def policy_remove(name: str, state: Path | None) -> None:
-    """Remove a policy that no user has."""
-    tell(state, "/policy/remove", policy=name)
-    print(f"policy {name} removed")
+    """Remove a policy that is not attached to any user."""
+    call_node(state, api.RemovePolicy(name))
+    paragraph(f"policy {name} removed")
+
+
+@click.group("encryption-key")
+def encryption_key() -> None:
+    """Manage the named keys that encrypt objects (SSE-KMS)."""
+
+
+@encryption_key.command("create")
+@click.argument("name")
+@STATE
+def encryption_key_create(name: str, state: Path | None) -> None:
+    """Create an encryption key. Clients use its name as the KMS key id."""
+    call_node(state, api.CreateEncryptionKey(name))
+    paragraph(f"encryption key {name} created")
+
+
+@encryption_key.command("list")
+@STATE
+@JSON
+def encryption_key_list(*, state: Path | None, as_json: bool) -> None:
+    """List all encryption keys."""
+    show(call_node(state, api.ListEncryptionKeys()), output.print_encryption_keys, as_json=as_json)
+
+
+@encryption_key.command("rotate")
+@click.argument("name")
+@STATE
+def encryption_key_rotate(name: str, state: Path | None) -> None:
+    """Give a key a new secret for new objects. Existing objects stay readable."""
+    call_node(state, api.RotateEncryptionKey(name))
+    paragraph(f"encryption key {name} rotated")
+
+
+@encryption_key.command("disable")
+@click.argument("name")
+@STATE
+def encryption_key_disable(name: str, state: Path | None) -> None:
+    """Disable a key. Within 2 seconds, its objects can be neither read nor written."""
+    call_node(state, api.DisableEncryptionKey(name))
+    paragraph(f"encryption key {name} disabled")
+
+
+@encryption_key.command("enable")
+@click.argument("name")
+@STATE
+def encryption_key_enable(name: str, state: Path | None) -> None:
+    """Enable a key that was disabled."""
+    call_node(state, api.EnableEncryptionKey(name))
+    paragraph(f"encryption key {name} enabled")

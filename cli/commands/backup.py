@@ -1,4 +1,4 @@
-"""`storectl cluster backup` and `restore`: save the secrets of a cluster in one file, and put them back."""
+"""The commands of `storectl cluster` that back up the cluster's secrets, restore them, or replace lost ones."""
 
 import copy
 import os
@@ -6,13 +6,18 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
+from msgspec.structs import asdict
 
 from cli import exits
+from cli.client import call_node, require_state
+from cli.commands.options import JSON, STATE, YES
 from cli.exits import fail
-from cli.options import STATE
+from cli.output.console import show
+from cli.output.text import escaped
+from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.base.errors import ConfigError, SealedError
 from cluster.state.directory import StateFolder
 from cluster.state.secrets import describe_exposure, write_private
@@ -24,7 +29,7 @@ PASSPHRASE = click.option(
     "--passphrase-file",
     envvar="STORECTL_PASSPHRASE_FILE",
     type=click.Path(path_type=Path),
-    help="File with the passphrase. Otherwise STORECTL_PASSPHRASE holds it, or you are asked.",
+    help="A file with the passphrase. Without it, STORECTL_PASSPHRASE is used, or you are prompted.",
 )
 _FILE = click.argument("file", type=click.Path(path_type=Path))
 
@@ -37,7 +42,7 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     """Write the secrets of the cluster to FILE, encrypted with a passphrase.
 
     With this file and the drives, the cluster can be restored on new machines. One backup, made on any node, serves all
-    nodes, also those that join later. It holds no objects. The node need not run.
+    nodes, including those that join later. It holds no objects. The node need not be running.
     """
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
     from cluster.state.backup import collect_backup, encrypt_backup  # noqa: PLC0415 - slow to load
@@ -101,13 +106,60 @@ def new_authority(drive: Path, state: Path | None) -> None:
     print("If they wait for the master key, run `storectl cluster replace-key` on one of them.")
 
 
+@click.command("replace-key")
+@YES
+@STATE
+@JSON
+def replace_key(*, yes: bool, state: Path | None, as_json: bool) -> None:
+    """Replace a lost master key. Encrypted objects are lost, and access keys get new secrets.
+
+    The node must be running, and waiting for its master key. Secrets that can still be decrypted are not changed.
+    """
+    if not yes:
+        click.confirm(
+            "The root key pair and all access keys whose secrets are lost get new secrets, which you have to pass on "
+            "to their users. Encrypted objects can never be read again; other objects are not affected. Restoring a "
+            "backup (storectl cluster restore) avoids all this. Continue?",
+            abort=True,
+            err=True,
+        )
+    done: dict[str, Any] = {"root": call_node(state, ReplaceMasterKey()), "keys": []}
+    try:
+        for key in call_node(state, ListAccessKeys()):
+            if key.needs_rotation:
+                pair = call_node(state, RotateAccessKey(key.access_key))
+                done["keys"].append({"user": key.user, **asdict(pair)})
+    finally:  # even after an error, because the new secrets can never be shown again
+        show(done, _print_replaced_keys, as_json=as_json)
+
+
+def _print_replaced_keys(done: dict[str, Any]) -> None:
+    if done["root"] is None and not done["keys"]:
+        print("The master key decrypts all secrets: nothing was replaced.")
+    if done["root"] is not None:
+        print("There is a new master key: back it up (storectl cluster backup FILE).")
+        print("The root key pair is in root-credentials.json in the state directory.")
+    for row in done["keys"]:
+        user = escaped(row["user"])
+        print(f"user {user}  access key {row['access_key']}  secret key {row['secret_key']}")
+    if done["keys"]:
+        print("These secrets are not shown again: give each to its user.")
+
+
 def _hidden_alias(command: click.Command) -> click.Command:
     alias = copy.copy(command)
     alias.name, alias.hidden = f"{command.name}-key", True
     return alias
 
 
-COMMANDS = (backup, restore, new_authority, _hidden_alias(backup), _hidden_alias(restore))
+BACKUP_COMMANDS = (
+    backup,
+    restore,
+    new_authority,
+    replace_key,
+    _hidden_alias(backup),
+    _hidden_alias(restore),
+)
 
 
 def read_backup(file: Path, passphrase_file: Path | None) -> "Backup":
@@ -134,15 +186,13 @@ def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
         return given
     if not sys.stdin.isatty():
         raise ConfigError(
-            "there is no terminal to ask at: name a file by --passphrase-file, or set STORECTL_PASSPHRASE"
+            "there is no terminal to prompt for the passphrase: name a file with --passphrase-file, or set STORECTL_PASSPHRASE"
         )
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=is_new, err=True))
 
 
 def _state_directory(state: Path | None) -> StateFolder:
-    if state is None:
-        fail("name the state directory by --state DIR or STORECTL_STATE", exits.USAGE)
-    return StateFolder(state.absolute())
+    return StateFolder(require_state(state).absolute())
 
 
 @contextmanager

@@ -1,18 +1,19 @@
-"""`storectl bucket` and `storectl account`: who has which buckets, and how much they may hold."""
+"""`storectl bucket` and `storectl account`: list buckets, manage accounts, and set their quotas."""
 
 from pathlib import Path
 
 import click
 
-from cli.asking import ask, show, tell
-from cli.commands.quota_options import quota_options, set_quota
-from cli.options import JSON, STATE
-from cli.output import render
+from cli.client import call_node
+from cli.commands.options import JSON, STATE, check_quota_options, quota_options
+from cli.output import access as output
+from cli.output.console import paragraph, show
+from cluster.admin.api import buckets as api
 
 
 @click.group()
 def bucket() -> None:
-    """List buckets, and limit their size."""
+    """List buckets, and set their quotas."""
 
 
 @bucket.command("list")
@@ -20,7 +21,7 @@ def bucket() -> None:
 @JSON
 def bucket_list(*, state: Path | None, as_json: bool) -> None:
     """List the buckets of all accounts, with their quotas and their usage."""
-    show(ask(state, "/buckets"), render.buckets, as_json=as_json)
+    show(call_node(state, api.ListAllBuckets()), output.print_buckets, as_json=as_json)
 
 
 @bucket.command("quota")
@@ -28,24 +29,26 @@ def bucket_list(*, state: Path | None, as_json: bool) -> None:
 @quota_options
 @STATE
 def bucket_quota(
-    *, name: str, size: int, objects: int | None, is_free: bool, state: Path | None
+    *, name: str, size: int, objects: int | None, unlimited: bool, state: Path | None
 ) -> None:
-    """Limit the bytes of a bucket, its objects, or both. All nodes obey within 2 s."""
-    set_quota("bucket", name, size, objects, is_free=is_free, state=state)
+    """Limit the size of a bucket. All nodes enforce the quota within 2 seconds."""
+    limits = check_quota_options(size, objects, unlimited=unlimited)
+    call_node(state, api.SetBucketQuota(name, *limits))
+    paragraph(f"bucket {name} has {'no quota' if unlimited else 'a quota'} now")
 
 
 @click.group()
 def account() -> None:
-    """Manage accounts, which keep buckets and users apart. There is one from the start: root."""
+    """Manage accounts, which isolate buckets and users. The account root always exists."""
 
 
 @account.command("create")
 @click.argument("name")
 @STATE
 def account_create(name: str, state: Path | None) -> None:
-    """Create an account. Its users come by `user add --account`."""
-    tell(state, "/account/create", account=name)
-    print(f"account {name} created")
+    """Create an account. Add its users with `user add --account`."""
+    call_node(state, api.CreateAccount(name))
+    paragraph(f"account {name} created")
 
 
 @account.command("list")
@@ -53,7 +56,7 @@ def account_create(name: str, state: Path | None) -> None:
 @JSON
 def account_list(*, state: Path | None, as_json: bool) -> None:
     """List all accounts with the numbers of their users and buckets, and their quotas."""
-    show(ask(state, "/accounts"), render.accounts, as_json=as_json)
+    show(call_node(state, api.ListAccounts()), output.print_accounts, as_json=as_json)
 
 
 @account.command("remove")
@@ -61,8 +64,8 @@ def account_list(*, state: Path | None, as_json: bool) -> None:
 @STATE
 def account_remove(name: str, state: Path | None) -> None:
     """Remove an account that has no users and no buckets."""
-    tell(state, "/account/remove", account=name)
-    print(f"account {name} removed")
+    call_node(state, api.RemoveAccount(name))
+    paragraph(f"account {name} removed")
 
 
 @account.command("quota")
@@ -70,7 +73,9 @@ def account_remove(name: str, state: Path | None) -> None:
 @quota_options
 @STATE
 def account_quota(
-    *, name: str, size: int, objects: int | None, is_free: bool, state: Path | None
+    *, name: str, size: int, objects: int | None, unlimited: bool, state: Path | None
 ) -> None:
-    """Limit what all buckets of an account may hold together."""
-    set_quota("account", name, size, objects, is_free=is_free, state=state)
+    """Limit the total size of the buckets of an account."""
+    limits = check_quota_options(size, objects, unlimited=unlimited)
+    call_node(state, api.SetAccountQuota(name, *limits))
+    paragraph(f"account {name} has {'no quota' if unlimited else 'a quota'} now")

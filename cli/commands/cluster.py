@@ -1,4 +1,4 @@
-"""Commands that show the cluster, an object, and the settings."""
+"""`storectl cluster`, `object` and `config`: show the state of the cluster, of an object, and of the settings."""
 
 import os
 import sys
@@ -7,18 +7,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import attrs
 import click
 
 from cli import exits
-from cli.asking import ask, show
-from cli.commands import (
-    backup as backup_commands,
-    master_key as sealing_key_commands,
-    recovery as recovery_commands,
-)
+from cli.client import call_node
+from cli.commands.backup import BACKUP_COMMANDS
+from cli.commands.options import CONFIG_FILE, JSON, STATE
+from cli.commands.recovery import recover, resume_collection
 from cli.exits import fail
-from cli.options import CONFIG_FILE, JSON, STATE
-from cli.output import render
+from cli.output.console import show, table
+from cli.output.status import print_cluster_status, print_object
+from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObject
 from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
 from cluster.state.config import describe_settings, expand_drives, load_config
@@ -26,13 +26,13 @@ from cluster.state.config import describe_settings, expand_drives, load_config
 _WATCH_SECONDS = 2.0
 
 
-@click.group("cluster")
+@click.group("cluster", commands=[*BACKUP_COMMANDS, recover, resume_collection])
 def cluster_group() -> None:
     """Show the state of the cluster, back it up, and restore it."""
 
 
 @cluster_group.command("status")
-@click.option("--watch", is_flag=True, help="Show it again every two seconds, until Ctrl-C.")
+@click.option("--watch", is_flag=True, help="Refresh the status every two seconds until Ctrl-C.")
 @STATE
 @JSON
 def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
@@ -41,35 +41,25 @@ def cluster_status(*, watch: bool, state: Path | None, as_json: bool) -> None:
     The exit status is 6 if a quorum is lost, and 1 if the node is not ready for another reason or objects are
     unreadable.
     """
-    status = ask(state, "/cluster/status")
-    show(status, render.show_cluster_status, as_json=as_json)
+    status = call_node(state, GetClusterStatus())
+    show(status, print_cluster_status, as_json=as_json)
     if not watch:
-        sys.exit(_judge(status))
+        sys.exit(_exit_status(status))
     with suppress(KeyboardInterrupt):
         while True:
-            sys.stdout.flush()  # whoever reads a pipe sees each as it comes
+            sys.stdout.flush()  # the reader of a pipe gets each status at once
             time.sleep(_WATCH_SECONDS)  # noqa: TID251 - no event loop runs in this command
-            status = ask(state, "/cluster/status")
-            click.clear()  # does nothing where the output is no terminal
-            show(status, render.show_cluster_status, as_json=as_json)
+            status = call_node(state, GetClusterStatus())
+            click.clear()  # does nothing unless the output is a terminal
+            show(status, print_cluster_status, as_json=as_json)
 
 
-def _judge(status: dict[str, Any]) -> int:
-    """The exit status of `cluster status`."""
-    if not status["has_quorum"]:
+def _exit_status(status: ClusterStatus) -> int:
+    if not status.has_quorum:
         return exits.UNAVAILABLE
     # After a forced recovery a set may have its quorum, and still too few drives to decode its objects.
-    is_readable = status["tolerates"]["read_drives"] != -1 and not status["unreadable"]["objects"]
-    return exits.OK if status["ready"] and is_readable else exits.FAILED
-
-
-for _command in (
-    *backup_commands.COMMANDS,
-    recovery_commands.recover,
-    recovery_commands.resume_collection,
-    sealing_key_commands.replace_key,
-):
-    cluster_group.add_command(_command)
+    is_readable = status.tolerates.read_drives != -1 and not status.unreadable.objects
+    return exits.OK if status.ready and is_readable else exits.FAILED
 
 
 @click.group("object")
@@ -83,8 +73,8 @@ def object_group() -> None:
 @STATE
 @JSON
 def object_inspect(*, bucket: str, key: str, state: Path | None, as_json: bool) -> None:
-    """Show the record of a key, its placement, and the state of each shard."""
-    show(ask(state, "/object", bucket=bucket, key=key), render.show_object, as_json=as_json)
+    """Show the metadata and placement of an object, and the state of each shard."""
+    show(call_node(state, InspectObject(bucket, key)), print_object, as_json=as_json)
 
 
 @click.group("config")
@@ -104,16 +94,24 @@ def config_show(*, config_file: Path | None, as_json: bool) -> None:
     rows = [
         {"name": name, "value": value, "default": default, "meaning": text}
         for (name, default, text), value in zip(
-            describe_settings(), render.values(config), strict=True
+            describe_settings(), attrs.astuple(config, recurse=False), strict=True
         )
     ]
-    show(rows, render.settings, as_json=as_json)
+    show(rows, _print_settings, as_json=as_json)
+
+
+def _print_settings(rows: list[dict[str, Any]]) -> None:
+    cells = []
+    for row in rows:
+        default = "" if str(row["value"]) == row["default"] else f" (default: {row['default']})"
+        cells.append((row["name"], row["value"], row["meaning"] + default))
+    table(("setting", "value", "meaning"), cells)
 
 
 @config_group.command("check")
 @CONFIG_FILE
 def config_check(config_file: Path | None) -> None:
-    """Check the settings, and name the mistake if they cannot be used."""
+    """Validate the settings, and explain the first error."""
     try:
         config = load_config(config_file, os.environ, {})
         _ = config.address
@@ -123,4 +121,4 @@ def config_check(config_file: Path | None) -> None:
             parse_profile(config.erasure)
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
-    print("the configuration is fine")
+    print("the configuration is valid")

@@ -1,55 +1,74 @@
-"""Commands about drives: see them, replace a dead one, add new ones, and empty one that shall go."""
+"""`storectl drive`: lists, replaces, adds and retires drives. Any node accepts these commands for any drive."""
 
+from collections import deque
 from pathlib import Path
 
 import click
+from msgspec.structs import asdict
 
 from cli import exits
-from cli.asking import ask, show, tell
-from cli.commands.drive_progress import follow_filling
+from cli.client import call_node
+from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, absolute_drive, confirm
 from cli.commands.readmit import drive_readmit
 from cli.exits import fail
-from cli.options import JSON, STATE
-from cli.output import drives as render_drives
+from cli.output import drives as output
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
+from cli.output.text import format_size
+from cli.output.topology import print_growth_plan
+from cluster.admin.api import drives as api
+from cluster.admin.api.healing import GetRepairStatus
+from cluster.admin.api.layout import PlanLayout
 
-YES = click.option("--yes", is_flag=True, help="Do not ask.")
-NO_WAIT = click.option(
-    "--no-wait",
-    is_flag=True,
-    help="Return when it has begun: it goes on by itself, also over restarts.",
-)
+_STALLED_POLLS = 10  # with the same number of missing shards; then the command looks for the cause
 
 
-@click.group()
+@click.group(commands=[drive_readmit])
 def drive() -> None:
-    """See the drives, replace a dead one, add new ones, and empty one that shall go."""
+    """List, replace, add and retire drives.
 
-
-drive.add_command(drive_readmit)
+    A drive is named by its path or by the beginning of its id, as `drive list` shows them. If several nodes use a path,
+    it means the drive of the node of --state. Any node accepts commands for the drives of all nodes.
+    """
 
 
 @drive.command("list")
 @STATE
 @JSON
 def drive_list(*, state: Path | None, as_json: bool) -> None:
-    """All drives of the cluster: where they are, what they do, and how many shards each lacks."""
-    show(ask(state, "/drives"), render_drives.drives, as_json=as_json)
+    """List the drives of all nodes, with their states and repair queues."""
+    show(call_node(state, api.ListDrives()), output.print_drives, as_json=as_json)
+
+
+@drive.command("info")
+@click.argument("name", metavar="DRIVE")
+@STATE
+@JSON
+def drive_info(*, name: str, state: Path | None, as_json: bool) -> None:
+    """Show the details of one drive, including the reason for its state."""
+    show(call_node(state, api.GetDrive(absolute_drive(name))), output.print_drive, as_json=as_json)
 
 
 @drive.command("replace")
 @click.argument("old", default="")
 @click.argument("new", default="")
+@click.option(
+    "--node",
+    default="",
+    metavar="NODE",
+    help="The node that has the directory NEW. The default is the node of OLD.",
+)
 @YES
 @NO_WAIT
 @click.option(
     "--force",
     is_flag=True,
-    help="Also a drive that works, a folder that is no mount point, or a machine that has many drives of the set.",
+    help="Accept a drive that still works, a directory that is not a mount point, or a machine that has too many "
+    "drives of the set.",
 )
 @click.option(
     "--accept-data-loss",
     is_flag=True,
-    help="Also where the set has lost more drives than its code survives.",
+    help="Proceed even if the set has lost more drives than its erasure code tolerates.",
 )
 @STATE
 @JSON
@@ -57,6 +76,7 @@ def drive_replace(
     *,
     old: str,
     new: str,
+    node: str,
     yes: bool,
     no_wait: bool,
     force: bool,
@@ -64,102 +84,134 @@ def drive_replace(
     state: Path | None,
     as_json: bool,
 ) -> None:
-    """Let an empty drive take the place of the dead drive OLD, and fill it from the others.
+    """Replace the failed drive OLD with an empty one, and rebuild its data.
 
-    OLD is an id or a path, as `drive list` shows them; without it, all dead drives are replaced for which there are
-    empty ones. NEW is an empty folder of this node, or a free drive; without it, it is the empty disk that lies in
-    OLD's place, or else a free drive. A faulty drive can be rebuilt in its own directory, and then keeps its shards.
+    Without OLD, all failed drives are replaced for which there is an empty one. NEW is an empty directory or a free
+    drive. Without NEW, an empty disk that is mounted at the path of OLD is used, or else a free drive. A faulty drive
+    can be rebuilt in its own directory, and then keeps its shard files.
     """
-    options = {"force": "yes"} if force else {}
-    options |= {"accept_data_loss": "yes"} if accept_data_loss else {}
-    new = _absolute(new)
-    found = ask(state, "/drive/replace", old=_absolute(old), new=new, **options)
-    planned, refused = found["planned"], found["refused"]
+    new = absolute_drive(new)
+    plans = call_node(
+        state, api.PlanDriveReplacement(absolute_drive(old), new, node, force, accept_data_loss)
+    )
     if not as_json:
-        render_drives.replacements(planned, refused, may_lose_data=accept_data_loss)
-    if not planned:
-        fail("no dead drive can be replaced", exits.FAILED if refused else exits.NOT_FOUND)
+        output.print_replacement_plans(plans, may_lose_data=accept_data_loss)
+    if not plans.planned:
+        fail("no failed drive can be replaced", exits.FAILED if plans.refused else exits.NOT_FOUND)
     confirm(yes=yes)
     begun = [
-        tell(state, "/drive/replace", old=one["old"]["drive"], new=new, **options)
-        for one in planned
+        call_node(state, api.ReplaceDrive(plan.old.drive, new, node, force, accept_data_loss))
+        for plan in plans.planned
     ]
     for one in begun:
         if not as_json:
-            render_drives.replaced(one)
-        if not no_wait:
-            follow_filling(state, one["drive"], quiet=as_json)
+            paragraph(
+                f"drive {one.drive[:8]} now has position {one.position} of set {one.set}, and is being rebuilt"
+            )
+        if not no_wait and not _follow_rebuild(state, one.drive, quiet=as_json):
+            no_wait = True
     if as_json:
-        rows = {row["drive"]: row for row in ask(state, "/drives")}
-        show([one | rows.get(one["drive"], {}) for one in begun], lambda _: None, as_json=True)
+        rows = {row.drive: asdict(row) for row in call_node(state, api.ListDrives())}
+        print_json([asdict(one) | rows.get(one.drive, {}) for one in begun])
 
 
 @drive.command("add")
-@click.argument("folders", nargs=-1, required=True, metavar="FOLDER...")
+@click.argument("directories", nargs=-1, required=True, metavar="DIRECTORY...")
+@TARGET_NODE
 @YES
-@click.option("--force", is_flag=True, help="Also a folder that is no mount point.")
+@click.option("--force", is_flag=True, help="Accept a directory that is not a mount point.")
 @STATE
 @JSON
 def drive_add(
-    *, folders: tuple[str, ...], yes: bool, force: bool, state: Path | None, as_json: bool
+    *,
+    directories: tuple[str, ...],
+    node: str,
+    yes: bool,
+    force: bool,
+    state: Path | None,
+    as_json: bool,
 ) -> None:
-    """Take empty folders into this node as drives, also for later starts.
+    """Add empty directories to a node as drives.
 
-    As soon as free drives make a whole set, they form one. Until then they wait as spares, for `drive replace`.
+    The node remembers them across restarts. As soon as there are enough free drives, they form a new erasure set. Until
+    then they are spares for `drive replace`.
     """
-    options, named = {"force": "yes"} if force else {}, [_absolute(folder) for folder in folders]
-    checked = [ask(state, "/drive/add", folder=part, **options) for part in named]
-    if not as_json:
-        render_drives.adding(checked)
+    paths = [str(Path(directory).absolute()) for directory in directories]
+    planned = [call_node(state, api.PlanDriveAddition(path, node, force)) for path in paths]
+    for one in () if as_json else planned:
+        paragraph(
+            f"{one.directory} ({format_size(one.total_bytes)}) becomes a drive of node {one.node_name}"
+        )
     confirm(yes=yes)
-    added = [tell(state, "/drive/add", folder=part, **options) for part in named]
-    show({"added": added, "plan": ask(state, "/layout/plan")}, render_drives.added, as_json=as_json)
+    added = [call_node(state, api.AddDrive(path, node, force)) for path in paths]
+    growth = call_node(state, PlanLayout())
+    if as_json:
+        print_json({"added": added, "plan": growth})
+        return
+    for one in added:
+        paragraph(f"drive {one.drive:.8} is {one.directory}")
+    print_growth_plan(growth)
 
 
 @drive.command("retire")
 @click.argument("name", metavar="DRIVE")
 @YES
 @NO_WAIT
-@click.option("--stop", is_flag=True, help="Keep the drive, if its place has not moved yet.")
+@click.option(
+    "--stop", is_flag=True, help="Cancel the retirement, if the drive still has its position."
+)
 @STATE
 @JSON
 def drive_retire(
     *, name: str, yes: bool, no_wait: bool, stop: bool, state: Path | None, as_json: bool
 ) -> None:
-    """Empty a drive that works: its place moves to a free drive, while clients go on.
+    """Move the data of a working drive to a free drive, so that it can be removed.
 
-    The old drive serves its data until the new one has all of it.
+    The old drive serves its data until the new one has all of it, so no object loses redundancy.
     """
-    disk = _absolute(name)
     if stop:
-        kept = [tell(state, "/drive/keep", drive=disk)]
-        show(kept, render_drives.kept, as_json=as_json)
+        kept = call_node(state, api.CancelDriveRetirement(absolute_drive(name)))
+        text = f"{output.name_drive(kept)} keeps position {kept.position} of set {kept.set}"
+        show([kept], lambda _: paragraph(text), as_json=as_json)
         return
-    planned = [ask(state, "/drive/retire", drive=disk)]
+    plan = call_node(state, api.PlanDriveRetirement(absolute_drive(name)))
     if not as_json:
-        render_drives.retirement(planned)
+        output.print_drive_retirement(plan)
     confirm(yes=yes)
-    begun = [tell(state, "/drive/retire", drive=disk)]
-    done = []
-    for one in begun:
-        is_over = one["drive"] is None
-        if not is_over and not no_wait:
-            is_over = follow_filling(state, one["drive"], quiet=as_json)
-        done.append(one | {"is_over": is_over})
-    show(done, render_drives.retired, as_json=as_json)
+    begun = call_node(state, api.RetireDrive(plan.old.drive))
+    is_over = begun.drive is None or (
+        not no_wait and _follow_rebuild(state, begun.drive, quiet=as_json)
+    )
+    if as_json:
+        print_json([asdict(begun) | {"is_over": is_over}])
+    elif is_over:
+        paragraph(
+            f"{output.name_drive(begun.old)} is no longer in use, and can be taken out. Its files were not erased."
+        )
 
 
-def _absolute(text: str) -> str:
-    """Makes the path of a directory absolute. The id of a drive stays as it is."""
-    return str(Path(text).absolute()) if "/" in text or (text and Path(text).is_dir()) else text
+def _follow_rebuild(state: Path | None, drive_id: str, *, quiet: bool) -> bool:
+    """Waits until a new drive votes and has all its shards. Returns False if the operator stops waiting."""
+    recent = deque[int | None](maxlen=_STALLED_POLLS)
 
+    def poll() -> WorkLeft | None:
+        row = next(
+            (one for one in call_node(state, api.ListDrives()) if one.drive == drive_id), None
+        )
+        if row is None or row.state in {"free", "leaving"}:
+            fail(
+                "the new drive has lost its position: `storectl layout history` shows why",
+                exits.FAILED,
+            )
+        recent.append(row.missing_shards)
+        if row.missing_shards and recent.count(row.missing_shards) == _STALLED_POLLS:
+            recent.clear()
+            if call_node(state, GetRepairStatus()).lost:
+                fail(
+                    "some objects cannot be repaired now: `storectl heal status` lists them. All other data is rebuilt "
+                    "in the background. The rebuild ends when their drives return, or when they are deleted",
+                    exits.FAILED,
+                )
+        return None if row.is_complete else output.describe_rebuild(row)
 
-def confirm(*, yes: bool) -> None:
-    """Asks whether to go on. Ends the command if the operator does not want to, or cannot be asked."""
-    if yes:
-        return
-    try:
-        if not click.confirm("Go on?", err=True):
-            fail("nothing was changed", exits.FAILED)
-    except click.Abort:
-        fail("nothing was changed; --yes does not ask", exits.USAGE)
+    return follow_progress(poll, "the new drive has all its data", quiet=quiet)

@@ -1,41 +1,46 @@
-"""Commands about upkeep: the repair of shards, and the check of all stored data."""
+"""`storectl heal` and `storectl scrub`: control the background work that repairs and verifies data."""
 
+import math
 from pathlib import Path
 
 import click
 
-from cli.asking import ask, show, tell
-from cli.options import JSON, STATE
-from cli.output import healing as render_upkeep
+from cli import exits
+from cli.client import call_node
+from cli.commands.options import JSON, STATE
+from cli.exits import fail
+from cli.output.console import paragraph, show
+from cli.output.healing import print_background_state, print_repairs, print_scrubs
+from cluster.admin.api import healing as api
 
 
 @click.group()
 def heal() -> None:
-    """See what has to be repaired; pause, resume and slow down upkeep on all nodes."""
+    """Show the repair queue, and pause, resume or throttle background work."""
 
 
 @heal.command("status")
 @STATE
 @JSON
 def heal_status(*, state: Path | None, as_json: bool) -> None:
-    """Show which drives lack shards, and whether upkeep may run."""
-    show(ask(state, "/heal"), render_upkeep.heal_table, as_json=as_json)
+    """Show the missing shards of each drive, and any unreadable objects."""
+    show(call_node(state, api.GetRepairStatus()), print_repairs, as_json=as_json)
 
 
 @heal.command("pause")
 @STATE
 @JSON
 def heal_pause(*, state: Path | None, as_json: bool) -> None:
-    """Stop repairs and checks on all nodes, until `resume`. Restarts do not end the pause."""
-    show(tell(state, "/heal/pause"), render_upkeep.orders, as_json=as_json)
+    """Pause repair and scrubbing on all nodes. The pause lasts across restarts."""
+    show(call_node(state, api.PauseBackgroundWork()), print_background_state, as_json=as_json)
 
 
 @heal.command("resume")
 @STATE
 @JSON
 def heal_resume(*, state: Path | None, as_json: bool) -> None:
-    """Let repairs and checks go on."""
-    show(tell(state, "/heal/resume"), render_upkeep.orders, as_json=as_json)
+    """Resume repair and scrubbing on all nodes."""
+    show(call_node(state, api.ResumeBackgroundWork()), print_background_state, as_json=as_json)
 
 
 @heal.command("speed")
@@ -43,26 +48,45 @@ def heal_resume(*, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def heal_speed(*, speed: str, state: Path | None, as_json: bool) -> None:
-    """Limit what upkeep reads and writes on each drive. With `max` it takes what clients leave."""
-    show(tell(state, "/heal/speed", mib_per_second=speed), render_upkeep.orders, as_json=as_json)
+    """Throttle background work on each drive.
+
+    With `max` there is no fixed limit, but background work still yields to client traffic.
+    """
+    try:
+        rate = None if speed == "max" else float(speed)
+    except ValueError:
+        rate = math.nan
+    if rate is not None and not 0 < rate < math.inf:
+        fail(f"the speed must be a positive number of MiB/s, or max, not {speed!r}", exits.CONFIG)
+    done = call_node(state, api.ThrottleBackgroundWork(rate))
+    show(done, print_background_state, as_json=as_json)
 
 
 @click.group()
 def scrub() -> None:
-    """Have all stored data checked now, and see how old the oldest check is."""
+    """Verify stored data against its checksums."""
 
 
 @scrub.command("start")
 @STATE
 @JSON
 def scrub_start(*, state: Path | None, as_json: bool) -> None:
-    """Check all data on all drives now, as fast as clients allow. Without this it takes `healing.scrub_days`."""
-    show(tell(state, "/scrub/start"), render_upkeep.scrub_started, as_json=as_json)
+    """Verify all data now, as fast as client traffic allows.
+
+    Without this command, each drive is scrubbed once within `healing.scrub_days`.
+    """
+
+    def print_start(done: api.BackgroundState) -> None:
+        paragraph("the scrub has been started: `storectl scrub status` shows its progress")
+        if done.paused:
+            print_background_state(done)
+
+    show(call_node(state, api.StartScrub()), print_start, as_json=as_json)
 
 
 @scrub.command("status")
 @STATE
 @JSON
 def scrub_status(*, state: Path | None, as_json: bool) -> None:
-    """Show for each drive how far its check is, when it ends, and what it has found."""
-    show(ask(state, "/scrub"), render_upkeep.scrub_table, as_json=as_json)
+    """Show the progress, expected end and findings of each drive's scrub."""
+    show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)

@@ -1,32 +1,34 @@
-"""Commands about the layout: which drives form which sets."""
+"""`storectl layout`: shows and changes which drives form which erasure sets."""
 
 from pathlib import Path
 
 import click
 
-from cli.asking import ask, show, tell
-from cli.options import JSON, STATE
-from cli.output import topology as render_topology
+from cli.client import call_node
+from cli.commands.options import JSON, STATE
+from cli.output import topology as output
+from cli.output.console import show
+from cluster.admin.api import layout as api
 
 _ERASURE = click.option(
     "--erasure",
     metavar="K+M",
     default="",
-    help="Erasure code of the new sets, for example 8+4. Default: that of the first sets.",
+    help="The erasure code of the new sets, such as 8+4. The default is that of the first sets.",
 )
 
 
 @click.group()
 def layout() -> None:
-    """Look at which drives form which sets, and let free drives form new ones."""
+    """Show the erasure sets, and form new ones from free drives."""
 
 
 @layout.command("show")
 @STATE
 @JSON
 def layout_show(*, state: Path | None, as_json: bool) -> None:
-    """The sets with their nodes, the system set, and drives that have no place yet."""
-    show(ask(state, "/layout"), render_topology.layout_table, as_json=as_json)
+    """Show the erasure sets with their nodes, the system set, and the free drives."""
+    show(call_node(state, api.GetLayout()), output.print_layout, as_json=as_json)
 
 
 @layout.command("plan")
@@ -34,8 +36,8 @@ def layout_show(*, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def layout_plan(*, erasure: str, state: Path | None, as_json: bool) -> None:
-    """What the free drives would form now, and what the next set lacks. Changes nothing."""
-    show(ask(state, "/layout/plan", erasure=erasure), render_topology.plan, as_json=as_json)
+    """Show which sets the free drives can form, without changing anything."""
+    show(call_node(state, api.PlanLayout(erasure)), output.print_growth_plan, as_json=as_json)
 
 
 @layout.command("apply")
@@ -43,12 +45,12 @@ def layout_plan(*, erasure: str, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
-    """Form what `plan` shows now.
+    """Form the sets that `layout plan` shows.
 
-    Unless `layout auto` is off, the cluster forms sets with the default code by itself, ten seconds after the last
+    Unless `layout auto` is off, the cluster forms sets with the default code automatically, ten seconds after the last
     drive was added.
     """
-    show(tell(state, "/layout/apply", erasure=erasure), render_topology.applied, as_json=as_json)
+    show(call_node(state, api.ApplyLayout(erasure)), output.print_growth, as_json=as_json)
 
 
 @layout.command("auto")
@@ -56,11 +58,13 @@ def layout_apply(*, erasure: str, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
-    """Whether free drives form sets without `layout apply`. It is on in a new cluster.
+    """Choose whether free drives form new sets automatically.
 
-    Turn it off before you add drives or nodes, to review the plan, to choose another erasure code, or to keep spares.
+    This is on in a new cluster. Turn it off before you add drives or nodes if you want to review the plan, choose
+    another erasure code, or keep spare drives.
     """
-    show(tell(state, "/layout/auto", auto=wanted), render_topology.auto_grow, as_json=as_json)
+    done = call_node(state, api.SetAutoGrowth(auto_grow=wanted == "on"))
+    show(done, output.print_auto_growth, as_json=as_json)
 
 
 @layout.command("remove")
@@ -68,14 +72,16 @@ def layout_auto(*, wanted: str, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def layout_remove(*, names: tuple[str, ...], state: Path | None, as_json: bool) -> None:
-    """Remove sets that no bucket has used yet, and turn automatic growth off. Their drives become free."""
-    done = tell(state, "/layout/remove", names=" ".join(names))
-    show(done, render_topology.removed, as_json=as_json)
+    """Remove sets that no bucket has used yet.
+
+    Their drives become free, and automatic growth is turned off.
+    """
+    show(call_node(state, api.RemoveSets(names)), output.print_removed_sets, as_json=as_json)
 
 
 @layout.command("history")
 @STATE
 @JSON
 def layout_history(*, state: Path | None, as_json: bool) -> None:
-    """How the layout came to be what it is: the last hundred changes."""
-    show(ask(state, "/layout/history"), render_topology.history, as_json=as_json)
+    """Show the last hundred changes of the layout."""
+    show(call_node(state, api.ListLayoutHistory()), output.print_history, as_json=as_json)

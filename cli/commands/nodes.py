@@ -1,20 +1,32 @@
-"""Commands about nodes: let others join, see who is there, and take one out."""
+"""The commands of `storectl node` that talk to a running node: joining, maintenance, retirement and removal."""
 
+import math
+import random
 import re
+import sys
+import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Literal, TypeVar
 
 import click
 
 from cli import exits
-from cli.asking import ask, show, tell
-from cli.commands.drive_progress import follow
-from cli.commands.drives import NO_WAIT, YES, confirm
+from cli.client import call_node
+from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, confirm
 from cli.exits import fail
-from cli.options import JSON, STATE
-from cli.output import topology as render_topology
-from cli.output.drives import leaving, node_retirement
+from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
+from cli.output.drives import print_node_retirement
+from cli.output.text import escaped, format_time
+from cli.output.topology import print_nodes
+from cluster.admin.api import nodes as api
 
-_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_V = TypeVar("_V", bound=api.StopVerdict)
+
+_TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_MAINTENANCE_SECONDS = 60.0
+_RETRY_SECONDS = 1.0
+_WAIT = click.option("--wait", is_flag=True, help="Wait without a limit until the node can stop.")
 
 
 @click.command("token")
@@ -22,38 +34,51 @@ _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
     "--uses", type=int, default=1, show_default=True, help="How many nodes may join with it."
 )
 @click.option(
-    "--expires", default="1h", show_default=True, metavar="TIME", help="For example 30m, 12h or 2d."
+    "--expires",
+    default="1h",
+    show_default=True,
+    metavar="TIME",
+    help="How long it is valid, such as 30m, 12h or 2d.",
 )
 @STATE
 def node_token(*, uses: int, expires: str, state: Path | None) -> None:
-    """Print a token that lets new nodes join, and nothing else. Keep it as secret as a password until it expires."""
+    """Print a token with which new nodes can join.
+
+    Keep it as secret as a password until it expires.
+    """
     match = re.fullmatch(r"(\d+)([smhd])", expires)
     if match is None:
-        fail(f"--expires {expires}: write a number and s, m, h or d", exits.USAGE)
-    seconds = int(match[1]) * _UNITS[match[2]]
-    print(tell(state, "/node/token", uses=str(uses), seconds=str(seconds))["token"])
+        fail(f"--expires {expires}: give a number followed by s, m, h or d", exits.USAGE)
+    print(call_node(state, api.CreateJoinToken(uses, int(match[1]) * _TIME_UNITS[match[2]])).token)
 
 
 @click.command("list")
 @STATE
 @JSON
 def node_list(*, state: Path | None, as_json: bool) -> None:
-    """The nodes as the asked one sees them: whether they answer, and how far their clocks are ahead."""
-    show(ask(state, "/nodes"), render_topology.nodes, as_json=as_json)
+    """List the nodes with their states, connections and clock offsets."""
+    show(call_node(state, api.ListNodes()), print_nodes, as_json=as_json)
 
 
 @click.command("accept-clock")
+@TARGET_NODE
 @STATE
 @JSON
-def node_accept_clock(*, state: Path | None, as_json: bool) -> None:
-    """Confirm that this node's clock is right after it has jumped.
+def node_accept_clock(*, node: str, state: Path | None, as_json: bool) -> None:
+    """Confirm that a node's clock is right after it has jumped.
 
-    The node then expires objects and uploads again, and ends retention periods, by the new time.
+    The node then uses the new time to expire objects and uploads, and to end retention periods.
     """
-    done = tell(state, "/node/accept-clock")
-    if doubt := done["doubt"]:
-        fail(doubt, exits.CONFIG)
-    show(done, render_topology.accepted_clock, as_json=as_json)
+    clock = call_node(state, api.AcceptClock(node))
+    if clock.doubt:
+        fail(clock.doubt, exits.CONFIG)
+    text = f"the node trusts its clock, which shows {format_time(clock.wall_ms)} UTC"
+    show(clock, lambda _: paragraph(text), as_json=as_json)
+
+
+def _find_nodes(state: Path | None, name: str) -> list[str]:
+    """Returns the id of the named node, or the ids of all nodes of the named machine."""
+    return [str(row.node) for row in call_node(state, api.FindNodes(name))]
 
 
 @click.command("remove")
@@ -62,56 +87,142 @@ def node_accept_clock(*, state: Path | None, as_json: bool) -> None:
 @STATE
 @JSON
 def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> None:
-    """Take a node out of the cluster for good. Refused while its drives are in sets.
+    """Remove a node from the cluster permanently.
 
-    NODE is a name from `node list`, a peer address, or an id.
+    NODE is a name from `node list`, a peer address, an id, or the name of a machine. The command is refused while the
+    node's drives are in erasure sets: use `node retire` first.
     """
-    listed = ", ".join(row["name"] for row in ask(state, "/node/remove", node=name))
+    nodes = _find_nodes(state, name)
+    listed = ", ".join(call_node(state, api.PlanNodeRemoval(node)).name for node in nodes)
     if not as_json:
-        print(f"This removes {listed} for good. To join again, a node needs empty drives.")
+        paragraph(f"This removes {listed} permanently. To join again, a node needs empty drives.")
     confirm(yes=yes)
-    done = tell(state, "/node/remove", node=name)
-    show(done, lambda _: print(f"node {name} is no longer a member"), as_json=as_json)
+    done = [call_node(state, api.RemoveNode(node)) for node in nodes]
+    show(done, lambda _: paragraph(f"node {name} is no longer a member"), as_json=as_json)
 
 
 @click.command("retire")
 @click.argument("name", metavar="NODE")
 @YES
 @NO_WAIT
-@click.option(
-    "--stop", is_flag=True, help="Move nothing more away; the same command without it goes on."
-)
+@click.option("--stop", is_flag=True, help="Stop the retirement. It can be started again later.")
 @STATE
 @JSON
 def node_retire(
     *, name: str, yes: bool, no_wait: bool, stop: bool, state: Path | None, as_json: bool
 ) -> None:
-    """Empty a node: the places of its drives move to free drives of others, one after the other.
+    """Move all data of a node to free drives of other nodes.
 
-    Clients go on. A node that is dead is replaced in the same way. Then `node remove` takes it out. NODE is a name
-    from `node list`, a peer address, or an id.
+    The drives are moved one at a time while clients continue to work. A node that is permanently lost is replaced in
+    the same way. Afterwards, remove the node with `node remove`. NODE is a name from `node list`, a peer address, an
+    id, or the name of a machine.
     """
-    nodes = [str(row["node"]) for row in ask(state, "/node", node=name)]
+    nodes = _find_nodes(state, name)
     if stop:
-        left = [tell(state, "/node/keep", node=one) for one in nodes]
-        show(left, lambda _: print(f"node {name} keeps what it has"), as_json=as_json)
+        kept = [call_node(state, api.CancelNodeRetirement(node)) for node in nodes]
+        show(kept, lambda _: paragraph(f"node {name} keeps its remaining drives"), as_json=as_json)
         return
-    planned = [ask(state, "/node/retire", node=one) for one in nodes]
+    plans = [call_node(state, api.PlanNodeRetirement(node)) for node in nodes]
     if not as_json:
-        leaving(name, planned)
+        print_node_retirement(name, plans)
     confirm(yes=yes)
-    left = [tell(state, "/node/retire", node=one) for one in nodes]
+    progress = [call_node(state, api.RetireNode(node)) for node in nodes]
 
-    def look() -> str | None:
-        nonlocal left
-        left = [ask(state, "/node/retire", node=one) for one in nodes]
-        return next((node_retirement(one) for one in left if not one["is_empty"]), None)
+    def poll() -> WorkLeft | None:
+        progress[:] = [call_node(state, api.PlanNodeRetirement(node)) for node in nodes]
+        if count := sum(one.positions for one in progress):
+            return WorkLeft(f"positions left on node {name}: {count}", count)
+        is_empty = all(one.is_empty for one in progress)
+        return None if is_empty else WorkLeft("rebuilding the last drives", 0)
 
     if not no_wait:
-        follow(
-            look,
-            f"nothing needs node {name} any more. Stop it, if it runs, then: storectl node remove {name}",
-            quiet=as_json,
-        )
+        end = f"node {name} is no longer needed. Stop it if it is running, then run: storectl node remove {name}"
+        follow_progress(poll, end, quiet=as_json)
     if as_json:
-        show(left, lambda _: None, as_json=True)
+        print_json(progress)
+
+
+def _timeout(default: float) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    return click.option(
+        "--timeout",
+        type=click.FloatRange(min=0),
+        metavar="SECONDS",
+        help=f"Give up after this time.  [default: {default:g}; no limit with --wait]",
+    )
+
+
+@click.command("ok-to-stop")
+@click.argument("name", metavar="[NODE]", default="")
+@_WAIT
+@_timeout(0)
+@STATE
+@JSON
+def node_ok_to_stop(
+    *, name: str, wait: bool, timeout: float | None, state: Path | None, as_json: bool
+) -> None:
+    """Check that all objects stay readable and writable without a node.
+
+    The exit status is 1 if they do not. NODE is a name from `node list`, a peer address, an id, or the name of a
+    machine; the default is the node of --state. Nothing is changed or reserved, so before a restart use `node
+    maintenance on`, which makes the same check.
+    """
+    seconds = timeout if timeout is not None else math.inf if wait else 0
+    verdict = _retry(lambda: call_node(state, api.CheckNodeStop(name)), seconds)
+    show(verdict, lambda _: paragraph(_describe(verdict)), as_json=as_json)
+    if not verdict.ok:
+        sys.exit(exits.FAILED)
+
+
+@click.command("maintenance")
+@click.argument("wanted", metavar="on|off", type=click.Choice(["on", "off"]))
+@TARGET_NODE
+@_WAIT
+@_timeout(_MAINTENANCE_SECONDS)
+@click.option("--force", is_flag=True, help="Do not check whether a stop would fail requests.")
+@STATE
+@JSON
+def node_maintenance(
+    *,
+    wanted: Literal["on", "off"],
+    node: str,
+    wait: bool,
+    timeout: float | None,
+    force: bool,
+    state: Path | None,
+    as_json: bool,
+) -> None:
+    """Prepare a node for a stop that fails no request.
+
+    The exit status is 1 if that is not possible. In maintenance the node continues to serve, but /-/ready answers 503,
+    new objects are stored without its drives, and other nodes do not count on it. `off` or a restart ends maintenance.
+    """
+    if (wanted == "off" or force) and (wait or timeout is not None):
+        fail("--wait and --timeout can only be used with `on`, and not with --force", exits.USAGE)
+    seconds = timeout if timeout is not None else math.inf if wait else _MAINTENANCE_SECONDS
+    verdict = _retry(lambda: call_node(state, api.SetMaintenance(wanted, force, node)), seconds)
+    if not verdict.ok:
+        again = "" if verdict.is_permanent else "--wait waits until it can; "
+        fail(f"{_describe(verdict)}. {again}--force begins maintenance anyway", exits.FAILED)
+    can_stop = f": node {verdict.name} can be stopped" if wanted == "on" and not force else ""
+    show(verdict, lambda _: paragraph(f"maintenance is {wanted}{can_stop}"), as_json=as_json)
+
+
+def _retry(attempt: Callable[[], _V], seconds: float) -> _V:
+    """Repeats an attempt until it succeeds, can never succeed, or the time is up. Returns its last verdict."""
+    deadline, reason = time.monotonic() + seconds, ""  # noqa: TID251 - a command has no event loop
+    while True:
+        verdict = attempt()
+        if verdict.ok or verdict.is_permanent or time.monotonic() >= deadline:  # noqa: TID251
+            return verdict
+        if verdict.reason != reason:
+            reason = verdict.reason
+            print(f"waiting: {escaped(reason)}", file=sys.stderr, flush=True)
+        # The jitter keeps two nodes that have asked at the same moment from colliding again.
+        time.sleep(_RETRY_SECONDS * random.uniform(0.5, 1.5))  # noqa: TID251, S311
+
+
+def _describe(verdict: api.StopVerdict) -> str:
+    if verdict.ok:
+        return f"node {verdict.name} can be stopped"
+    when = "" if verdict.is_permanent else " now"
+    return f"node {verdict.name} cannot be stopped{when} without failing requests: {verdict.reason}"

@@ -1,4 +1,4 @@
-"""`storectl drive readmit`: verifies drives that are out of service, whether their node runs or not."""
+"""`storectl drive readmit`: verifies drives that are out of service, whether or not their node is running."""
 
 import os
 from collections.abc import Sequence
@@ -6,61 +6,77 @@ from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
+from msgspec.structs import asdict
 
 from cli import exits
-from cli.asking import show
-from cli.client import AdminError, change_at_node
+from cli.client import call_node, require_state
+from cli.commands.options import JSON, STATE, TARGET_NODE, absolute_drive
 from cli.exits import fail
-from cli.options import JSON, STATE
-from cli.output.drives import name
-from cli.output.table import paragraph
+from cli.output.console import paragraph, show
+from cli.output.drives import name_drive
+from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
 from cluster.base.errors import ConfigError
 from cluster.state.directory import NODE_FILE, StateFolder
 
-_SHORTEST_ID = 4  # hex digits by which a drive may be named
+_SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
+_NOT_ANSWERING = (
+    "the node is starting or stopping, and does not answer. A starting node waits for disks that hang, and verifies "
+    "its drives automatically: its log shows what it is waiting for"
+)
 _OUTCOMES = {
     "readmitted": "is verified and readmitted",
-    "healthy": "has no mark",
+    "healthy": "is not marked as failed",
     "pending": "is still being verified, or its disk does not answer yet; the node keeps trying",
-    "refused": "stays out",
+    "refused": "stays out of service",
 }
 
 
 @click.command("readmit")
 @click.argument("names", nargs=-1, metavar="[DRIVE]...")
-@click.option("--all", "everything", is_flag=True, help="All drives of this node.")
+@click.option("--all", "everything", is_flag=True, help="Verify all drives of one node.")
+@TARGET_NODE
 @STATE
 @JSON
 def drive_readmit(
-    *, names: tuple[str, ...], everything: bool, state: Path | None, as_json: bool
+    *, names: tuple[str, ...], everything: bool, node: str, state: Path | None, as_json: bool
 ) -> None:
-    """Verify drives that were taken out after a hang or an I/O error, and take them in again.
+    """Return drives to service after a hang or an I/O error.
 
-    DRIVE is an id or a path. The command acts on the drives of one node, needs no quorum, and works whether that node
-    runs or not. It reads each drive's index from the disk itself and checks that no acknowledged commit is missing. A
-    drive that has lost commits is never readmitted. Exit status 1: a drive stays out.
+    Each drive's index is read from the disk itself, to check that no acknowledged commit is missing. A drive that has
+    lost commits is never readmitted. The command needs no quorum. It also works while the node of --state is stopped,
+    but then only for that node's drives. The exit status is 1 if a drive stays out of service.
     """
     if bool(names) == everything:
         fail("name the drives to readmit, or give --all", exits.USAGE)
-    if state is None:
-        fail("name the node by --state DIR or STORECTL_STATE", exits.USAGE)
+    state = require_state(state)
     if not (state / NODE_FILE).exists():
         fail(f"no node has been started with the state directory {state}", exits.CONFIG)
     try:
-        drives = _select(state, names)
-        rows = _ask_node(state, drives) if _is_running(state) else _verify_stopped(state, drives)
+        if node or _is_running(state):
+            request = ReadmitDrives(tuple(map(absolute_drive, names)), node)
+            rows = call_node(state, request, if_silent="" if node else _NOT_ANSWERING)
+        else:
+            rows = _verify_stopped(state, _select(state, names))
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     except OSError as error:
         fail(str(error), exits.FAILED)
-    show(rows, _render, as_json=as_json)
-    if out := sum(row["outcome"] in {"pending", "refused"} for row in rows):
+    show(rows, _print_outcomes, as_json=as_json)
+    if out := sum(row.outcome in {"pending", "refused"} for row in rows):
         fail(f"{out} of {len(rows)} drives are still out of service", exits.FAILED)
 
 
+def _is_running(state: Path) -> bool:
+    """Returns whether a node uses the state directory. If none does, none can start until this process ends."""
+    try:
+        StateFolder(state).lock()
+    except ConfigError:
+        return True
+    return False
+
+
 def _select(state: Path, names: Sequence[str]) -> list[str]:
-    """Returns the ids of the named drives, or of all. Ends the command unless each name fits exactly one."""
+    """Returns the ids of the named drives of a stopped node, or of all. Ends the command if a name is not unique."""
     record = StateFolder(state).read_record()
     known = {} if record is None else {drive.hex(): path for drive, path in record.drives.items()}
     selected = []
@@ -73,36 +89,14 @@ def _select(state: Path, names: Sequence[str]) -> list[str]:
         ]
         if len({known[drive] for drive in found}) != 1:
             fail(
-                f"{len(found)} drives of this node are called {text}: run the command on the drive's node",
+                f"{text} matches {len(found)} drives of this node. The node is stopped, so it cannot reach others",
                 exits.NOT_FOUND,
             )
         selected += found
     return list(dict.fromkeys(selected or known))
 
 
-def _is_running(state: Path) -> bool:
-    """Whether a node uses the state directory. If none does, none can start until this process ends."""
-    try:
-        StateFolder(state).lock()
-    except ConfigError:
-        return True
-    return False
-
-
-def _ask_node(state: Path, drives: Sequence[str]) -> Any:
-    try:
-        return change_at_node(state, "/drive/readmit", drives=",".join(drives))
-    except AdminError as error:
-        fail(str(error), exits.FAILED)
-    except (OSError, ValueError):
-        fail(
-            "the node is starting or stopping, and does not answer. A starting node waits for disks that hang, and "
-            "verifies its drives by itself: its log shows what it waits for",
-            exits.UNREACHABLE,
-        )
-
-
-def _verify_stopped(state: Path, drives: Sequence[str]) -> Any:
+def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]:
     import trio  # noqa: PLC0415 - other commands do not wait for the imports of a node
 
     from cluster.drives.slots.readmission import readmit_stopped  # noqa: PLC0415
@@ -117,10 +111,10 @@ def _verify_stopped(state: Path, drives: Sequence[str]) -> Any:
     results = trio.run(readmit_stopped, StateFolder(state), drives, problems.append)
     if problems:
         raise ConfigError(f"{problems[0].path} cannot be written: {problems[0].reason}")
-    return msgspec.to_builtins(results)
+    return [ReadmittedDrive(**asdict(result)) for result in results]
 
 
-def _render(rows: list[dict[str, Any]]) -> None:
+def _print_outcomes(rows: list[ReadmittedDrive]) -> None:
     for row in rows:
-        reason = f": {row['reason']}" if row["reason"] else ""
-        paragraph(f"{name(row)} {_OUTCOMES[row['outcome']]}{reason}")
+        reason = f": {row.reason}" if row.reason else ""
+        paragraph(f"{name_drive(row)} {_OUTCOMES[row.outcome]}{reason}")

@@ -6,8 +6,8 @@ from pathlib import Path
 import click
 
 from cli import exits
+from cli.commands.options import CONFIG_FILE, STATE
 from cli.exits import fail
-from cli.options import CONFIG_FILE, STATE
 
 
 @click.command("start")

@@ -1,1 +1,1 @@
-"""Formats the answers of a node for people. Scripts get the same data as JSON."""
+"""Formats the responses of admin operations for people. Scripts get the same data as JSON."""

@@ -1,182 +1,138 @@
-"""What people see of drives."""
+"""Prints drives, and the plans for replacing and retiring them."""
 
-from typing import Any
-
-from cli.output import topology as render_topology
-from cli.output.table import paragraph, short_id, table
-
-COLOURS = {
-    "active": "green", "slow": "yellow", "readonly": "yellow", "crowded": "yellow", "rebuilding": "yellow",
-    "coming": "yellow", "leaving": "yellow", "hung": "red", "faulty": "red", "missing": "red", "wrong": "red",
-    "exhausted": "red",
-}  # fmt: skip
+from cli.output.console import WorkLeft, paragraph, short_id, table
+from cli.output.text import format_count, format_size, format_time, plural
+from cli.output.topology import names_machines
+from cluster.admin.api import drives as api
+from cluster.admin.api.nodes import NodeRetirement
 
 
-def drives(rows: list[dict[str, Any]]) -> None:
-    """`storectl drive list`."""
-    has_nodes = len({row["node"] for row in rows}) > 1
-    has_machines = render_topology.names_machines(rows)
-    cells = [
-        (
-            short_id(row["drive"]),
-            *([row["node_name"]] if has_nodes else []),
-            *([row["machine"].removeprefix("machine ")] if has_machines else []),
-            "-" if row["set"] is None else f"{row['set']}/{row['position']}",
-            row["state"],
-            size(row["total_bytes"]),
-            _used(row),
-            "?" if row["heal_debt"] is None else row["heal_debt"],
-            row["path"],
-        )
-        for row in rows
-    ]
-    names = (
-        "drive", *(["node"] if has_nodes else []), *(["machine"] if has_machines else []), "set/pos", "state", "size",
-        "used", "lacks", "path",
-    )  # fmt: skip
-    table(names, cells, colours=COLOURS)
+def print_drives(rows: list[api.DriveInfo], *, is_summary: bool = False) -> None:
+    """Prints the output of `drive list`. The summary in `cluster status` shows free space instead of sizes."""
+    columns: dict[str, list[object]] = {"drive": [short_id(row.drive) for row in rows]}
+    has_nodes = len({row.node for row in rows}) > 1
+    if has_nodes:
+        columns["node"] = [row.node_name for row in rows]
+    if names_machines(rows) and not is_summary:
+        columns["machine"] = [row.machine.removeprefix("machine ") for row in rows]
+    columns["set/pos"] = ["-" if row.set is None else f"{row.set}/{row.position}" for row in rows]
+    columns["state"] = [row.state for row in rows]
+    if not is_summary:
+        columns["size"] = [format_size(row.total_bytes) for row in rows]
+    if not (is_summary and has_nodes):
+        columns["used"] = [_used(row) for row in rows]
+    if is_summary:
+        columns["free"] = [format_size(row.free_bytes) for row in rows]
+    columns["repair"] = [format_count(row.missing_shards) for row in rows]
+    columns["path"] = [row.path for row in rows]
+    table(list(columns), zip(*columns.values(), strict=True))
 
 
-def size(count: int | None) -> str:
-    """Bytes in three digits or so."""
-    if count is None:
-        return "-"
-    number = float(count)
-    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
-        if number < 1000:
-            return f"{number:.0f} {unit}" if number >= 10 or unit == "B" else f"{number:.1f} {unit}"
-        number /= 1024
-    return f"{number:.1f} PiB"
+def _used(row: api.DriveInfo) -> str:
+    return f"{(row.used_bytes or 0) / row.total_bytes:.0%}" if row.total_bytes else "-"
 
 
-def _used(row: dict[str, Any]) -> str:
-    if not row["total_bytes"]:
-        return "-"
-    return f"{100 * row['used_bytes'] / row['total_bytes']:.0f}%"
+def print_drive(drive: api.DriveInfo) -> None:
+    """Prints the output of `drive info`."""
+    scrub, state = drive.scrub, drive.state + (f": {drive.reason}" if drive.reason else "")
+    rows = [
+        ("node", drive.node_name),
+        ("path", drive.path),
+        ("position", "none" if drive.set is None else f"{drive.position} of set {drive.set}"),
+        ("state", state),
+        ("size", format_size(drive.total_bytes)),
+        ("free", format_size(drive.free_bytes)),
+        ("shards to repair", format_count(drive.missing_shards)),
+        ("scrub progress", "unknown" if scrub.progress is None else f"{scrub.progress:.0%}"),
+        ("verified since", "-" if scrub.checked_ms is None else f"{format_time(scrub.checked_ms)} UTC"),
+        ("corruptions found", format_count(scrub.corruptions)),
+    ]  # fmt: skip
+    table(("drive", drive.drive), rows)
 
 
-def name(row: dict[str, Any]) -> str:
-    """A drive, with its path where that is known."""
-    path = f" ({row['path']})" if row["path"] != "-" else ""
-    return f"drive {row['drive'][:8]}{path}"
+def name_drive(drive: api.DriveInfo | api.ReadmittedDrive) -> str:
+    """Returns the name of a drive in a sentence, with its path if that is known."""
+    path = f" ({drive.path})" if drive.path.startswith("/") else ""
+    return f"drive {drive.drive[:8]}{path}"
 
 
-def replacements(
-    planned: list[dict[str, Any]], refused: list[dict[str, Any]], *, may_lose_data: bool
-) -> None:
-    """What `storectl drive replace` is about to do."""
-    for row in refused:
-        paragraph(row["reason"], mark="not possible: ", colour="yellow")
-    for one in planned:
-        _replacement(one)
-    if any(one["old"]["state"] in {"missing", "hung"} for one in planned):
+def print_replacement_plans(plans: api.ReplacementPlans, *, may_lose_data: bool) -> None:
+    """Prints what `drive replace` is about to do."""
+    for refusal in plans.refused:
+        paragraph(refusal.reason, label="not possible: ", colour="yellow")
+    for plan in plans.planned:
+        _print_replacement_plan(plan)
+    if any(plan.old.state in {"missing", "hung"} for plan in plans.planned):
         paragraph(
-            "If an old disk is only not mounted or not plugged in, put it back instead: it is taken in again within "
-            "seconds. After this command it is not."
+            "If an old disk is merely unmounted or unplugged, put it back instead: it returns to service within "
+            "seconds. After this command it no longer can."
         )
     if may_lose_data:
-        paragraph("objects may be lost for good", mark="warning: ", colour="red")
+        paragraph("objects may be lost permanently", label="warning: ", colour="red")
 
 
-def _replacement(planned: dict[str, Any]) -> None:
-    old, new, folder = planned["old"], planned["new"], planned["folder"]
-    reason = f": {old['reason']}" if old["reason"] else ""
-    paragraph(f"{name(old)} is {old['state']}{reason}")
-    what = f"The free {name(new)}" if new else f"The empty folder {folder}"
-    if planned["renews_index"]:
-        what = f"The folder {folder} gets a new index, keeps its shards of more than 16 KiB, and"
-    where = f" of node {new['node_name']}" if new and new["node"] != old["node"] else ""
-    paragraph(
-        f"{what}{where} takes its place: position {old['position']} of set {old['set']}. "
-        + _meanwhile(old["set"], planned["tolerates_drives"], planned["tolerates_drives_then"])
-    )
+def _print_replacement_plan(plan: api.ReplacementPlan) -> None:
+    old = plan.old
+    reason = f": {old.reason}" if old.reason else ""
+    paragraph(f"{name_drive(old)} of node {old.node_name} is {old.state}{reason}")
+    where = f" of node {plan.node_name}" if plan.node != old.node else ""
+    if plan.new is not None:
+        new = f"The free {name_drive(plan.new)}{where}"
+    elif plan.renews_index:
+        new = f"The directory {plan.directory} gets a new index, keeps its shards of more than 16 KiB, and"
+    else:
+        new = f"The empty directory {plan.directory}{where}"
+    risk = _describe_risk(old.set, plan.tolerates_drives, plan.tolerates_drives_then)
+    paragraph(f"{new} takes over position {old.position} of set {old.set}. {risk}")
 
 
-def _meanwhile(set_id: int, now: int, then: int, *, new: str = "it is") -> str:
+def _describe_risk(set_id: int | None, now: int, then: int) -> str:
     if then < 0:  # after a forced recovery
-        return f"Set {set_id} has its redundancy back when all its lost drives are replaced."
+        return f"Set {set_id} regains its redundancy when all its lost drives have been replaced."
     if now < 0:
-        return f"Set {set_id} serves no writes until the new drive votes, and may then lose {_count(then)}."
-    return f"Until {new} filled, set {set_id} may lose {_count(now)}; then {then}."
+        return f"Set {set_id} serves no writes until the new drive votes, and can then lose {_losses(then)}."
+    return f"Until the rebuild has ended, set {set_id} can lose {_losses(now)}; afterwards {then}."
 
 
-def _count(drives_: int) -> str:
-    return (
-        "no other drive" if drives_ == 0 else f"{drives_} more drive{'' if drives_ == 1 else 's'}"
-    )
+def _losses(count: int) -> str:
+    return plural(count, "more drive") if count else "no other drive"
 
 
-def replaced(done: dict[str, Any]) -> None:
-    """The replacement has begun."""
+def describe_rebuild(drive: api.DriveInfo) -> WorkLeft:
+    """Describes the stage of a new drive's rebuild."""
+    if drive.state in {"hung", "faulty", "missing", "exhausted", "wrong"}:
+        return WorkLeft(f"waiting, because the new drive is {drive.state}: {drive.reason}")
+    if drive.state == "coming":
+        return WorkLeft("waiting for the new drive to get its position")
+    if not drive.votes:
+        return WorkLeft("copying object metadata")
+    if drive.missing_shards is None:
+        return WorkLeft("finding the missing shards")
+    return WorkLeft(f"shards to rebuild: {drive.missing_shards:,}", drive.missing_shards)
+
+
+def print_drive_retirement(plan: api.DriveRetirement) -> None:
+    """Prints what `drive retire` is about to do."""
+    old, name = plan.old, name_drive(plan.old)
+    if plan.drive is None:
+        paragraph(f"{name} is not in a set, so it is removed from node {old.node_name} at once")
+    elif plan.has_begun:
+        paragraph(f"drive {plan.drive[:8]} is already taking over from {name}")
+    else:
+        paragraph(
+            f"position {old.position} of set {old.set} moves from {name} to the free drive {plan.drive[:8]} of node "
+            f"{plan.node_name}. The old drive serves its data until the new one has all of it."
+        )
+
+
+def print_node_retirement(name: str, plans: list[NodeRetirement]) -> None:
+    """Prints what `node retire` is about to do. There is one plan for each node that the name stands for."""
+    count = sum(plan.positions for plan in plans)
     paragraph(
-        f"drive {done['drive'][:8]} has position {done['position']} of set {done['set']} now, and is filled from the others"
+        f"Node {name} has {plural(count, 'position')} to move to free drives of other nodes, one at a time."
     )
-
-
-def adding(rows: list[dict[str, Any]]) -> None:
-    """What `storectl drive add` is about to do."""
-    for row in rows:
-        paragraph(
-            f"{row['folder']} ({size(row['total_bytes'])}) becomes a drive of node {row['node_name']}"
-        )
-
-
-def added(done: dict[str, Any]) -> None:
-    """`storectl drive add`."""
-    for row in done["added"]:
-        paragraph(f"drive {row['drive'][:8]} is {row['folder']}")
-    render_topology.plan(done["plan"])
-
-
-def retirement(planned: list[dict[str, Any]]) -> None:
-    """What `storectl drive retire` is about to do."""
-    for one in planned:
-        old = one["old"]
-        if one["drive"] is None:
-            paragraph(f"{name(old)} has no place in a set: it is taken out of the node at once")
-            continue
-        if one["has_begun"]:
-            paragraph(f"drive {one['drive'][:8]} is taking over from {name(old)}")
-            continue
-        paragraph(
-            f"position {old['position']} of set {old['set']} moves from {name(old)} to the free drive "
-            f"{one['drive'][:8]} of node {one['node_name']}. The old drive serves its data until the new one has all of it."
-        )
-
-
-def retired(done: list[dict[str, Any]]) -> None:
-    """`storectl drive retire`."""
-    for one in done:
-        if one["is_over"]:
-            paragraph(
-                f"{name(one['old'])} is not used any more: it can be taken out. Its files were left as they are."
-            )
-
-
-def kept(rows: list[dict[str, Any]]) -> None:
-    """`storectl drive retire --stop`."""
-    for row in rows:
-        paragraph(f"{name(row)} stays where it is: position {row['position']} of set {row['set']}")
-
-
-def leaving(node: str, planned: list[dict[str, Any]]) -> None:
-    """What `storectl node retire` is about to do. `planned` has an entry for each node that the name stands for."""
-    places = sum(one["places"] for one in planned)
-    paragraph(
-        f"{places} places of node {node} move to free drives of other nodes, one after the other."
-    )
-    weak_sets = {weak["set_id"]: weak for one in planned for weak in one["weak_sets"]}
-    for set_id, weak in weak_sets.items():
-        counts = weak["tolerates"], weak["tolerates_then"]
-        paragraph(_meanwhile(set_id, *counts, new="the new drives are"))
-    if places and not weak_sets:
-        paragraph(
-            "Those of its drives that are in service serve their data until the new ones have all of it."
-        )
-
-
-def node_retirement(left: dict[str, Any]) -> str:
-    """One line about a node that is being emptied."""
-    if left["places"]:
-        return f"{left['places']} places are still on node {left['name']}"
-    return f"the drives that took over from node {left['name']} are being filled"
+    degraded = {one.set_id: one for plan in plans for one in plan.degraded_sets}
+    for one in degraded.values():
+        paragraph(_describe_risk(one.set_id, one.tolerates, one.tolerates_then))
+    if count and not degraded:
+        paragraph("Its drives serve their data until the new ones have all of it.")

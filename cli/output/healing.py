@@ -1,105 +1,76 @@
-"""What people see of upkeep."""
+"""Prints the state of repair and scrubbing."""
 
-from typing import Any
-
-from cli.output.table import paragraph, short_id, table
-
-_COLOURS = {"unknown": "yellow"}
-_UNITS = ((86_400, "days"), (3600, "hours"), (60, "minutes"), (1, "seconds"))
+from cli.output.console import paragraph, print_warning, short_id, table
+from cli.output.text import format_count, format_duration
+from cluster.admin.api.healing import BackgroundState, RepairReport, ScrubReport, ScrubSummary
 
 
-def orders(content: dict[str, Any]) -> None:
-    """`storectl heal pause`, `resume` and `speed`."""
-    paused, speed = content["paused"], content["mib_per_second"]
-    limit = (
-        "as fast as clients allow" if speed is None else f"at most {speed:g} MiB/s on each drive"
-    )
-    if paused is None:
-        paragraph("upkeep waits: the asked node has not read the cluster's orders yet")
+def print_background_state(state: BackgroundState | ScrubReport) -> None:
+    """Prints whether background work is running, and its limit."""
+    rate = state.mib_per_second
+    limit = "as fast as client traffic allows"
+    if rate is not None:
+        limit = f"at most {rate:g} MiB/s on each drive"
+    if state.paused is None:
+        paragraph("background work is waiting, because this node has not read its settings yet")
+    elif state.paused:
+        paragraph(f"background work is paused on all nodes (when it is resumed: {limit})")
     else:
-        paragraph(
-            f"upkeep is paused on all nodes (then: {limit})" if paused else f"upkeep runs, {limit}"
-        )
+        paragraph(f"background work is running, {limit}")
 
 
-def heal_table(content: dict[str, Any]) -> None:
-    """`storectl heal status`."""
-    orders(content)
-    debt = content["heal_debt"]
-    if debt == 0:
-        paragraph("no shard is known to be missing or damaged")
+def print_repairs(report: RepairReport) -> None:
+    """Prints the output of `heal status`."""
+    print_background_state(report)
+    if report.missing_shards == 0:
+        paragraph("no shard is known to be missing or corrupt")
         return
-    total = "unknown, because drives do not answer" if debt is None else f"{debt}"
-    paragraph(f"shards that are missing or damaged: {total}")
-    cells = [
-        (short_id(row["drive"]), row["node_name"], _known(row["heal_debt"]), row["path"])
-        for row in content["drives"]
-        if row["heal_debt"] != 0
+    why = ", because some drives do not answer" if report.missing_shards is None else ""
+    paragraph(f"missing or corrupt shards: {format_count(report.missing_shards)}{why}")
+    drives = [
+        (short_id(row.drive), row.node_name, format_count(row.missing_shards), row.path)
+        for row in report.drives
+        if row.missing_shards != 0
     ]
-    table(("drive", "node", "to repair", "path"), cells, colours=_COLOURS)
-    if content["lost"]:
+    table(("drive", "node", "to repair", "path"), drives)
+    if report.lost:
         print()
-        paragraph(
-            "objects that cannot be read now, because too few shards are left or can be reached. They come back with their drives; if these are lost for good, upload them again or delete them:",
-            mark="warning: ", colour="yellow",
-        )  # fmt: skip
-        lost = [
-            (f"{row['shards']} of {row['needed']}", row["bucket"], row["key"])
-            for row in content["lost"]
-        ]
+        print_warning(
+            "The following objects cannot be read now, because too few of their shards can be reached. They become "
+            "readable again when their drives return. If the drives are permanently lost, upload the objects again "
+            "or delete them."
+        )
+        lost = [(f"{row.shards} of {row.needed}", row.bucket, row.key) for row in report.lost]
         table(("shards", "bucket", "key"), lost)
-    if not content["are_all_lost_shown"]:
-        paragraph("There may be more: the search was cut short.")
+    if not report.are_all_lost_shown:
+        paragraph("There may be more unreadable objects, because the search was cut short.")
 
 
-def scrub_started(content: dict[str, Any]) -> None:
-    """`storectl scrub start`."""
-    paragraph("all drives check all their data now: `storectl scrub status` shows how far they are")
-    if content["paused"]:
-        orders(content)
-
-
-def scrub_table(content: dict[str, Any]) -> None:
-    """`storectl scrub status`."""
-    if content["paused"] is not False:
-        orders(content)
-    paragraph(oldest_check(content))
-    now_ms = content["now_ms"]
+def print_scrubs(report: ScrubReport) -> None:
+    """Prints the output of `scrub status`."""
+    if report.paused is not False:
+        print_background_state(report)
+    paragraph(describe_scrub_age(report))
     cells = [
         (
-            short_id(row["drive"]),
-            row["node_name"],
-            "unknown" if row["share"] is None else f"{100 * row['share']:.0f}%",
-            "-" if row["end_ms"] is None else _span(row["end_ms"] - now_ms),
-            "-" if row["checked_ms"] is None else _span(now_ms - row["checked_ms"]),
-            _known(row["flaws"]),
-            row["path"],
+            short_id(row.drive),
+            row.node_name,
+            "unknown" if row.progress is None else f"{row.progress:.0%}",
+            "-" if row.end_ms is None else format_duration((row.end_ms - report.now_ms) / 1000),
+            "-" if row.checked_ms is None else format_duration((report.now_ms - row.checked_ms) / 1000),
+            format_count(row.corruptions),
+            row.path,
         )
-        for row in content["drives"]
-    ]
-    names = ("drive", "node", "done", "ends in", "oldest", "found", "path")
-    table(names, cells, colours=_COLOURS)
+        for row in report.drives
+    ]  # fmt: skip
+    table(("drive", "node", "done", "ends in", "oldest", "corrupt", "path"), cells)
 
 
-def oldest_check(scrub: dict[str, Any]) -> str:
-    """One line about the age of the oldest check."""
-    if scrub["checked_ms"] is not None:
-        return (
-            f"all data was checked within the last {_span(scrub['now_ms'] - scrub['checked_ms'])}"
-        )
-    if scrub["share"] is None:
-        return "when all data was checked last is unknown"
-    return f"not all data has been checked yet: the first check is at {100 * scrub['share']:.0f}%"
-
-
-def _known(count: int | None) -> str:
-    return "unknown" if count is None else str(count)
-
-
-def _span(ms: int) -> str:
-    """A duration in the largest unit that fits at least twice."""
-    seconds = max(ms, 0) / 1000
-    for length, unit in _UNITS:
-        if seconds >= 2 * length:
-            return f"{seconds / length:.0f} {unit}"
-    return "2 seconds"
+def describe_scrub_age(scrub: ScrubSummary) -> str:
+    """Returns one line about when all data was last verified."""
+    if scrub.checked_ms is not None:
+        age = format_duration(max(2, (scrub.now_ms - scrub.checked_ms) / 1000))
+        return f"all data was scrubbed within the last {age}"
+    if scrub.progress is None:
+        return "the time of the last complete scrub is unknown"
+    return f"not all data has been scrubbed yet: the first scrub is at {scrub.progress:.0%}"

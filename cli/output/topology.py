@@ -1,160 +1,136 @@
-"""What people see of nodes and of the layout."""
+"""Prints the nodes and the layout."""
 
 from collections import Counter
-from datetime import UTC, datetime
-from typing import Any
+from collections.abc import Sequence
 
-from cli.output.table import paragraph, table
+from cli.output.console import paragraph, print_warning, table
+from cli.output.text import format_time, plural
+from cluster.admin.api import layout as api
+from cluster.admin.api.drives import DriveInfo
+from cluster.admin.api.nodes import NodeInfo
 
-_COLOURS = {"up": "green", "maintenance": "yellow", "DOWN": "red"}
 
-
-def nodes(rows: list[dict[str, Any]]) -> None:
-    """`storectl node list`, and the nodes in `cluster status`."""
+def print_nodes(rows: list[NodeInfo]) -> None:
+    """Prints the output of `node list`."""
     has_machines = names_machines(rows)
     cells = [
         (
-            row["name"],
+            row.name,
             _node_state(row),
-            row["drives"] if row["is_up"] else "-",
-            "this node" if row["is_asked"] else _connections(row["connected_over"]),
-            _clock(row["clock_ahead_ms"]),
-            *([row["machine"] or "-"] if has_machines else []),
-            row["address"] or "-",
+            row.drives if row.is_up else "-",
+            "this node" if row.is_asked else _connections(row.connected_over),
+            "-" if row.clock_ahead_ms is None else f"{row.clock_ahead_ms / 1000:+.2f} s",
+            *([row.machine or "-"] if has_machines else []),
+            row.address or "-",
         )
         for row in rows
     ]
     machine = ["machine"] if has_machines else []
-    names = ("node", "state", "drives", "connected over", "clock", *machine, "address")
-    table(names, cells, colours=_COLOURS)
+    table(("node", "state", "drives", "connected over", "clock", *machine, "address"), cells)
 
 
-def names_machines(rows: list[dict[str, Any]]) -> bool:
-    """Whether an operator has named a machine. By default a machine is called by the id of its node."""
-    ids = {str(row["node"]) for row in rows}
-    return any(row["machine"] and row["machine"].split()[-1] not in ids for row in rows)
+def names_machines(rows: Sequence[NodeInfo | DriveInfo]) -> bool:
+    """Returns whether an operator has named any machine. By default a machine is called by the id of its node."""
+    ids = {str(row.node) for row in rows}
+    return any(row.machine and row.machine.split()[-1] not in ids for row in rows)
 
 
-def accepted_clock(content: dict[str, Any]) -> None:
-    """`storectl node accept-clock`."""
-    paragraph(f"the node trusts its clock, which shows {_time(content['wall_ms'])} UTC")
+def _node_state(row: NodeInfo) -> str:
+    if not row.is_up:
+        return "excluded" if row.is_excluded else "DOWN"
+    return "maintenance" if row.in_maintenance else "up"
 
 
-def _connections(medium_of: dict[str, str]) -> str:
-    return ", ".join(f"{medium} for {traffic}" for traffic, medium in medium_of.items()) or "-"
+def _connections(protocols: dict[str, str]) -> str:
+    return ", ".join(f"{protocol} for {traffic}" for traffic, protocol in protocols.items()) or "-"
 
 
-def _clock(ahead_ms: int | None) -> str:
-    return "-" if ahead_ms is None else f"{ahead_ms / 1000:+.2f} s"
-
-
-def layout_table(content: dict[str, Any]) -> None:
-    """`storectl layout show`."""
-    paragraph(
-        f"cluster {content['cluster']}   layout epoch {content['epoch']}   code {content['code']}"
-    )
+def print_layout(layout: api.LayoutInfo) -> None:
+    """Prints the output of `layout show`."""
+    paragraph(f"cluster {layout.cluster}   layout epoch {layout.epoch}   code {layout.code}")
     cells = [
-        (row["set"], row["pool"] or "-", row["code"], _state(row), _spread(row["positions"]))
-        for row in content["sets"]
+        (row.set, row.pool or "-", row.code, _set_state(row), _count_by_node(row.positions))
+        for row in layout.sets
     ]
     table(("set", "pool", "code", "state", "drives on nodes"), cells)
-    changing = ", and changes" if content["is_system_changing"] else ""
-    paragraph(f"the system set is on {_spread(content['system'])}{changing}")
-    if not content["auto_grow"]:
-        auto_grow(content)
-    for row in content["free_drives"]:
-        if row["drives"] is None:
-            paragraph(f"node {row['node_name']} does not answer: its free drives are not known")
-        elif row["drives"]:
-            paragraph(f"free drives on node {row['node_name']}: {len(row['drives'])}")
+    changing = ", and is being changed" if layout.is_system_changing else ""
+    paragraph(f"the system set is on {_count_by_node(layout.system)}{changing}")
+    if not layout.auto_grow:
+        print_auto_growth(api.AutoGrowth(auto_grow=False))
+    for row in layout.free_drives:
+        if row.drives is None:
+            paragraph(f"node {row.node_name} does not answer: its free drives are not known")
+        elif row.drives:
+            paragraph(f"free drives on node {row.node_name}: {len(row.drives)}")
 
 
-def auto_grow(content: dict[str, Any]) -> None:
-    """`storectl layout auto`."""
-    if content["auto_grow"]:
-        paragraph("automatic growth is on: free drives form new sets by themselves")
-    else:
-        paragraph(
-            "automatic growth is off: free drives form new sets only by `storectl layout apply`"
-        )
-
-
-def removed(content: dict[str, Any]) -> None:
-    """`storectl layout remove`."""
-    for set_id in content["removed"]:
-        paragraph(f"set {set_id} was removed, and its drives are free")
-    auto_grow({"auto_grow": False})
-
-
-def _state(one_set: dict[str, Any]) -> str:
-    if all(row["votes"] and row["is_complete"] for row in one_set["positions"]):
-        return "whole" if one_set["is_used"] else "unused"
+def _set_state(row: api.SetInfo) -> str:
+    if all(position.votes and position.is_complete for position in row.positions):
+        return "complete" if row.is_used else "unused"
     return "rebuilding"
 
 
-def _spread(refs: list[dict[str, Any]]) -> str:
-    count = Counter(ref["node_name"] for ref in refs)
-    return ", ".join(
-        f"{node} ({drives})" if drives > 1 else f"{node}" for node, drives in count.items()
-    )
+def _count_by_node(drives: Sequence[api.DriveLocation]) -> str:
+    counts = Counter(drive.node_name for drive in drives)
+    return ", ".join(f"{node} ({count})" if count > 1 else node for node, count in counts.items())
 
 
-def plan(content: dict[str, Any]) -> None:
-    """`storectl layout plan`."""
-    if content["sets"]:
-        option = "" if content["is_default_code"] else f" --erasure {content['code']}"
-        by_itself = "" if option or content["waits_because"] else ", or in a moment by itself"
+def print_auto_growth(setting: api.AutoGrowth) -> None:
+    """Prints the output of `layout auto`."""
+    if setting.auto_grow:
+        paragraph("automatic growth is on: free drives form new sets as soon as there are enough")
+    else:
+        paragraph("automatic growth is off: only `storectl layout apply` forms new sets")
+
+
+def print_removed_sets(done: api.RemovedSets) -> None:
+    """Prints the output of `layout remove`."""
+    for set_id in done.removed:
+        paragraph(f"set {set_id} was removed, and its drives are free")
+    print_auto_growth(api.AutoGrowth(auto_grow=False))
+
+
+def print_growth_plan(plan: api.GrowthPlan) -> None:
+    """Prints the output of `layout plan`."""
+    if plan.sets:
+        option = "" if plan.is_default_code else f" --erasure {plan.code}"
+        automatic = "" if option or plan.waits_because else ", or automatically in a moment"
         paragraph(
-            f"{_sets(content)} can be formed now: by `storectl layout apply{option}`{by_itself}"
+            f"{_describe_sets(plan)} can be formed now: with `storectl layout apply{option}`{automatic}"
         )
-        if content["waits_because"]:
-            paragraph(f"no set forms by itself, because {content['waits_because']}")
+        if plan.waits_because:
+            paragraph(f"no set is formed automatically, because {plan.waits_because}")
     else:
         paragraph("no new set can be formed now")
-    _say_rest(content)
+    _print_remainder(plan)
 
 
-def applied(content: dict[str, Any]) -> None:
-    """`storectl layout apply`."""
-    if content["sets"]:
-        paragraph(f"{_sets(content)} formed: the layout has epoch {content['epoch']}")
+def print_growth(done: api.GrowthPlan) -> None:
+    """Prints the output of `layout apply`."""
+    if done.sets:
+        paragraph(f"{_describe_sets(done)} formed: the layout has epoch {done.epoch}")
     else:
         paragraph("nothing was changed: no new set can be formed now")
-    _say_rest(content)
+    _print_remainder(done)
 
 
-def _sets(content: dict[str, Any]) -> str:
-    drives = sum(len(row["drives"]) for row in content["drives"])
-    count = content["sets"]
-    return f"{count} new set{'' if count == 1 else 's'} of {drives // count} drives ({content['code']})"
+def _describe_sets(plan: api.GrowthPlan) -> str:
+    drives = sum(len(row.drives or ()) for row in plan.drives)
+    return f"{plural(plan.sets, 'new set')} of {drives // plan.sets} drives ({plan.code})"
 
 
-def _say_rest(content: dict[str, Any]) -> None:
-    if content["spare_drives"]:
-        paragraph(f"free drives that have to wait: {content['spare_drives']}")
-    paragraph(content["lacking"])
-    for node in content["silent_nodes"]:
-        paragraph(
-            f"node {node} does not answer: its drives are not counted",
-            mark="warning: ",
-            colour="yellow",
-        )
+def _print_remainder(plan: api.GrowthPlan) -> None:
+    if plan.spare_drives:
+        paragraph(f"free drives that remain as spares: {plan.spare_drives}")
+    paragraph(plan.lacking)
+    for node in plan.silent_nodes:
+        print_warning(f"node {node} does not answer: its drives are not counted")
 
 
-def history(rows: list[dict[str, Any]]) -> None:
-    """`storectl layout history`."""
-    if not rows:
+def print_history(rows: list[api.LayoutHistoryEntry]) -> None:
+    """Prints the output of `layout history`."""
+    if rows:
+        cells = [(row.epoch, format_time(row.at_ms), row.change) for row in rows]
+        table(("epoch", "at (UTC)", "change"), cells)
+    else:
         paragraph("nothing has changed since the first sets were formed")
-        return
-    cells = [(row["epoch"], _time(row["at_ms"]), row["change"]) for row in rows]
-    table(("epoch", "at (UTC)", "change"), cells)
-
-
-def _time(wall_ms: int) -> str:
-    return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
-
-
-def _node_state(row: dict[str, Any]) -> str:
-    if not row["is_up"]:
-        return "excluded" if row["is_excluded"] else "DOWN"
-    return "maintenance" if row["in_maintenance"] else "up"

@@ -12,11 +12,10 @@ import click
 
 from cli import exits
 from cli.commands.backup import PASSPHRASE, read_backup
+from cli.commands.options import JSON, STATE
 from cli.exits import fail
-from cli.options import JSON, STATE
-from cli.output.drives import size
-from cli.output.escaping import escaped
-from cli.output.table import paragraph
+from cli.output.console import paragraph
+from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_drives
@@ -116,10 +115,10 @@ def _print_text(summary: "Summary", target: Path) -> None:
         name = f"{failure['bucket']}/{failure['key']}{version}"
         print(escaped(f"not salvaged: {name}: {failure['error']}"))
     for warning in (*summary.warnings, *summary.gaps):
-        paragraph(warning, mark="warning: ", colour="yellow")
+        paragraph(warning, label="warning: ", colour="yellow")
     renamed = f", {summary.renamed:,} of them in renamed/" if summary.renamed else ""
     paragraph(
-        f"Objects written to {target}: {summary.written:,} ({size(summary.written_bytes)}){renamed}."
+        f"Objects written to {target}: {summary.written:,} ({format_size(summary.written_bytes)}){renamed}."
     )
     paragraph(f"Objects not salvaged: {summary.failed:,}.")
     paragraph(f"Keys, paths and metadata are in {target / MANIFEST_FILE}.")

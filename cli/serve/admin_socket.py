@@ -1,145 +1,152 @@
-"""Answers the commands of operators on a node: HTTP with JSON over a unix socket in the state folder."""
+"""Serves the table of admin operations to local operators, as HTTP with JSON over a unix socket.
+
+The socket has mode 0600 in the state directory, so anyone who can connect may do everything.
+"""
 
 import json
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-from urllib.parse import parse_qs
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 import trio
 
-from cli import access_calls, bucket_calls, drive_calls, layout_calls, node_calls, upkeep_calls
-from cli.node_calls import make_token
-from cli.recovery_calls import RECOVERY_CALLS
-from cli.serve.chaos_calls import CHAOS_CALLS
-from cluster.admin import status as admin
-from cluster.base.errors import (
-    ConfigError,
-    ExistsError,
-    NotFoundError,
-    QuorumError,
-    UnavailableError,
+from cli.serve.fault_injection import FAULT_OPERATIONS
+from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
+from cluster.admin.api.nodes import CreateJoinToken
+from cluster.admin.handlers.iam import PolicyHandlers
+from cluster.admin.handlers.nodes import create_join_token
+from cluster.admin.service import (
+    AdminOperation,
+    AdminService,
+    OperationTable,
+    decode_admin_request,
+    supervise_operation,
 )
-from cluster.base.supervision import TaskFailed
+from cluster.admin.table import built_in_operations
+from cluster.base.errors import ConfigError
+from cluster.base.supervision import Emit
 from cluster.base.unix_path import short_path
 from cluster.node.running import Node
 from cluster.state.directory import SOCKET
 from s3.messages import BodyError, RequestBody, RequestHead, Response
+from s3.operations import all_actions
+from s3.policies.conditions import PolicyError
+from s3.policies.language import BUILT_IN, parse_policy, without_effect
 
 if TYPE_CHECKING:
     from cluster.node.join.server import JoinDesk
 
-_CALLS = {
-    **access_calls.ACCESS_CALLS,
-    **bucket_calls.BUCKET_CALLS,
-    **node_calls.NODE_CALLS,
-    **layout_calls.LAYOUT_CALLS,
-    **upkeep_calls.UPKEEP_CALLS,
-    **drive_calls.DRIVE_CALLS,
-    **RECOVERY_CALLS,
-    **CHAOS_CALLS,
-}
-_MAX_ARGUMENTS = 128 * 1024  # enough for a policy in JSON, with its escapes
+_MAX_BODY_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
+
+
+def node_operations(extra: Iterable[AdminOperation[Any]] = ()) -> OperationTable:
+    """Returns the operations of a node, with those of extensions. Raises ValueError if two of them collide."""
+    built_in = built_in_operations(PolicyHandlers(BUILT_IN, _validate_policy))
+    return OperationTable([*built_in, *FAULT_OPERATIONS, *extra])
+
+
+def _validate_policy(name: str, document: str) -> list[str]:
+    try:
+        return list(without_effect(parse_policy(document), all_actions()))
+    except PolicyError as error:
+        raise ConfigError(f"policy {name}: {error}") from None
 
 
 class AdminHandler:
-    """Implements s3.messages.Handler for operators: only they can open the socket, in a folder of mode 0700."""
+    """Implements s3.messages.Handler: decodes a request, has it executed, and encodes its response or its error."""
 
-    def __init__(self, node: Node, emit: Callable[[object], None]) -> None:
-        self._node, self._emit = node, emit
+    def __init__(
+        self,
+        operations: OperationTable,
+        execute: Callable[[AdminRequest[Any], AdminCaller], Awaitable[Any]],
+    ) -> None:
+        self._operations, self._execute = operations, execute
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """See s3.messages.Handler."""
-        query = {name: values[0] for name, values in parse_qs(head.query.decode()).items()}
         try:
-            call = _CALLS.get((head.method, head.path))
-            if call is not None:
-                return _json(200, await call(self._node, query | await _arguments(body)))
-            if head.method == "GET" and head.path == b"/cluster/status":
-                return _json(200, await admin.describe_cluster(self._node))
-            if head.method == "GET" and head.path == b"/object":
-                return _json(
-                    200,
-                    await admin.inspect_object(
-                        self._node, query.get("bucket", ""), query.get("key", "")
-                    ),
-                )
-        except NotFoundError as error:
-            return _json(404, {"error": str(error)})
-        except ConfigError as error:
-            return _json(400, {"error": str(error)})
-        except ExistsError as error:
-            return _json(409, {"error": str(error)})
-        except QuorumError as error:
-            changed = "; nothing was changed" if head.method == "POST" else ""
-            return _json(503, {"error": f"{error}{changed}"})
-        except UnavailableError as error:
-            return _json(503, {"error": str(error)})
-        except BodyError:  # the command ended before its request did
+            kind = self._operations.find(f"{head.method} {head.path.decode('latin-1')}").request
+            if kind.is_change():
+                if head.query:
+                    return _json(400, {"error": "a change takes its fields from a JSON body"})
+                request = decode_admin_request(kind, await _read_body(body))
+            else:
+                request = _decode_query(kind, head.parameters)
+            return _json(200, await self._execute(request, AdminCaller("local", head.remote)))
+        except AdminError as error:
+            return _json(error.status, {"error": str(error)})
+        except BodyError:  # the client has gone before its request was complete
             return Response(status=400, close=True)
-        except Exception as error:  # noqa: BLE001 - a bug in one call must not end the node
-            self._emit(TaskFailed(task=f"{head.method} {head.path.decode()}", error=error))
-            return _json(500, {"error": f"{type(error).__name__}: {error}"})
-        return _json(404, {"error": "no such admin call"})
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
         """See s3.messages.Handler."""
-        del remote, code
         return _json(status, {"error": message})
 
 
-class LobbyHandler:
-    """Implements s3.messages.Handler while the first nodes of a cluster gather: it only makes join tokens."""
-
-    def __init__(self, desk: "JoinDesk") -> None:
-        self._desk = desk
-
-    async def handle(self, head: RequestHead, body: RequestBody) -> Response:
-        """See s3.messages.Handler."""
-        try:
-            if (head.method, head.path) == ("POST", b"/node/token"):
-                return _json(200, make_token(self._desk, await _arguments(body)))
-        except ConfigError as error:
-            return _json(400, {"error": str(error)})
-        return _json(
-            503, {"error": "the cluster is not formed yet: the node waits for others to join"}
-        )
-
-    def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
-        """See s3.messages.Handler."""
-        del remote, code
-        return _json(status, {"error": message})
+def open_admin(node: Node, operations: OperationTable, emit: Emit) -> AdminHandler:
+    """Returns the handler for a running node, and lets the node accept requests that its peers forward."""
+    service = AdminService(node, operations, emit)
+    node.core.server.on_forward = service.answer_peer
+    return AdminHandler(operations, service.execute)
 
 
-async def _arguments(body: RequestBody) -> dict[str, str]:
-    """Reads the arguments of a command. Raises ConfigError."""
+def open_bootstrap_admin(
+    server: "JoinDesk", operations: OperationTable, emit: Emit
+) -> AdminHandler:
+    """Returns the handler for a node that waits for the other nodes of a new cluster. It only creates join tokens."""
+    return AdminHandler(operations, partial(_execute_during_bootstrap, server, emit))
+
+
+async def _execute_during_bootstrap(
+    server: "JoinDesk", emit: Emit, request: AdminRequest[Any], caller: AdminCaller
+) -> Any:
+    if not isinstance(request, CreateJoinToken):
+        raise AdminError(503, "the cluster is not formed yet: the node waits for others to join")
+    with supervise_operation(request, caller, emit):
+        return create_join_token(server, request)
+
+
+async def _read_body(body: RequestBody) -> bytes:
     data, buffer = b"", bytearray(16 * 1024)
     while count := await body.readinto(memoryview(buffer)):
         data += buffer[:count]
-        if len(data) > _MAX_ARGUMENTS:
-            raise ConfigError(f"more than {_MAX_ARGUMENTS} bytes cannot be taken")
+        if len(data) > _MAX_BODY_BYTES:
+            raise AdminError(400, f"the request is larger than {_MAX_BODY_BYTES} bytes")
+    return data
+
+
+def _decode_query(
+    kind: type[AdminRequest[Any]], parameters: Iterable[tuple[str, str]]
+) -> AdminRequest[Any]:
+    """Decodes a request from a query string, in which a field whose default is `()` may be repeated."""
+    repeatable = {field.name for field in msgspec.structs.fields(kind) if field.default == ()}
+    fields: dict[str, Any] = {}
     try:
-        return msgspec.json.decode(data, type=dict[str, str]) if data else {}
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise ConfigError(f"the arguments cannot be read: {error}") from error
+        for name, value in parameters:
+            (name + value).encode()  # refuses bytes that were not UTF-8
+            fields[name] = [*fields.get(name, ()), value] if name in repeatable else value
+        return cast("AdminRequest[Any]", msgspec.convert(fields, kind, strict=False))
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise AdminError(400, f"the request is invalid: {error}") from error
 
 
 def _json(status: int, content: Any) -> Response:
     return Response(
         status=status,
         headers=[(b"Content-Type", b"application/json")],
-        body=json.dumps(content).encode() + b"\n",
+        body=json.dumps(msgspec.to_builtins(content)).encode() + b"\n",
     )
 
 
-async def listen(folder: Path) -> trio.SocketListener:
-    """Opens the listener. The drives' locks prove that the process of an older socket file has ended."""
-    (folder / SOCKET).unlink(missing_ok=True)
+async def listen(state: Path) -> trio.SocketListener:
+    """Opens the listener. The drives' locks prove that the process that left an older socket file has ended."""
+    (state / SOCKET).unlink(missing_ok=True)
     sock = trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    with short_path(folder / SOCKET) as path:
+    with short_path(state / SOCKET) as path:
         await sock.bind(path)
-    (folder / SOCKET).chmod(0o600)
+    (state / SOCKET).chmod(0o600)
     sock.listen(16)
     return trio.SocketListener(sock)

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
-from cli.output.escaping import escaped
+from cli.output.text import escaped
 from cli.serve.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
 from s3.gateway import Answered, Failure

@@ -99,6 +99,7 @@ class _Running:
     def __init__(self, config: Config, log: Log, stopping: ExitStack) -> None:
         self._config, self._log, self._stopping = config, log, stopping
         self._machine = Machine(log)
+        self._operations = admin_socket.node_operations()
         self._state = find_state_folder(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
         self._servers: list[HttpServer] = []
@@ -160,7 +161,7 @@ class _Running:
         with self._starting:
             async with open_node(config, machine, os.environ, options) as node:
                 listeners = await _open_port(config.address)
-                admin = self._admin_server(admin_socket.AdminHandler(node, log))
+                admin = self._admin_server(admin_socket.open_admin(node, self._operations, log))
                 self._front_end = self._open_front_end(node)
                 s3_server = self._front_end.server
                 self._servers = [s3_server, admin]
@@ -225,7 +226,9 @@ class _Running:
     @asynccontextmanager
     async def _open_lobby(self, desk: "JoinDesk") -> AsyncIterator[None]:
         """Serves operators while the first nodes of a cluster gather, because these need join tokens."""
-        server = self._admin_server(admin_socket.LobbyHandler(desk))
+        server = self._admin_server(
+            admin_socket.open_bootstrap_admin(desk, self._operations, self._log)
+        )
         async with trio.open_nursery() as nursery:
             await nursery.start(server.serve, [await admin_socket.listen(self._state)])
             self._stage = "waiting for the other nodes: make their token with `storectl node token`"

@@ -8,11 +8,11 @@ from typing import Any
 
 import trio
 
-from cli.failures import exit_on_error
-from cli.permissions import check_user, protect_secrets
+from cli.exits import exit_on_error
 from cli.serve.log import open_log
 from cli.serve.machine import hold_standard_streams, share_heaps, system_ms
 from cli.serve.node import serve
+from cli.serve.permissions import check_user, protect_secrets
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders

@@ -1,1 +1,1 @@
-"""The operations with which an operator inspects and changes a cluster."""
+"""The operations by which operators inspect and change a running cluster (ADR 27)."""

@@ -1,8 +1,8 @@
-"""Gives drives whose indexes are damaged or rolled back new ones, which are filled again from the other drives.
+"""Rebuilds the index of a drive from the other drives of its set when it is corrupt or has been rolled back.
 
-A damaged page or a lost commit may have held promises, which nobody else knows. So the drive's folder becomes another
-drive, which has promised nothing yet and takes over the place, as `storectl drive replace` has it. The shards in the
-folder stay. The new drive checks them, and takes in those that are whole.
+A corrupt page or a lost commit may have held Paxos promises that no other drive knows. The drive's directory therefore
+becomes a new drive, which has promised nothing and takes over the position, as with `storectl drive replace`. The shard
+files stay in the directory, and the new drive adopts those that it finds intact.
 """
 
 import math
@@ -12,29 +12,29 @@ from contextlib import suppress
 import msgspec
 import trio
 
-from cluster.admin.replacement import plan_replacement, replace
+from cluster.admin.replacement import plan_replacement, start_replacement
 from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.node.running import Node
 from cluster.topology.changes.positions import position_at
 
 _CHECK_SECONDS = 5.0
-_AGAIN_SECONDS = 86_400.0  # a disk that damages its data more often has to be looked at
+_AGAIN_SECONDS = 86_400.0  # a disk that corrupts its data more often needs an operator
 
 
 class IndexRenewed(msgspec.Struct, frozen=True):
-    """Event: a folder with a damaged index has become another drive, which is filled from the others."""
+    """Event: a directory with a corrupt index has become a new drive, which is being rebuilt."""
 
     path: str
     drive: DriveId
 
 
 class IndexRenewal:
-    """Looks after the drives of one node. `run` must be running."""
+    """Renews the indexes of one node's drives, each at most once a day."""
 
     def __init__(self, node: Node, emit: Callable[[object], None]) -> None:
         self._node, self._emit = node, emit
-        self._renewed: dict[str, float] = {}  # folders, and when
+        self._renewed: dict[str, float] = {}  # the Trio time of each directory's last renewal
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -46,20 +46,19 @@ class IndexRenewal:
                     continue  # an operator has replaced it meanwhile
                 path = str(self._node.slots.by_id[drive].root)
                 if trio.current_time() > self._renewed.get(path, -math.inf) + _AGAIN_SECONDS:
-                    with suppress(
-                        ClusterError
-                    ):  # too few other drives now: the next check tries again
+                    # If too few other drives are in service, the next check tries again.
+                    with suppress(ClusterError):
                         await self._renew(drive, path)
 
     async def _renew(self, drive: DriveId, path: str) -> None:
         planned = await plan_replacement(self._node, drive.hex(), path)
         if not planned.renews_index:
             return  # another disk is mounted there: the operator decides what becomes of it
-        if position_at(self._node.layout, planned.place).recovery == "lost":
+        if position_at(self._node.layout, planned.position).recovery == "lost":
             return  # a forced recovery has given it up, and `storectl salvage` may still need its index
-        members = self._node.table.members_of(planned.place.set_id)
+        members = self._node.table.members_of(planned.position.set_id)
         if members.electorate.read.is_lost(members.unable()) or self._node.layout.takes_back(drive):
             return  # its index may have the last copy of some rows, which a forced recovery needs
-        new = await replace(self._node, planned)
+        new = await start_replacement(self._node, planned)
         self._renewed[path] = trio.current_time()
         self._emit(IndexRenewed(path, new.drive))

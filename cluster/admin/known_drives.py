@@ -1,4 +1,4 @@
-"""Lists the drives of the cluster for operators, and finds the one that they name."""
+"""Collects the drives of the whole cluster, describes them, and finds the one that an operator names."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -7,84 +7,136 @@ from typing import Literal, TypeAlias
 import msgspec
 import trio
 
+from cluster.admin.api.drives import DriveInfo, ScrubProgress
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
-from cluster.drives.drive import DriveStatus
+from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import DriveRef, Layout
 from cluster.layout.names import node_names
 from cluster.node.core import ask_status
 from cluster.node.running import Node
-from cluster.topology.changes.positions import PositionRef, find_place
+from cluster.topology.changes.positions import PositionRef, position_at
 
+# A drive without a position is a spare ("free"), is about to get a position, or is handing its position over.
 Role: TypeAlias = Literal["placed", "free", "coming", "leaving"]
-_SHORTEST_ID = 4  # hex digits by which a drive may be named
+_SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 
 
 class KnownDrive(msgspec.Struct, frozen=True, kw_only=True):
-    """A drive, and what it has to do."""
+    """A drive's status, and its role in the layout."""
 
     ref: DriveRef
     node_name: str
     status: DriveStatus
-    place: PositionRef | None
-    # Without a place: a drive that waits for one, is about to get one, or hands its own over.
+    position: PositionRef | None
     role: Role
 
     @property
     def name(self) -> str:
-        """The drive as messages call it."""
-        path = f" ({self.status.path})" if self.status.path != "-" else ""
+        """The drive's name in messages."""
+        path = f" ({self.status.path})" if self.status.path.startswith("/") else ""
         return f"drive {self.ref.drive.hex()[:8]}{path}"
 
 
 async def known_drives(node: Node) -> list[KnownDrive]:
-    """All drives of the cluster: first those with a place, in its order."""
+    """Returns all drives of the cluster, beginning with those that have a position, in the order of the layout.
+
+    It waits up to ten seconds for drives that do not answer.
+    """
     core, layout = node.core, node.layout
-    named = {ref.drive: ref for ref in layout.all_drives()}
-    learners = {p.learner.drive for s in layout.sets for p in s.positions if p.learner is not None}
-    names = node_names(layout.nodes)
-    found: list[KnownDrive] = []
-
-    def add(status: DriveStatus, ref: DriveRef) -> None:
-        place, drive = find_place(layout, ref.drive), ref.drive
-        role: Role = "placed" if place is not None else "free"
-        if place is None and drive in named:
-            role = "coming" if drive in learners else "leaving"
-        found.append(
-            KnownDrive(ref=ref, node_name=names[ref.node], status=status, place=place, role=role)
-        )
-
-    for status in await core.drive_statuses():
-        add(status, named.get(status.drive) or DriveRef(status.drive, core.me))
-    listed = {one.ref for one in found}
+    in_layout = {ref.drive: ref for ref in layout.all_drives()}
+    statuses = {
+        in_layout.get(status.drive) or DriveRef(status.drive, core.me): status
+        for status in await core.drive_statuses()
+    }
+    listed = set(statuses)
 
     def find_others() -> set[DriveRef]:
         free, dropped = core.layout_drives.free_drives(), core.layout_drives.find_dropped()
         refs = {DriveRef(drive, peer) for peer in free.keys() - {core.me} for drive in free[peer]}
-        return refs | {ref for ref in named.values() if ref.drive not in dropped}
+        return refs | {ref for ref in in_layout.values() if ref.drive not in dropped}
 
     async def ask(ref: DriveRef) -> None:
-        add(await ask_status(core.layout_drives.drive(ref)), ref)
+        statuses[ref] = await ask_status(core.layout_drives.drive(ref))
 
     async with trio.open_nursery() as nursery:
         for ref in find_others() - listed:
             nursery.start_soon(ask, ref)
-    listed |= find_others()  # a peer may have answered that it has let the drive go
-    listed |= {ref for ref in node.layout.all_drives() if ref.drive not in named}  # no longer free
-    return [one for one in found if one.ref in listed]
+    # Meanwhile, a peer may have reported that it has removed a drive, or a spare may have got a position.
+    listed |= find_others()
+    listed |= {ref for ref in node.layout.all_drives() if ref.drive not in in_layout}
+    return _assign_roles(layout, {ref: statuses[ref] for ref in statuses if ref in listed})
+
+
+def _assign_roles(layout: Layout, statuses: dict[DriveRef, DriveStatus]) -> list[KnownDrive]:
+    roles: dict[DriveId, Role] = {ref.drive: "leaving" for ref in layout.all_drives()}
+    positions, names = dict[DriveId, PositionRef](), node_names(layout.nodes)
+    for erasure_set in layout.sets:
+        for number, position in enumerate(erasure_set.positions):
+            positions[position.drive] = PositionRef(erasure_set.set_id, number)
+            if position.learner is not None:
+                roles[position.learner.drive] = "coming"
+    return [
+        KnownDrive(
+            ref=ref, node_name=names[ref.node], status=status, position=positions.get(ref.drive),
+            role="placed" if ref.drive in positions else roles.get(ref.drive, "free"),
+        )
+        for ref, status in statuses.items()
+    ]  # fmt: skip
+
+
+def describe_drives(node: Node, layout: Layout, statuses: Sequence[DriveStatus]) -> list[DriveInfo]:
+    """Describes the drives that `Core.drive_statuses` has returned for a layout."""
+    hosts = {ref.drive: ref.node for ref in layout.all_drives()}
+    by_ref = {DriveRef(one.drive, hosts.get(one.drive, node.core.me)): one for one in statuses}
+    return [describe_drive(layout, drive) for drive in _assign_roles(layout, by_ref)]
+
+
+def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
+    """Describes a drive for operators."""
+    status, usage, scrub, at = drive.status, drive.status.usage, drive.status.scrub, drive.position
+    position = position_at(layout, at) if at is not None and layout.find_set(at.set_id) else None
+    state: str = status.state.value
+    if drive.role in {"coming", "leaving"}:
+        state = drive.role
+    elif position is not None and position.recovery == "lost":
+        state = "lost"
+    elif position is None and status.state is DriveState.REBUILDING:
+        state = "free"
+    return DriveInfo(
+        drive=drive.ref.drive.hex(),
+        node=drive.ref.node,
+        node_name=drive.node_name,
+        machine=layout.machines.get(drive.ref.node, ""),
+        path=status.path,
+        set=at.set_id if at is not None else None,
+        position=at.position if at is not None else None,
+        state=state,
+        reason=status.reason if state != "free" else "",
+        votes=position is not None and position.voting,
+        is_complete=position is not None and position.data_complete,
+        total_bytes=usage.total if usage is not None and usage.total else None,
+        used_bytes=usage.total - usage.free if usage is not None else None,
+        free_bytes=usage.free if usage is not None and usage.total else None,
+        missing_shards=status.heal_debt,
+        scrub=ScrubProgress() if scrub is None else ScrubProgress(
+            checked_ms=scrub.checked_ms, begun_ms=scrub.begun_ms, progress=scrub.share, end_ms=scrub.end_ms,
+            corruptions=scrub.flaws,
+        ),
+    )  # fmt: skip
 
 
 def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> KnownDrive:
-    """Finds a drive by the beginning of its id, or by its path: on this node first, then on all. Raises NotFoundError.
+    """Finds a drive by the beginning of its id, or by its absolute path, for which the drives of node `me` come first.
 
-    Raises ConfigError for a name that several drives have.
+    Raises NotFoundError if no drive matches, and ConfigError if several do.
     """
     if name.startswith("/"):
         path = str(Path(name))
         matches = [one for one in drives if one.status.path == path]
         matches = [one for one in matches if one.ref.node == me] or matches
-        # An empty disk in the place of a dead one has the same path as that.
-        matches = [one for one in matches if one.place is not None] or matches
+        # An empty disk that is mounted instead of a failed one has the same path.
+        matches = [one for one in matches if one.position is not None] or matches
     else:
         name = name.lower()
         matches = [
@@ -93,27 +145,35 @@ def find_known_drive(drives: Sequence[KnownDrive], name: str, me: NodeId) -> Kno
             if len(name) >= _SHORTEST_ID and one.ref.drive.hex().startswith(name)
         ]
     if not matches:
-        raise NotFoundError("drive", f"{name} (`storectl drive list` shows the drives)")
+        hint = "`storectl drive list` shows the drives"
+        silent = {
+            one.node_name
+            for one in drives
+            if not one.status.path.startswith("/") and one.ref.node != me
+        }
+        if silent:
+            hint += f"; the paths and spare drives of nodes that do not answer are unknown: {', '.join(sorted(silent))}"
+        raise NotFoundError("drive", f"{name} ({hint})")
     if len(matches) > 1:
         listed = ", ".join(f"{one.ref.drive.hex()[:8]} of node {one.node_name}" for one in matches)
-        raise ConfigError(f"{name} may be any of {listed}: name one by its id")
+        raise ConfigError(f"{name} matches several drives ({listed}): name one by its id")
     return matches[0]
 
 
 def most_used(drives: Sequence[KnownDrive], set_id: int) -> int:
-    """The bytes that the fullest drive of a set holds: a new drive of the set has to be as large."""
+    """Returns the used bytes of the fullest drive of a set. A new drive of the set has to be at least as large."""
     usages = [
         one.status.usage
         for one in drives
-        if one.place is not None and one.place.set_id == set_id and one.status.usage is not None
+        if one.position is not None and one.position.set_id == set_id and one.status.usage
     ]
     return max((usage.total - usage.free for usage in usages), default=0)
 
 
-def roomy_spares(
+def large_enough_spares(
     layout: Layout, drives: Sequence[KnownDrive], set_id: int
 ) -> dict[NodeId, list[DriveId]]:
-    """The free drives that can hold what the drives of a set hold, by node."""
+    """Returns the spare drives that are large enough for a set, by node."""
     least, found = most_used(drives, set_id), dict[NodeId, list[DriveId]]()
     active = {entry.node for entry in layout.nodes if entry.state == "active"}
     for one in drives:

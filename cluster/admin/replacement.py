@@ -1,7 +1,7 @@
-"""Replaces a dead drive by an empty one, as an operator wants it.
+"""Replaces a failed drive with an empty one.
 
-A replacement is planned first, without any change, so that the operator can be told what it means. Then the layout
-keeps it: the new drive copies the records, votes, and gets its shards, whoever restarts meanwhile.
+A replacement is first planned, without any change, so that the operator can review it. It is then recorded in the
+layout, and so continues across restarts: the new drive copies the object metadata, begins to vote, and gets its shards.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -15,8 +15,8 @@ from cluster.admin.known_drives import (
     KnownDrive,
     find_known_drive,
     known_drives,
+    large_enough_spares,
     most_used,
-    roomy_spares,
 )
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
@@ -33,20 +33,20 @@ from cluster.topology.changes.positions import (
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 
-_ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that is yet to be formatted
+_ANY_DRIVE = DriveId(b"\xff" * 16)  # stands for a drive that has yet to be formatted
 
 
 class Replacement(msgspec.Struct, frozen=True, kw_only=True):
-    """A replacement that is possible now."""
+    """A replacement that is possible now. Either `directory` or `spare` becomes the new drive."""
 
     old: KnownDrive
-    place: PositionRef
-    folder: Path | None  # becomes the new drive; None: `spare` does
+    position: PositionRef
+    directory: Path | None  # on this node
     spare: KnownDrive | None
     change: Callable[[Layout, DriveRef], Layout]
-    tolerates: int  # drives that the set may still lose until the new one is filled; -1: it takes no writes
+    tolerates: int  # further losses of drives until the rebuild ends; -1: the set accepts no writes
     tolerates_then: int
-    renews_index: bool  # the faulty drive's own folder becomes the new drive, and keeps its shards
+    renews_index: bool  # the directory is that of the faulty drive, and keeps its shard files
 
 
 async def plan_replacement(
@@ -56,160 +56,145 @@ async def plan_replacement(
     *,
     force: bool = False,
     accept_data_loss: bool = False,
-    taken: Collection[DriveRef] = (),
+    reserved: Collection[str] = (),
 ) -> Replacement:
-    """Chooses the new drive, and checks that it can take over. Changes nothing. Raises ConfigError, NotFoundError.
+    """Chooses the new drive, and checks that it can take over. Nothing is changed.
 
-    `force`: also for a drive that works, for a folder that is no mount point, and where a machine would have too many
-    drives of the set. `taken`: free drives that other plans use.
+    The arguments are those of PlanDriveReplacement. Raises ConfigError, NotFoundError, and UnavailableError if the
+    system set has no quorum.
     """
     drives = await known_drives(node)
-    dead = find_known_drive(drives, old, node.core.me)
-    lost = node.core.describe_lost_quorum(SYSTEM)
-    if lost:
+    failed = find_known_drive(drives, old, node.core.me)
+    if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no drive can be replaced. {LAST_RESORT}")
-    if dead.place is None:
-        raise ConfigError(f"{dead.name} has no place in a set: there is nothing to replace")
-    if dead.status.state in ANSWERING and not force:
+    at = failed.position
+    if at is None:
+        raise ConfigError(f"{failed.name} is not in an erasure set, so there is nothing to replace")
+    if failed.status.state in ANSWERING and not force:
         raise ConfigError(
-            f"{dead.name} works, it is {dead.status.state.value}: `storectl drive retire` empties it first, and no data "
-            "lacks a shard meanwhile. --force replaces it as if it were dead"
+            f"{failed.name} is still working (it is {failed.status.state.value}). Use `storectl drive retire` to empty "
+            "it without losing redundancy, or --force to replace it as if it had failed"
         )
-    learner = position_at(node.layout, dead.place).learner
+    learner = position_at(node.layout, at).learner
     if learner is not None and not new:
         raise ConfigError(
-            f"drive {learner.drive.hex()[:8]} is about to take the place of {dead.name}: name another one to change that"
+            f"drive {learner.drive.hex()[:8]} is about to take over from {failed.name}; to use another drive, name it"
         )
-    folder, spare = await _choose_new(node, [d for d in drives if d.ref not in taken], dead, new)
+    candidates = [one for one in drives if one.ref.drive.hex() not in reserved]
+    directory, spare = await _choose_new(node, candidates, failed, new)
     change = partial(
-        _give_place,
-        place=dead.place,
-        old=dead.ref.drive,
-        force=force,
-        accept_data_loss=accept_data_loss,
-    )
+        _assign_position, at=at, old=failed.ref.drive, force=force, accept_data_loss=accept_data_loss
+    )  # fmt: skip
     ref = spare.ref if spare is not None else DriveRef(_ANY_DRIVE, node.core.me)
     changed = change(node.layout, ref)
     renews_index = False
-    if folder is not None:
-        renews_index = await node.node_drives.check_folder(folder, dead.ref.drive)
-        await _refuse_small_folder(node, folder, drives, dead.place.set_id)
+    if directory is not None:
+        renews_index = await node.node_drives.check_folder(directory, failed.ref.drive)
+        await _check_size(node, directory, drives, at.set_id)
         if not force and not renews_index:
-            await node.node_drives.check_mount(folder)
+            await node.node_drives.check_mount(directory)
     down = {one.ref.drive for one in drives if one.status.state not in ANSWERING}
-    tolerates = set_tolerates(changed, dead.place.set_id, down | {ref.drive}).drives
-    is_given_up = position_at(node.layout, dead.place).recovery == "lost"
+    tolerates = set_tolerates(changed, at.set_id, down | {ref.drive}).drives
+    is_given_up = position_at(node.layout, at).recovery == "lost"
     if renews_index and tolerates < 0 and not (accept_data_loss or is_given_up):
         raise ConfigError(
-            f"the index of {dead.name} would be removed, and too few drives of set {dead.place.set_id} are in service to "
+            f"the index of {failed.name} would be removed, and too few drives of set {at.set_id} are in service to "
             "rebuild it. Bring others back first (`storectl drive readmit --all`; if they were rolled back, "
-            "`storectl cluster recover`); if they are lost for good, copy the objects out with `storectl salvage`, and "
-            "then give --accept-data-loss"
+            "`storectl cluster recover`). If they are permanently lost, copy the objects out with `storectl salvage`, "
+            "and then use --accept-data-loss"
         )
     return Replacement(
-        old=dead, place=dead.place, folder=folder, spare=spare, change=change,
+        old=failed, position=at, directory=directory, spare=spare, change=change,
         renews_index=renews_index, tolerates=tolerates,
-        tolerates_then=set_tolerates(node.layout, dead.place.set_id, down - {dead.ref.drive}).drives,
+        tolerates_then=set_tolerates(node.layout, at.set_id, down - {failed.ref.drive}).drives,
     )  # fmt: skip
 
 
-async def plan_replacements(node: Node) -> tuple[list[Replacement], dict[DriveId, str]]:
-    """Plans the replacement of every dead drive. Also returns why some cannot be replaced."""
-    planned, refused = list[Replacement](), {}
-    for drive in await known_drives(node):
-        if drive.place is not None and drive.status.state not in ANSWERING:
-            taken = {one.spare.ref for one in planned if one.spare is not None}
-            try:
-                planned.append(await plan_replacement(node, drive.ref.drive.hex(), taken=taken))
-            except ConfigError as error:
-                refused[drive.ref.drive] = str(error)
-    return planned, refused
-
-
-def _give_place(
+def _assign_position(
     layout: Layout,
     new: DriveRef,
     *,
-    place: PositionRef,
+    at: PositionRef,
     old: DriveId,
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
-    if find_place(layout, old) != place:
-        raise ConfigError(f"drive {old.hex()[:8]} was replaced meanwhile")
-    return begin_replacement(layout, place, new, force=force, accept_data_loss=accept_data_loss)
+    if find_place(layout, old) != at:
+        raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
+    return begin_replacement(layout, at, new, force=force, accept_data_loss=accept_data_loss)
 
 
 async def _choose_new(
-    node: Node, drives: Sequence[KnownDrive], dead: KnownDrive, new: str
+    node: Node, drives: Sequence[KnownDrive], failed: KnownDrive, new: str
 ) -> tuple[Path | None, KnownDrive | None]:
-    """Chooses a folder of this node, or a free drive. Raises ConfigError, NotFoundError."""
-    me, free = node.core.me, [one for one in drives if one.role == "free"]
+    """Chooses a directory of this node, or a spare drive. Raises ConfigError, NotFoundError."""
+    me, spares = node.core.me, [one for one in drives if one.role == "free"]
     if new and not new.startswith("/"):
-        spare = find_known_drive(free, new, me)
-        await _refuse_used_drive(node, spare)
+        spare = find_known_drive(spares, new, me)
+        await _check_unused(node, spare)
         return None, spare
-    why = f"no empty directory was named on its node {dead.node_name}"
-    if new or (dead.ref.node == me and dead.status.path != "-"):
-        folder = Path(new or dead.status.path)
-        for one in free:
-            if one.ref.node == me and one.status.path == str(folder):
-                await _refuse_used_drive(node, one)
+    why = f"its node {failed.node_name} " + ("has no path for it" if failed.ref.node == me else "is down")  # fmt: skip
+    if new or (failed.ref.node == me and failed.status.path != "-"):
+        directory = Path(new or failed.status.path)
+        for one in spares:
+            if one.ref.node == me and one.status.path == str(directory):
+                await _check_unused(node, one)
                 return None, one
         try:
-            await node.node_drives.check_folder(folder, dead.ref.drive)
-            return folder, None
+            await node.node_drives.check_folder(directory, failed.ref.drive)
+            return directory, None
         except ConfigError as error:
             if new:
                 raise
             why = str(error)
-    assert dead.place is not None
-    spares = roomy_spares(node.layout, drives, dead.place.set_id)
-    fresh = await node.core.healing.growth.choose_fresh(spares)
-    chosen = choose_successors(node.layout, [dead.ref.drive], fresh).chosen
-    for one in free:
+    assert failed.position is not None
+    large_enough = large_enough_spares(node.layout, drives, failed.position.set_id)
+    unused = await node.core.healing.growth.choose_fresh(large_enough)
+    chosen = choose_successors(node.layout, [failed.ref.drive], unused).chosen
+    for one in spares:
         if one.ref in chosen.values():
             return None, one
     raise ConfigError(
-        f"{dead.name} cannot be replaced, because there is no spare drive and {why}. Mount an empty disk, and run "
-        f"`storectl drive replace {dead.ref.drive.hex()[:8]} FOLDER` on the node that has it"
+        f"{failed.name} cannot be replaced, because there is no spare drive and {why}. Mount an empty disk, and run "
+        f"`storectl drive replace {failed.ref.drive.hex()[:8]} DIRECTORY`; add --node if the disk is on another node"
     )
 
 
-async def _refuse_used_drive(node: Node, spare: KnownDrive) -> None:
-    """A drive with old rows would bring deleted data back."""
-    free = {spare.ref.node: [spare.ref.drive]}
-    if not (await node.core.healing.growth.choose_fresh(free)).get(spare.ref.node):
+async def _check_unused(node: Node, spare: KnownDrive) -> None:
+    """Refuses a drive that has old rows, because these would bring deleted data back."""
+    candidates = {spare.ref.node: [spare.ref.drive]}
+    if not (await node.core.healing.growth.choose_fresh(candidates)).get(spare.ref.node):
         raise ConfigError(
-            f"{spare.name} does not answer, or has held data before: empty its folder, and add it anew"
+            f"{spare.name} does not answer, or has held data before: empty its directory, and add it again"
         )
 
 
-async def _refuse_small_folder(
-    node: Node, folder: Path, drives: Sequence[KnownDrive], set_id: int
+async def _check_size(
+    node: Node, directory: Path, drives: Sequence[KnownDrive], set_id: int
 ) -> None:
-    """Refuses a file system that cannot hold what the other drives of the set hold."""
-    total, least = await node.node_drives.measure(folder), most_used(drives, set_id)
+    """Refuses a file system that cannot hold as much as the other drives of the set hold."""
+    total, least = await node.node_drives.measure(directory), most_used(drives, set_id)
     if 0 < total < least:  # 0: the file system reports no size
         raise ConfigError(
-            f"{folder} is too small: it has {total / 1e9:.1f} GB, and the other drives of set {set_id} hold up to "
+            f"{directory} is too small: it has {total / 1e9:.1f} GB, and the other drives of set {set_id} hold up to "
             f"{least / 1e9:.1f} GB"
         )
 
 
-async def replace(node: Node, planned: Replacement) -> DriveRef:
-    """Gives the place of the dead drive to the new one, and returns that. Raises ClusterError.
+async def start_replacement(node: Node, planned: Replacement) -> DriveRef:
+    """Gives the position of the failed drive to the new one, and returns the new drive. Raises ClusterError.
 
-    If the layout cannot be changed now, the new drive stays as a free one, and the command can be repeated.
+    If the layout cannot be changed now, the new drive remains as a spare, and the operation can be repeated.
     """
     if planned.spare is not None:
         new = planned.spare.ref
     else:
-        assert planned.folder is not None
-        added = await node.node_drives.add(planned.folder, planned.old.ref.drive)
+        assert planned.directory is not None
+        added = await node.node_drives.add(planned.directory, planned.old.ref.drive)
         new = DriveRef(added, node.core.me)
     await node.core.agreement.propose(node.table, lambda now: planned.change(now, new))
     if planned.old.status.state not in ANSWERING:
-        with suppress(ConfigError):  # then it is let go when the new drive has everything
-            await node.node_drives.remove(planned.old.ref.drive)  # if it is one of this node
+        # If this fails, or the drive is on another node, it is removed when the rebuild has ended.
+        with suppress(ConfigError):
+            await node.node_drives.remove(planned.old.ref.drive)
     return new

@@ -1,15 +1,14 @@
-"""Empties drives and nodes that an operator wants to take out, while clients go on.
+"""Empties drives and nodes that an operator wants to take out of service, while clients continue to work.
 
-A drive's place moves to a free drive, which copies the records and gets its shards. Until it has all, the old drive
-serves them: nothing lacks a shard meanwhile, and nothing is deleted before. The layout keeps what is under way.
+A drive's position moves to a spare drive, which copies the object metadata and gets its shards. The old drive serves
+its data until then, so no object loses redundancy. The move is recorded in the layout, and continues across restarts.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 
-import msgspec
-
-from cluster.admin.known_drives import KnownDrive, find_known_drive, known_drives, roomy_spares
+from cluster.admin.api.nodes import DegradedSet, NodeRetirement
+from cluster.admin.known_drives import KnownDrive, large_enough_spares
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import ANSWERING
@@ -17,181 +16,111 @@ from cluster.layout.document import SYSTEM, DriveRef, Layout
 from cluster.layout.names import name_of
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
-from cluster.topology.changes.members import set_node_state, uses_of
+from cluster.topology.changes.members import uses_of
 from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_place
 from cluster.topology.growth import FreeDrives
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
 
 
-class DriveRetirement(msgspec.Struct, frozen=True, kw_only=True):
-    """A drive that can be retired now. `new` gets its place; None: it has none, and is let go at once."""
+async def find_successor(
+    node: Node, drives: Sequence[KnownDrive], old: KnownDrive
+) -> tuple[DriveRef | None, bool]:
+    """Returns the drive that takes over from `old`, and whether it has begun to do so. Nothing is changed.
 
-    drive: KnownDrive
-    new: DriveRef | None
-    has_begun: bool = False  # by an earlier command
-
-
-async def plan_drive_retirement(node: Node, name: str) -> DriveRetirement:
-    """Chooses the free drive that takes over. Changes nothing. Raises ConfigError, NotFoundError."""
-    drives = await known_drives(node)
-    drive = find_known_drive(drives, name, node.core.me)
-    if drive.role == "free":
-        if drive.ref.node != node.core.me:
-            raise ConfigError(
-                f"{drive.name} is free: run the command on its node {drive.node_name}"
-            )
-        return DriveRetirement(drive=drive, new=None)
-    successor = _find_successor(node.layout, drive.ref)
-    if successor is not None:
-        return DriveRetirement(drive=drive, new=successor, has_begun=True)
-    if drive.place is None:
-        raise ConfigError(f"{drive.name} is about to get a place: retire it afterwards")
-    if drive.status.state not in ANSWERING:
+    A spare drive has no successor. Raises ConfigError if the drive cannot be retired now.
+    """
+    if old.role == "free":
+        return None, False
+    for position in (position for one in node.layout.sets for position in one.positions):
+        if position.ref == old.ref and position.learner is not None:
+            return position.learner, True
+        if position.previous == old.ref:
+            return position.ref, True
+    if old.position is None:
+        raise ConfigError(f"{old.name} is about to get a position in a set: retire it afterwards")
+    if old.status.state not in ANSWERING:
         raise ConfigError(
-            f"{drive.name} is {drive.status.state.value}, and cannot be emptied: `storectl drive replace` gives its place "
-            "to an empty one"
+            f"{old.name} is {old.status.state.value}, so it cannot be emptied: use `storectl drive replace` to rebuild "
+            "its data on an empty drive"
         )
-    chosen = await _choose(
-        node, [drive.ref.drive], roomy_spares(node.layout, drives, drive.place.set_id)
-    )
-    new = chosen[drive.place]
-    begin_move(node.layout, drive.place, new)  # raises what stands against it
-    return DriveRetirement(drive=drive, new=new)
+    spares = large_enough_spares(node.layout, drives, old.position.set_id)
+    new = (await _choose_spares(node, [old.ref.drive], spares))[old.position]
+    begin_move(node.layout, old.position, new)  # raises if the move is not allowed
+    return new, False
 
 
-def _find_successor(layout: Layout, old: DriveRef) -> DriveRef | None:
-    """Finds the drive that is taking over from a retired one; None: there is none."""
-    for erasure_set in layout.sets:
-        for position in erasure_set.positions:
-            if position.ref == old:
-                return position.learner
-            if position.previous == old:
-                return position.ref
-    return None
-
-
-async def _choose(
-    node: Node, leaving: Collection[DriveId], free: FreeDrives
+async def _choose_spares(
+    node: Node, leaving: Collection[DriveId], spares: FreeDrives
 ) -> dict[PositionRef, DriveRef]:
-    """Chooses free drives for the places of the leaving ones. Raises ConfigError where they do not suffice."""
-    fresh = await node.core.healing.growth.choose_fresh(free)
-    found = choose_successors(node.layout, leaving, fresh)
+    """Chooses a spare drive for the position of each leaving drive. Raises ConfigError if there are too few."""
+    unused = await node.core.healing.growth.choose_fresh(spares)
+    found = choose_successors(node.layout, leaving, unused)
     if found.lacking:
         count = len(found.lacking)
         more = "an empty drive" if count == 1 else f"{count} empty drives"
-        places = ", ".join(map(str, found.lacking[:3])) + (" and others" if count > 3 else "")
-        where = "`storectl drive add FOLDER`"
+        positions = ", ".join(map(str, found.lacking[:3])) + (" and others" if count > 3 else "")
+        how = "`storectl drive add DIRECTORY`"
         if len(node.layout.nodes) > 1:
-            where += " on other nodes, or let another node join"
             most = node.layout.code_of(found.lacking[0].set_id).m
-            where += f"; at most {most} drives of a set may be on one machine"
-        raise ConfigError(f"there is no free drive for {places}: add {more} by {where}")
+            how += f" on other nodes, or let another node join; at most {most} drives of a set may be on one machine"
+        raise ConfigError(f"there is no free drive for {positions}: add {more} with {how}")
     return dict(found.chosen)
 
 
-async def retire_drive(node: Node, planned: DriveRetirement) -> None:
-    """Begins to empty the drive. Raises ClusterError."""
-    drive, new = planned.drive.ref.drive, planned.new
-    if planned.has_begun:
-        return
+async def retire_drive(node: Node, old: KnownDrive, new: DriveRef | None) -> None:
+    """Begins to move a drive's position to `new`, or removes a spare drive of this node. Raises ClusterError."""
     if new is None:
-        await node.node_drives.remove(drive)
+        await node.node_drives.remove(old.ref.drive)
         return
 
     def change(layout: Layout) -> Layout:
-        place = find_place(layout, drive)
-        if place is None:
-            raise ConfigError(f"{planned.drive.name} has lost its place meanwhile")
-        return begin_move(layout, place, new)
+        position = find_place(layout, old.ref.drive)
+        if position is None:
+            raise ConfigError(f"{old.name} has lost its position in the meantime")
+        return begin_move(layout, position, new)
 
     await node.core.agreement.propose(node.table, change)
 
 
-async def keep_drive(node: Node, name: str) -> KnownDrive:
-    """Stops a retirement that has not reached its second step. Raises ConfigError, NotFoundError."""
-    drive = find_known_drive(await known_drives(node), name, node.core.me)
-    if drive.place is None:
+async def cancel_drive_retirement(node: Node, drive: KnownDrive) -> None:
+    """Cancels a retirement before the successor has got the position. Raises ClusterError."""
+    if drive.position is None:
         raise ConfigError(
-            f"{drive.name} has handed over its place: retire the new drive to move it back"
+            f"{drive.name} has already handed over its position: to move it back, retire the new drive"
         )
-    await node.core.agreement.propose(node.table, partial(cancel_move, place=drive.place))
-    return drive
+    await node.core.agreement.propose(node.table, partial(cancel_move, place=drive.position))
 
 
-class WeakSet(msgspec.Struct, frozen=True, kw_only=True):
-    """A set with dead drives of the node that is retired."""
-
-    set_id: int
-    tolerates: (
-        int  # drives that it may still lose until the new ones are filled; -1: it takes no writes
-    )
-    tolerates_then: int
-
-
-class NodeRetirement(msgspec.Struct, frozen=True, kw_only=True):
-    """What a node still has."""
-
-    node: NodeId
-    name: str
-    places: int  # positions of its drives
-    is_draining: bool
-    is_empty: bool  # `node remove` works
-    weak_sets: list[
-        WeakSet
-    ]  # empty where the node's drives serve their data until the new ones have all
-
-
-def describe_node_retirement(node: Node, name: str) -> NodeRetirement:
-    """How far the retirement of a node is. Raises ConfigError."""
-    layout = node.layout
-    entry = next((known for known in layout.nodes if str(known.node) == name), None)
-    if entry is None:
-        raise ConfigError(f"no node {name}: `storectl node list` shows the nodes")
-    places = sum(p.node == entry.node for one in layout.sets for p in one.positions)
-    return NodeRetirement(
-        node=entry.node, name=name_of(layout, entry.node), places=places,
-        is_draining=entry.state == "draining",
-        is_empty=not uses_of(layout, entry.node), weak_sets=_find_weak_sets(node, entry.node),
-    )  # fmt: skip
-
-
-def _find_weak_sets(node: Node, retired: NodeId) -> list[WeakSet]:
+def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:
+    """Returns the progress of a node's retirement, whether or not that has begun."""
     layout, drive_of = node.layout, node.core.layout_drives.drive
     positions = [position for one in layout.sets for position in one.positions]
-    down = {p.drive for p in positions if drive_of(p.ref).state not in ANSWERING}
-    dead = {p.drive for p in positions if p.node == retired} & down
-    return [
-        WeakSet(
-            set_id=one.set_id,
-            tolerates=set_tolerates(layout, one.set_id, down).drives,
-            tolerates_then=set_tolerates(layout, one.set_id, down - dead).drives,
-        )
-        for one in layout.sets
-        if any(position.drive in dead for position in one.positions) and not one.is_recovering
-    ]
+    down = {one.drive for one in positions if drive_of(one.ref).state not in ANSWERING}
+    failed = {one.drive for one in positions if one.node == target} & down
+    return NodeRetirement(
+        node=target,
+        name=name_of(layout, target),
+        positions=sum(one.node == target for one in positions),
+        is_draining=any(one.node == target and one.state == "draining" for one in layout.nodes),
+        is_empty=not uses_of(layout, target),
+        degraded_sets=[
+            DegradedSet(
+                set_id=one.set_id,
+                tolerates=set_tolerates(layout, one.set_id, down).drives,
+                tolerates_then=set_tolerates(layout, one.set_id, down - failed).drives,
+            )
+            for one in layout.sets
+            if any(position.drive in failed for position in one.positions) and not one.is_recovering
+        ],
+    )
 
 
-async def retire_node(node: Node, name: str, *, check_only: bool = False) -> NodeRetirement:
-    """Begins to empty a node, or goes on with that. Raises ConfigError where free drives are missing, ClusterError."""
-    found = describe_node_retirement(node, name)
-    if found.is_draining or found.is_empty:
-        return found
+async def check_node_retirement(node: Node, target: NodeId) -> None:
+    """Raises ConfigError if the other nodes have too few spare drives, and UnavailableError without a quorum."""
     if lost := node.core.describe_lost_quorum(SYSTEM):
         raise UnavailableError(f"{lost}, so no node can be retired. {LAST_RESORT}")
-    positions = [p for one in node.layout.sets for p in one.positions if p.node == found.node]
-    free = node.core.layout_drives.free_drives()
-    free.pop(found.node, None)
-    await _choose(node, [position.drive for position in positions], free)
-    if not check_only:
-        change = partial(set_node_state, node=found.node, state="draining")
-        await node.core.agreement.propose(node.table, change)
-    return describe_node_retirement(node, name)
-
-
-async def keep_node(node: Node, name: str) -> NodeRetirement:
-    """Begins no further move away from a node. Those under way come to their end. Raises ClusterError."""
-    found = describe_node_retirement(node, name)
-    change = partial(set_node_state, node=found.node, state="active")
-    await node.core.agreement.propose(node.table, change)
-    return describe_node_retirement(node, name)
+    drives = [p.drive for one in node.layout.sets for p in one.positions if p.node == target]
+    spares = node.core.layout_drives.free_drives()
+    spares.pop(target, None)
+    await _choose_spares(node, drives, spares)

@@ -6,6 +6,7 @@ whitespace to the clients of long operations.
 
 import heapq
 import socket
+import struct
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
@@ -281,7 +282,8 @@ def _enforce_time_limits(connection: Connection, settings: ServerSettings, now: 
 
 def _peer(sock: trio.socket.SocketType) -> str:
     if sock.family == socket.AF_UNIX:
-        return "unix"
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+        return f"uid={struct.unpack('iII', credentials)[1]}"  # struct ucred, see unix(7)
     try:
         return str(sock.getpeername()[0])
     except OSError:

@@ -11,7 +11,9 @@ from statistics import mean
 
 import attrs
 
-from cli.client import read_from_node
+from cli.client import send_request
+from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.status import GetClusterStatus
 from tests.bench.core import KIB, MIB, coded
 from tests.bench.measure import cpu_seconds, forget_pages
 from tests.bench.report import Row
@@ -84,7 +86,7 @@ def _replace(loaded, old, new):
     assert told.returncode == 0, told.stderr
     cpu = cpu_seconds(node.process.pid)
     seconds = _time_until(
-        lambda: all(drive["is_complete"] for drive in read_from_node(node.state, "/drives"))
+        lambda: all(drive.is_complete for drive in send_request(node.state, ListDrives()))
     )
     return seconds, cpu_seconds(node.process.pid) - cpu
 
@@ -127,7 +129,7 @@ def _take_away(loaded, meanwhile):
     node, away = loaded.node, loaded.folder / "away"
 
     def is_whole():
-        return read_from_node(node.state, "/cluster/status")["heal_debt"] == 0
+        return send_request(node.state, GetClusterStatus()).missing_shards == 0
 
     node.drive(1).rename(away)
     _time_until(lambda: not is_whole())

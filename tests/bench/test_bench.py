@@ -233,7 +233,7 @@ def test_filled_keys_are_normal_objects_and_streams_come_back(disk_folder):
         node.ask("DELETE", path)
         assert _count_keys(node, "filled") == count - 1
         status = json.loads(node.node.storectl("cluster", "status", "--json").stdout)
-        assert [d["heal_debt"] for d in status["drives"]] == [0] * 6
+        assert [d["missing_shards"] for d in status["drives"]] == [0] * 6
         keys = node.node.access_key, node.node.secret_key
         size = (5 << 20) + 1  # blocks of the client, and a byte
         _, sent = put_stream(node.node.endpoint, keys, "/bench/stream", size)

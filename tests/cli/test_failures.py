@@ -3,7 +3,7 @@
 import pytest
 
 from cli import exits
-from cli.failures import exit_on_error
+from cli.exits import exit_on_error
 from cluster.base.errors import ConfigError, UnavailableError
 
 

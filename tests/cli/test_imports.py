@@ -16,16 +16,16 @@ def modules_with(module: str, then: str = "pass") -> set[str]:
 def test_a_command_does_not_wait_until_a_node_is_loaded():
     loaded = modules_with("cli.main", "dict(cli.main.main.commands), dict(cli.main.node.commands)")
     assert "cli.commands.access" in loaded
-    assert not loaded & {"trio", "apsw", "cluster.node.running", "cli.serve.node"}
+    assert not loaded & {"trio", "apsw", "rich", "cluster.node.running", "cli.serve.node"}
 
 
 def test_the_start_of_a_node_loads_no_other_command():
     loaded = modules_with("cli.main", "cli.main.node.commands['start']")
     assert "cli.commands.start" in loaded
-    assert not loaded & {"cli.commands.nodes", "cli.asking", "storectl.testing"}
+    assert not loaded & {"cli.commands.nodes", "cli.client", "storectl.testing"}
 
 
 def test_a_node_loads_no_command_line():
     loaded = modules_with("cli.serve.start")
     assert "cluster.node.running" in loaded
-    assert not loaded & {"click", "cli.output.render"}
+    assert not loaded & {"click", "cli.output.console"}

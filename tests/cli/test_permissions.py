@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.permissions import check_user, protect_secrets
+from cli.serve.permissions import check_user, protect_secrets
 from cluster.base.errors import ConfigError
 from cluster.node.preparation import open_state_folder
 from cluster.state.secrets import describe_exposure

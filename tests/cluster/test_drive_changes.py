@@ -3,19 +3,18 @@
 import contextlib
 import json
 from pathlib import Path
+from urllib.parse import urlencode
 
 import attrs
 import pytest
 import trio
 
-from cli.serve.admin_socket import AdminHandler
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.node.running import open_node
 from cluster.state.config import Config
-from s3.messages import Headers, RequestHead
+from tests.cluster.test_admin_operations import call_admin
 from tests.e2e.node import lose_folder
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
-from tests.s3.client import Raw
 
 pytestmark = pytest.mark.slow
 
@@ -47,14 +46,9 @@ class Machine:
             yield self
 
     async def call(self, method, path, **arguments):
-        query = "&".join(f"{name}={value}" for name, value in arguments.items())
+        query = urlencode(arguments) if method == "GET" else ""
         body = json.dumps(arguments).encode() if method == "POST" else b""
-        head = RequestHead(
-            method=method, path=path.encode(), query=query.encode() if method == "GET" else b"",
-            headers=Headers([]), remote="",
-        )  # fmt: skip
-        answer = await AdminHandler(self.node, print).handle(head, Raw(body))
-        return answer.status, json.loads(answer.body)
+        return await call_admin(self.node, method, f"{path}?{query}", body)
 
     async def ask(self, path, **arguments):
         status, content = await self.call("GET", path, **arguments)
@@ -101,7 +95,7 @@ async def test_an_empty_disk_takes_the_place_of_a_dead_one_also_over_a_restart(m
         )  # fmt: skip
         machine.pull(3)
         (planned,) = (await machine.ask("/drive/replace", old=str(machine.folder(3))))["planned"]
-        assert planned["folder"] == str(machine.folder(3))
+        assert planned["directory"] == str(machine.folder(3))
         assert (planned["tolerates_drives"], planned["tolerates_drives_then"]) == (1, 2)
         done = await machine.tell("/drive/replace", old=str(machine.folder(3)))
         assert (done["old"], done["set"], done["position"]) == (old["drive"], 0, 2)
@@ -208,7 +202,7 @@ async def test_data_that_would_be_lost_needs_a_word_of_consent(machine):
         machine.pull(3)
         status, why = await machine.refusal(old=rows[2]["drive"])
         assert (status, "data would be lost" in why) == (400, True), why
-        done = await machine.tell("/drive/replace", old=rows[2]["drive"], accept_data_loss="yes")
+        done = await machine.tell("/drive/replace", old=rows[2]["drive"], accept_data_loss=True)
         await machine.wait_for_vote(done["drive"])
 
 
@@ -238,13 +232,13 @@ async def test_new_folders_wait_as_spares_until_they_make_a_set(machine):
     async with machine.running():
         for number in (3, 4):
             machine.folder(number).mkdir()
-        first = await machine.tell("/drive/add", folder=str(machine.folder(3)))
+        first = await machine.tell("/drive/add", directory=str(machine.folder(3)))
         assert (await machine.row(first["drive"]))["state"] == "free"
         assert "1 more free drive" in (await machine.ask("/layout/plan"))["lacking"]
-        for folder, why in (("d9", "whole path"), (str(machine.folder(3)), "already")):
-            status, content = await machine.call("POST", "/drive/add", folder=folder)
+        for folder, why in (("d9", "absolute path"), (str(machine.folder(3)), "already")):
+            status, content = await machine.call("POST", "/drive/add", directory=folder)
             assert (status, why in content["error"]) == (400, True)
-        second = await machine.tell("/drive/add", folder=str(machine.folder(4)))
+        second = await machine.tell("/drive/add", directory=str(machine.folder(4)))
         assert (await machine.tell("/layout/apply"))["sets"] == 1
         assert (await machine.row(second["drive"]))["set"] == 1
     async with machine.running():
@@ -259,7 +253,7 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
         status, content = await machine.call("GET", "/drive/retire", drive=old["drive"])
         assert (status, "add an empty drive" in content["error"]) == (400, True)
         machine.folder(7).mkdir()
-        spare = (await machine.tell("/drive/add", folder=str(machine.folder(7))))["drive"]
+        spare = (await machine.tell("/drive/add", directory=str(machine.folder(7))))["drive"]
         planned = await machine.tell("/drive/retire", drive=str(machine.folder(1)))
         assert planned["drive"] == spare
         with trio.fail_after(60):
@@ -274,8 +268,8 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
 async def test_a_spare_is_let_go_at_once(machine):
     async with machine.running():
         machine.folder(7).mkdir()
-        spare = (await machine.tell("/drive/add", folder=str(machine.folder(7))))["drive"]
+        spare = (await machine.tell("/drive/add", directory=str(machine.folder(7))))["drive"]
         assert (await machine.tell("/drive/retire", drive=spare[:6]))["drive"] is None
         assert len(await machine.ask("/drives")) == 6
-        status, content = await machine.call("POST", "/drive/add", folder=str(machine.folder(7)))
+        status, content = await machine.call("POST", "/drive/add", directory=str(machine.folder(7)))
         assert (status, "has left this node" in content["error"]) == (400, True)

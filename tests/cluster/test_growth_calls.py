@@ -16,18 +16,18 @@ async def test_a_set_is_removed_and_its_drives_form_one_with_another_code(tmp_pa
         bucket = await store.create_bucket("old", owner="o", attributes=b"")
         for number in range(3, 8):
             machine.folder(number).mkdir()
-            await machine.tell("/drive/add", folder=str(machine.folder(number)))
+            await machine.tell("/drive/add", directory=str(machine.folder(number)))
         assert (await machine.tell("/layout/apply"))["sets"] == 2
         for names, status, why in (
             ("0", 400, "in use"),
             ("1 9", 404, "layout show"),
-            ("", 400, "name a set"),
+            ("", 400, "length >= 1"),
         ):
-            found, content = await machine.call("POST", "/layout/remove", names=names)
+            found, content = await machine.call("POST", "/layout/remove", names=names.split())
             assert (found, why in content["error"]) == (status, True)
-        assert (await machine.tell("/layout/remove", names="1"))["removed"] == [1]
+        assert (await machine.tell("/layout/remove", names=["1"]))["removed"] == [1]
         assert [row["set"] for row in (await machine.ask("/cluster/status"))["sets"]] == [0, 2]
-        assert (await machine.tell("/layout/remove", names="pool-2"))["removed"] == [2]
+        assert (await machine.tell("/layout/remove", names=["pool-2"]))["removed"] == [2]
         assert "layout auto on" in (await machine.ask("/layout/plan"))["waits_because"]
     async with machine.running():
         store = machine.node.store
@@ -40,7 +40,7 @@ async def test_a_set_is_removed_and_its_drives_form_one_with_another_code(tmp_pa
                 (part,) = (await store.put(bucket, b"key", put_request(noise(70_000)))).parts
         assert (part.set_id, part.k, part.m) == (3, 3, 2)
         assert (await machine.ask("/cluster/status"))["code"] == "1+1, 3+2"
-        assert (await machine.call("POST", "/layout/remove", names="3"))[0] == 400
+        assert (await machine.call("POST", "/layout/remove", names=["3"]))[0] == 400
         machine.pull(3)
         new = await machine.tell("/drive/replace", old=str(machine.folder(3)))
         await machine.wait_for_vote(new["drive"])

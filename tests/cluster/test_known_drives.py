@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.admin.known_drives import KnownDrive, find_known_drive, most_used, roomy_spares
+from cluster.admin.known_drives import KnownDrive, find_known_drive, large_enough_spares, most_used
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState, DriveStatus, DriveUsage
@@ -23,7 +23,7 @@ def known(node, index, path, *, place=None, total=100, free=50):
         ref=ref,
         node_name=str(ref.node),
         status=status,
-        place=place,
+        position=place,
         role="placed" if place else "free",
     )
 
@@ -46,7 +46,7 @@ def test_a_path_means_this_node_first_and_the_drive_that_has_a_place():
 
 def test_an_id_may_be_shortened_as_long_as_it_names_one_drive():
     assert find_known_drive(DRIVES, FAR.ref.drive.hex().upper(), ME) is FAR
-    with pytest.raises(ConfigError, match="may be any of"):
+    with pytest.raises(ConfigError, match="matches several"):
         find_known_drive(DRIVES, "00000000", ME)
     for text in ("000", "ffff", "/mnt/nowhere"):
         with pytest.raises(NotFoundError, match="drive list"):
@@ -58,6 +58,6 @@ def test_a_spare_holds_what_the_fullest_drive_of_the_set_holds():
     assert most_used(DRIVES, 0) == 95
     small, large = known(1, 8, "/mnt/small", total=90), known(2, 8, "/mnt/large", total=95)
     spares = [*DRIVES[:2], FAR, small, large]
-    assert roomy_spares(layout, spares, 0) == {2: [large.ref.drive]}
-    assert roomy_spares(set_node_state(layout, NodeId(2), "draining"), spares, 0) == {}
+    assert large_enough_spares(layout, spares, 0) == {2: [large.ref.drive]}
+    assert large_enough_spares(set_node_state(layout, NodeId(2), "draining"), spares, 0) == {}
     assert most_used(DRIVES, 1) == 0

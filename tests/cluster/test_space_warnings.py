@@ -33,7 +33,7 @@ async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, ev
     async with Machine(tmp_path, drives=2).running() as machine:
         for number in (3, 4):
             machine.folder(number).mkdir()
-            await machine.tell("/drive/add", folder=str(machine.folder(number)))
+            await machine.tell("/drive/add", directory=str(machine.folder(number)))
         await machine.tell("/layout/apply")
         (event,) = await logged(events, UnequalDrives)
         assert f"{machine.folder(4)} has 40% of the size" in event.warning

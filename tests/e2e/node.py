@@ -109,7 +109,7 @@ class NodeProcess:
         deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
         while (
             '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout
-            or self.status()["heal_debt"] != 0
+            or self.status()["missing_shards"] != 0
         ):
             assert time.monotonic() < deadline
             time.sleep(0.1)

@@ -199,8 +199,8 @@ def test_a_full_quota_refuses_what_is_new(node, root):
     for status, says, command in [
         (exits.NOT_FOUND, "no such bucket", ("bucket", "quota", "none", "--objects", "1")),
         (exits.NOT_FOUND, "no such account", ("account", "quota", "none", "--objects", "1")),
-        (exits.USAGE, "say how much", ("bucket", "quota", "small")),
-        (exits.USAGE, "no size", ("bucket", "quota", "small", "--bytes", "many")),
+        (exits.USAGE, "to set a quota", ("bucket", "quota", "small")),
+        (exits.USAGE, "not a size", ("bucket", "quota", "small", "--bytes", "many")),
     ]:
         assert says in done(node, *command, status=status)
 

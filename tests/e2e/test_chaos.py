@@ -136,7 +136,7 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
             sorted(drive["state"] for drive in status["drives"]) == ["active"] * 4 + ["missing"] * 2
         )
         assert any("mount the drive" in warning for warning in status["warnings"])
-        assert status["heal_debt"] is None
+        assert status["missing_shards"] is None
         assert status["tolerates"]["drives"] == 0
         assert node.stop() == 0
         (tmp_path / "away").rename(node.drive(3))
@@ -258,7 +258,7 @@ def test_damage_to_shards_and_index_never_gives_wrong_bytes(tmp_path):
         node.start()
         load.verify()
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)
-        assert status["heal_debt"] > 0
+        assert status["missing_shards"] > 0
         assert status["tolerates"]["drives"] < 2
         assert node.storectl("heal", "resume").returncode == 0
         assert node.stop() == 0
@@ -320,7 +320,7 @@ def test_full_drives_refuse_cleanly_and_deletes_make_room(tmp_path):
         stored = fill_small_drives(node, client, 1_000_000)
         assert 10 < len(stored) < 200
         (one_set,) = json.loads(node.storectl("cluster", "status", "--json").stdout)["sets"]
-        assert one_set["room_for_bytes"] < 1_000_000
+        assert one_set["largest_object_bytes"] < 1_000_000
         assert "writes: yes" not in node.storectl("cluster", "status").stdout
         for n in stored:
             assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 1_000_000)

@@ -124,7 +124,7 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         assert refused(first, "node", "remove", "x")[0] == exits.NOT_FOUND
         assert refused(second, "node", "maintenance", "maybe")[0] == exits.USAGE
         status, why = refused(first, "node", "remove", str(own))
-        assert (status, "ask another one" in why) == (exits.CONFIG, True)
+        assert (status, "cannot remove itself" in why) == (exits.CONFIG, True)
         status, why = refused(second, "node", "remove", str(own))
         assert (status, "position 0 of set 0" in why) == (exits.CONFIG, True)
 

@@ -48,7 +48,7 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             load.go_on(20)
             assert not load.errors
             # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
-            wait_for(lambda: cluster.nodes[0].status()["heal_debt"] == 0)
+            wait_for(lambda: cluster.nodes[0].status()["missing_shards"] == 0)
 
             lan.cut_off(2)
             for method in ("PUT", "GET", "PUT"):

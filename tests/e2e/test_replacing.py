@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import subprocess
 import time
@@ -9,8 +10,20 @@ import time
 import pytest
 
 from cli import exits
+from cli.chaos.faults import pretend
+from cli.client import send_request
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.drives import (
+    AddDrive,
+    GetDrive,
+    ListDrives,
+    ReadmitDrives,
+    ReplaceDrive,
+    RetireDrive,
+)
+from cluster.admin.api.nodes import SetMaintenance
 from tests.e2e.client import Client
-from tests.e2e.cluster import running_cluster
+from tests.e2e.cluster import is_ready, running_cluster
 from tests.e2e.node import NodeProcess, lose_folder, running_node
 from tests.e2e.test_chaos import body_of, fill_small_drives
 from tests.e2e.test_growing import id_of, refused, said, wait_for
@@ -143,7 +156,7 @@ def test_a_full_store_heals(tmp_path):
         with client_of(node) as client:
             for n in stored:
                 assert client.ask("GET", f"/full/{n}")[2] == body_of(str(n), 300_000)
-        wait_for(lambda: said(node, "heal", "status")["heal_debt"] == 0, 60)
+        wait_for(lambda: said(node, "heal", "status")["missing_shards"] == 0, 60)
 
 
 def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(tmp_path):
@@ -155,10 +168,62 @@ def test_the_command_does_not_wait_for_ever_for_an_object_that_is_beyond_repair(
         damage(node, 2)
         pull(node, 1, put_in=True)
         status, why = refused(node, "drive", "replace", "--yes")
-        assert (status, "beyond repair" in why) == (exits.FAILED, True)
+        assert (status, "cannot be repaired" in why) == (exits.FAILED, True)
         with client_of(node) as client:
             assert client.ask("DELETE", "/bucket/lost")[0] == 204
         wait_for(lambda: all(row["is_complete"] for row in said(node, "drive", "list")))
+
+
+def operate_on_another_node(asked, owner):
+    """Requests about the drives of `owner` go to `asked`, which forwards them."""
+    name, path = str(id_of(owner)), str(owner.drive(2))
+    drive = said(asked, "drive", "info", path)
+    assert (drive["node"], drive["state"]) == (int(name), "active")
+    pretend(owner.state, drive["drive"], "errors")
+    with client_of(asked) as client:
+        wait_for(lambda: client.ask("PUT", "/kept/x", b"x") and state_of(asked, path) == "faulty")
+    (refusal,) = send_request(asked.state, ReadmitDrives((path,)))
+    assert refusal.outcome in {"refused", "pending"}
+    pretend(owner.state, drive["drive"], "none")
+    outcomes = send_request(asked.state, ReadmitDrives((path, str(asked.drive(1)))))
+    assert [(row.path, row.reason) for row in outcomes] == [(path, ""), (str(asked.drive(1)), "")]
+    assert state_of(asked, path) == "active"
+
+    with pytest.raises(AdminError, match=r"^node .*of this node already") as caught:
+        send_request(asked.state, AddDrive(path, node=name))
+    assert caught.value.status == 400
+    owner.drive(3).mkdir()
+    spare = send_request(asked.state, AddDrive(str(owner.drive(3)), node=name)).drive
+    assert state_of(asked, spare) == state_of(owner, spare) == "free"
+    assert send_request(asked.state, RetireDrive(spare)).drive is None
+    for node in (asked, owner):
+        assert spare not in {row.drive for row in send_request(node.state, ListDrives())}
+
+    assert send_request(asked.state, SetMaintenance("on", force=True, node=name)).ok
+    assert not is_ready(owner)
+    assert send_request(asked.state, SetMaintenance("off", node=name)).maintenance == "off"
+    owner.wait_logged(f'action=admin:RetireDrive caller="local:uid={os.geteuid()}" via=')
+
+
+def operate_on_a_node_that_is_down(asked, drive):
+    """What needs the drive's own node is refused, with the name of that node."""
+    for request, status in (
+        (ReplaceDrive(drive.drive, "/mnt/new"), 503),
+        (AddDrive("/mnt/new", node=drive.node_name), 503),
+        (ReadmitDrives(node=drive.node_name), 503),
+        (ReplaceDrive(drive.drive), 400),  # there is no spare drive
+        (GetDrive(drive.path), 404),
+    ):
+        with pytest.raises(AdminError, match=re.escape(drive.node_name)) as caught:
+            send_request(asked.state, request)
+        assert caught.value.status == status, caught.value
+    (refusal,) = send_request(asked.state, ReadmitDrives((drive.drive,)))
+    assert (refusal.outcome, "which is down" in refusal.reason) == ("refused", True)
+    assert state_of(asked, drive.drive) == "missing"
+
+
+def state_of(node, drive):
+    return send_request(node.state, GetDrive(drive)).state
 
 
 def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
@@ -166,19 +231,22 @@ def test_a_drive_and_a_node_of_three_are_replaced(tmp_path):
         first, second, third = cluster.nodes
         write(first)
         pull(second, 1, put_in=True)
-        replace(second, str(second.drive(1)))
+        replace(first, str(second.drive(1)))  # any node acts on any drive
+        operate_on_another_node(first, second)
 
         dead = id_of(third)
+        (drive, _) = (row for row in send_request(first.state, ListDrives()) if row.node == dead)
         third.kill()
         check(first)
         wait_for(lambda: any(not row["is_up"] for row in said(first, "node", "list")))
+        operate_on_a_node_that_is_down(first, drive)
         status, why = refused(first, "node", "retire", str(dead), "--yes")
         assert (status, "add 2 empty drives" in why) == (exits.CONFIG, True), why
         cluster.join(tmp_path / "node3", 2, cluster.token())
         cluster.wait_ready(3)
         wait_for(lambda: len(said(first, "drive", "list")) == 8)
         told = first.storectl("node", "retire", str(dead), "--yes", "--no-wait").stdout
-        assert re.search(r"[Ss]et 0\s+(may\s+lose|serves\s+no)", told), told
+        assert re.search(r"[Ss]et 0\s+(can\s+lose|serves\s+no)", told), told
         retired = first.storectl("node", "retire", str(dead), "--yes", "--json", timeout=600)
         assert [one["is_empty"] for one in json.loads(retired.stdout)] == [True], retired.stderr
         said(first, "node", "remove", str(dead), "--yes")

@@ -62,7 +62,7 @@ def test_a_rolling_restart_fails_no_request(tmp_path):
             wait_for(lambda: load.written > missed or running.done())
             assert second.storectl("node", "ok-to-stop").returncode == exits.FAILED
             warnings = " ".join(second.status()["warnings"])
-            assert "Check that it runs" in warnings
+            assert "Check that it is running" in warnings
             assert "drive replace" not in warnings
             first.start()
 

@@ -6,7 +6,8 @@ import pytest
 
 from cli import exits
 from cli.chaos.faults import pretend
-from cli.client import read_from_node
+from cli.client import send_request
+from cluster.admin.api.drives import ListDrives
 from tests.e2e.node import NO_RESERVE, running_node
 from tests.e2e.test_growing import refused, said, wait_for
 from tests.e2e.test_replacing import client_of
@@ -28,14 +29,14 @@ def check(node, key):
 
 
 def states(node):
-    return [row["state"] for row in read_from_node(node.state, "/drives")]
+    return [row.state for row in send_request(node.state, ListDrives())]
 
 
 def break_disks(node, fault, *numbers):
     """Pretend a fault on the drives with these numbers."""
-    for row in read_from_node(node.state, "/drives"):
-        if row["path"] in {str(node.drive(number)) for number in numbers}:
-            pretend(node.state, row["drive"], fault)
+    for row in send_request(node.state, ListDrives()):
+        if row.path in {str(node.drive(number)) for number in numbers}:
+            pretend(node.state, row.drive, fault)
 
 
 def fail_disks(node, *numbers):
@@ -109,8 +110,8 @@ def test_objects_are_readable_again_after_more_indexes_were_damaged_than_the_cod
     tmp_path,
 ):
     def count_damaged():
-        rows = read_from_node(node.state, "/drives")
-        return sum("the index is damaged" in row["reason"] for row in rows)
+        rows = send_request(node.state, ListDrives())
+        return sum("the index is damaged" in row.reason for row in rows)
 
     with running_node(tmp_path, drives=3) as node:
         assert write(node, "before") == 200

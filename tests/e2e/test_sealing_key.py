@@ -8,7 +8,8 @@ import time
 import pytest
 
 from cli import exits
-from cli.client import change_at_node
+from cli.client import send_request
+from cluster.admin.api.iam import ReplaceMasterKey
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NodeProcess, running_node
@@ -181,7 +182,7 @@ def test_a_replacement_that_was_cut_off_is_finished_and_a_given_root_key_pair_st
         node.stop()
         (node.state / "cluster.key").write_text(secrets.token_hex(32) + os.linesep)
         node.start()
-        change_at_node(node.state, "/sealing-key/replace")  # and the command is gone
+        send_request(node.state, ReplaceMasterKey())  # and the command is gone
         assert root(node) == {"access_key": node.access_key, "secret_key": node.secret_key}
         assert (node.state / "cluster.key.old").exists()
         assert "secret lost" in done(node, "key", "list")

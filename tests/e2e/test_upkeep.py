@@ -42,17 +42,17 @@ def check_all(node):
     while time.monotonic() < deadline:
         status = ask(node, "scrub", "status")
         if all(
-            row["share"] == 1 and row["begun_ms"] != before[row["drive"]]
+            row["progress"] == 1 and row["begun_ms"] != before[row["drive"]]
             for row in status["drives"]
         ):
-            return status["flaws"]
+            return status["corruptions"]
         time.sleep(0.2)
     raise AssertionError(f"the check does not end: {status}")
 
 
 def wait_healed(node):
     deadline = time.monotonic() + 120
-    while (status := ask(node, "heal", "status"))["heal_debt"] != 0:
+    while (status := ask(node, "heal", "status"))["missing_shards"] != 0:
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
 
@@ -78,7 +78,7 @@ def test_damage_that_no_client_has_met_is_found_and_repaired(tmp_path):
         for path, body in bodies.items():
             assert client.ask("GET", path)[2] == body
         shown = node.storectl("cluster", "status").stdout
-        assert "all data was checked within the last" in shown
+        assert "all data was scrubbed within the last" in shown
         client.close()
 
 

@@ -222,6 +222,16 @@ class AnnounceStop(Wire, frozen=True, tag=12):
     intent: StopIntent
 
 
+class Forward(Wire, frozen=True, tag=20):
+    """Execute an admin operation for a caller whom the sender has authorized. Answered by Forwarded."""
+
+    route: Text
+    body: _Bytes  # the request, as JSON
+    caller_kind: Text
+    caller_name: Text
+    epoch: Uint63  # the receiver first waits for a layout of at least this epoch
+
+
 class StageBlocks(Wire, frozen=True, tag=1):
     """Announce the next blocks of a stage; their bytes follow. A CRC also covers data id, position and block number."""
 
@@ -373,6 +383,14 @@ class StopOutlook(Wire, frozen=True, tag=12):
     has_checks: bool  # for ASK: its reference checks may yet show that a shard is missing
 
 
+class Forwarded(Wire, frozen=True, tag=20):
+    """The result of an admin operation: an HTTP status, and the response as JSON or the text of the error."""
+
+    status: Uint16
+    body: bytes
+    epoch: Uint63  # of the node's layout after the operation
+
+
 # Requests with large bodies, in either direction: they use the connection for shards.
 BULK = (OpenStage, ReadBlocks)
 
@@ -388,6 +406,7 @@ SingleRequest = (
     | InvalidateDocuments
     | CheckReferences
     | AnnounceStop
+    | Forward
 )
 NodeRequest = Submit | SingleRequest
 StageMessage = StageBlocks | StageClose
@@ -403,6 +422,7 @@ NodeReply = (
     | DriveFailure
     | Invalidated
     | StopOutlook
+    | Forwarded
 )
 
 

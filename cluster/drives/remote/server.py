@@ -34,6 +34,7 @@ from cluster.transport.rpc.framing import FramingError
 from cluster.transport.rpc.replay import ReplayGuard
 
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
+OnForward = Callable[[NodeId, rpc.Forward], Awaitable[rpc.Forwarded]]
 
 
 class CallMalformed(msgspec.Struct, frozen=True):
@@ -58,6 +59,10 @@ class ServingSettings:
     max_calls: int = 1024  # under way at once, from all peers
     max_operations: int = 8192  # of one peer's registers, without an answer
     first_message_seconds: float = 10.0
+
+
+async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded:
+    return rpc.Forwarded(503, b"the node is still starting; try again in a moment", 0)
 
 
 class DriveServer:
@@ -91,6 +96,7 @@ class DriveServer:
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
         self._jumped_ms = jumped_ms
         self.invalidate = invalidate
+        self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
         self._settings = settings if settings is not None else ServingSettings()
@@ -199,6 +205,8 @@ class DriveServer:
             if self._on_stop is None:
                 raise WireError("this node takes no announcements")
             await caller.reply(await self._on_stop(peer, request), last=True)
+        elif isinstance(request, rpc.Forward):
+            await caller.reply(await self.on_forward(peer, request), last=True)
         elif isinstance(request, rpc.InvalidateDocuments):
             self.invalidate(request.names)
             await caller.reply(rpc.Invalidated(), last=True)

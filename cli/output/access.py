@@ -1,0 +1,88 @@
+"""Prints accounts, buckets, users, keys and policies."""
+
+from cli.output.console import table
+from cli.output.text import format_size, format_time
+from cluster.admin.api import iam
+from cluster.admin.api.buckets import AccountInfo, BucketInfo, QuotaUsage
+
+
+def print_accounts(rows: list[AccountInfo]) -> None:
+    """Prints the output of `account list`."""
+    table(
+        ("account", "created", "users", "buckets", "bytes", "objects"),
+        [
+            (row.account, _date(row.created_ms), row.users, row.buckets, *_usage(row))
+            for row in rows
+        ],
+    )
+
+
+def print_buckets(rows: list[BucketInfo]) -> None:
+    """Prints the output of `bucket list`."""
+    table(
+        ("bucket", "account", "by", "created", "bytes", "objects"),
+        [(row.bucket, row.account, row.created_by or "", _date(row.created_ms), *_usage(row)) for row in rows],
+    )  # fmt: skip
+
+
+def print_users(rows: list[iam.UserInfo]) -> None:
+    """Prints the output of `user list`."""
+    table(
+        ("user", "account", "state", "created", "policies", "bytes", "objects"),
+        [
+            (row.user, row.account, _state(row), _date(row.created_ms), ", ".join(row.policies), *_usage(row))
+            for row in rows
+        ],
+    )  # fmt: skip
+
+
+def print_keys(rows: list[iam.AccessKeyInfo]) -> None:
+    """Prints the output of `key list`."""
+    table(
+        ("access key", "state", "created", "user"),
+        [(row.access_key, _state(row), _date(row.created_ms), row.user) for row in rows],
+    )
+
+
+def print_encryption_keys(rows: list[iam.EncryptionKeyInfo]) -> None:
+    """Prints the output of `encryption-key list`."""
+    table(
+        ("encryption key", "state", "created", "rotations"),
+        [(row.encryption_key, _state(row), _date(row.created_ms), row.secrets - 1) for row in rows],
+    )
+
+
+def print_policies(rows: list[iam.PolicyInfo]) -> None:
+    """Prints the output of `policy list`."""
+    table(("policy", ""), [(row.policy, "built in" if row.built_in else "") for row in rows])
+
+
+def print_key_pair(pair: iam.NewKeyPair) -> None:
+    """Prints a new secret. It is never wrapped, so that it can be copied."""
+    print(f"access key  {pair.access_key}")
+    print(f"secret key  {pair.secret_key}")
+    if isinstance(pair, iam.NewRootKeyPair):
+        print("Both are also in root-credentials.json in the state directory.")
+    else:
+        print("Store the secret now: it is not shown again.")
+
+
+def _usage(row: QuotaUsage) -> tuple[str, str]:
+    """Returns the cells for bytes and objects. They are empty without a quota, because nothing is counted then."""
+    if row.bytes is None:
+        return ("counting", "counting") if row.quota_bytes or row.quota_objects else ("", "")
+    size = format_size(row.bytes)
+    return (
+        f"{size} of {format_size(row.quota_bytes)}" if row.quota_bytes else size,
+        f"{row.objects} of {row.quota_objects}" if row.quota_objects else str(row.objects),
+    )
+
+
+def _state(row: iam.UserInfo | iam.AccessKeyInfo | iam.EncryptionKeyInfo) -> str:
+    if isinstance(row, iam.AccessKeyInfo) and row.needs_rotation:
+        return "secret lost: key rotate"
+    return "disabled" if row.disabled else "active"
+
+
+def _date(wall_ms: int | None) -> str:
+    return "built in" if wall_ms is None else format_time(wall_ms, "minutes")

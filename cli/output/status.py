@@ -1,0 +1,105 @@
+"""Prints the health of the cluster, and the placement of an object."""
+
+from cli.output.console import paragraph, print_warning, short_id, table
+from cli.output.drives import print_drives
+from cli.output.healing import describe_scrub_age
+from cli.output.text import format_count, format_size, plural
+from cli.output.topology import print_nodes
+from cluster.admin.api.status import ClusterStatus, FaultTolerance, ObjectPlacement, SetHealth
+
+_LARGEST_PUT = 5 << 30  # S3's limit: a set with this much free space accepts every PUT
+
+
+def print_cluster_status(status: ClusterStatus) -> None:
+    """Prints the output of `cluster status`."""
+    paragraph(f"cluster {status.cluster}   layout epoch {status.epoch}   code {status.code}")
+    paragraph("ready" if status.ready else f"NOT READY: {status.reason}")
+    paragraph(f"reads: {_describe_reads(status)}")
+    paragraph(f"writes: {_describe_writes(status)}")
+    print()
+    sets = [
+        (
+            row.set,
+            f"{row.voting} of {row.drives}",
+            _reads(row.tolerates),
+            _writes(row),
+            "-" if row.tolerates.drives == -1 else format_count(row.tolerates.drives),
+        )
+        for row in status.sets
+    ]
+    table(("set", "drives up", "reads", "writes", "drive losses tolerated"), sets)
+    print()
+    print_drives(status.drives, is_summary=True)
+    print()
+    if len(status.nodes) > 1:
+        print_nodes(status.nodes)
+        print()
+    paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
+    paragraph(describe_scrub_age(status.scrub))
+    for warning in status.warnings:
+        print_warning(warning)
+
+
+def _reads(counts: FaultTolerance) -> str:
+    return "NO" if counts.read_drives == -1 else "yes"
+
+
+def _writes(health: SetHealth) -> str:
+    if health.can_write:
+        return "yes"
+    return "OUT OF SPACE" if health.is_full else "NO"
+
+
+def _describe_reads(status: ClusterStatus) -> str:
+    counts, unreadable = status.tolerates, status.unreadable
+    if unreadable.objects:
+        least = "at least " if unreadable.may_be_more else ""
+        return (
+            f"NOT ALL; too few shards can be reached for {least}{plural(unreadable.objects, 'object')} "
+            "(`storectl heal status` lists them)"
+        )
+    if counts.read_drives is None:
+        answer = "not known for all objects" if unreadable.may_be_more else "yes"
+        return f"{answer}; the fault tolerance is unknown until the missing shards are repaired"
+    return _reads(counts) + _describe_tolerance(counts.read_drives, counts.read_nodes)
+
+
+def _describe_writes(status: ClusterStatus) -> str:
+    # An object that does not fit into its own set goes to the one with the most free space.
+    counts, largest = status.tolerates, max(row.largest_object_bytes for row in status.sets)
+    answer = min(map(_writes, status.sets))  # capitals sort before "yes"
+    if answer == "yes" and largest < _LARGEST_PUT:
+        answer = f"limited by free space, the largest object that fits is {format_size(largest)}"
+    return answer + _describe_tolerance(counts.write_drives, counts.write_nodes)
+
+
+def _describe_tolerance(drives: int, nodes: int | None) -> str:
+    if drives < 0:
+        return ""
+    if drives == 0:
+        return "; may fail after the loss of one more drive"
+    or_nodes = f" or {plural(nodes, 'node')}" if nodes else ""
+    return f"; can tolerate the loss of {plural(drives, 'more drive')}{or_nodes}"
+
+
+def _describe_repairs(shards: int | None) -> str:
+    if shards is None:
+        return "unknown until all drives answer and have caught up"
+    return f"{plural(shards, 'shard')} to rebuild" if shards else "empty"
+
+
+def print_object(found: ObjectPlacement) -> None:
+    """Prints the output of `object inspect`."""
+    version = found.version
+    paragraph(f"{found.bucket.name}/{found.key}   {version.size} bytes   ETag {version.etag}")
+    storage = "inline" if version.inline else "sharded"
+    paragraph(f"home set {found.home_set}   ballot {list(found.ballot)}   {storage}")
+    for part in found.parts:
+        paragraph(
+            f"part {part.number}: {part.size} bytes, data {part.data_id}, code {part.code}, set {part.set}"
+        )
+        shards = [
+            (one.position, short_id(one.drive), "staged" if one.staged_at_commit else "missing", one.state)
+            for one in part.shards
+        ]  # fmt: skip
+        table(("pos", "drive", "at commit", "now"), shards)

@@ -1,0 +1,49 @@
+"""Formats single values for people, and makes untrusted text safe for terminals and logs."""
+
+from datetime import UTC, datetime
+
+_DURATION_UNITS = ((86_400, "day"), (3600, "hour"), (60, "minute"))
+
+
+def escaped(text: str) -> str:
+    """Escapes control characters, line separators, and marks that change the direction of text."""
+    if text.isprintable():
+        return text
+    return "".join(
+        char if char.isprintable() else char.encode("unicode_escape").decode() for char in text
+    )
+
+
+def format_size(count: int | None) -> str:
+    """Formats a number of bytes in binary units, such as "1.5 GiB"."""
+    if count is None:
+        return "-"
+    size = float(count)
+    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
+        if size < 1024:
+            return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
+        size /= 1024
+    return f"{size:.1f} PiB"
+
+
+def format_duration(seconds: float) -> str:
+    """Formats a duration in the largest unit that fits into it at least twice."""
+    for length, unit in _DURATION_UNITS:
+        if seconds >= 2 * length:
+            return plural(round(seconds / length), unit)
+    return plural(max(1, round(seconds)), "second")
+
+
+def format_time(wall_ms: int, timespec: str = "seconds") -> str:
+    """Formats milliseconds since 1970 as a date and time in UTC. `timespec` is that of datetime.isoformat."""
+    return datetime.fromtimestamp(wall_ms / 1000, UTC).replace(tzinfo=None).isoformat(" ", timespec)
+
+
+def format_count(count: int | None) -> str:
+    """Formats a number that may be unknown."""
+    return "unknown" if count is None else str(count)
+
+
+def plural(count: int, noun: str) -> str:
+    """Returns a count with its noun, such as "2 drives"."""
+    return f"{count} {noun}" + ("" if count == 1 else "s")

@@ -1,0 +1,69 @@
+"""Defines what all admin operations have in common: the base classes of their messages, callers, and errors."""
+
+from typing import Annotated, Any, ClassVar, Generic, TypeVar, get_args
+
+import msgspec
+
+_R = TypeVar("_R")
+
+Name = Annotated[str, msgspec.Meta(min_length=1)]
+
+
+class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fields=True):
+    """Base class of requests. A direct subclass declares an operation; its type argument is the type of the response.
+
+    The name of the subclass is the name of the operation, and gives its IAM action:
+
+        class RemoveUser(AdminRequest[None], frozen=True):  # admin:RemoveUser
+            route = "POST /user/remove"
+            user: Name
+
+    Attributes:
+        route: The HTTP method and path. A GET changes nothing, and has its fields in the query string. A POST has them
+            in a JSON body, and is logged with its caller.
+        is_forwardable: Whether other nodes may pass the request on to this one.
+        unlogged: The fields that must not appear in the log.
+    """
+
+    route: ClassVar[str]
+    is_forwardable: ClassVar[bool] = False
+    unlogged: ClassVar[frozenset[str]] = frozenset()
+
+    @classmethod
+    def action(cls) -> str:
+        """Returns the IAM action that a policy has to allow for this operation."""
+        return f"admin:{cls.__name__}"
+
+    @classmethod
+    def is_change(cls) -> bool:
+        """Returns whether the operation may change anything."""
+        return not cls.route.startswith("GET ")
+
+    @classmethod
+    def response_type(cls) -> Any:
+        """Returns the type of the response, in a form that msgspec can decode and describe as a JSON schema."""
+        return get_args(vars(cls)["__orig_bases__"][0])[0]
+
+
+class AdminResponse(msgspec.Struct, frozen=True):
+    """Base class of responses and their parts. Clients ignore fields that they do not know."""
+
+
+class AdminCaller(msgspec.Struct, frozen=True):
+    """Who has sent a request, as authenticated by the interface that received it."""
+
+    kind: str  # "local": an operator who can open the node's unix socket, and may do everything
+    name: str  # for a local operator, "uid=1000"
+    via: str = ""  # the name of the node that has forwarded the request; empty if there is none
+
+
+class AdminError(Exception):
+    """An operation was refused, or has failed.
+
+    `status` is the HTTP status: 400 for a request that cannot be used, 404 if a named thing does not exist, 409 if it
+    exists already, 503 if a quorum or a node is unavailable, 507 if the drives are full, and 500 for a bug.
+    """
+
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
+        self.status = status

@@ -1,0 +1,89 @@
+"""Messages about buckets, accounts and quotas."""
+
+from typing import Annotated
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+
+_Limit = Annotated[int, msgspec.Meta(ge=0, lt=10**18, description="0 means no limit.")]
+
+
+class QuotaUsage(AdminResponse, frozen=True, kw_only=True):
+    """A quota and its usage. A limit is null if there is none, and the usage is null until it has been counted."""
+
+    bytes: int | None
+    objects: int | None
+    quota_bytes: int | None
+    quota_objects: int | None
+
+
+class BucketInfo(QuotaUsage, frozen=True):
+    """A bucket."""
+
+    bucket: str
+    account: str
+    created_by: str | None  # null for the root key
+    created_ms: int
+
+
+class AccountInfo(QuotaUsage, frozen=True):
+    """An account, with the numbers of its users and buckets."""
+
+    account: str
+    created_ms: int | None  # null for the root account
+    users: int
+    buckets: int
+
+
+class ListAllBuckets(AdminRequest[list[BucketInfo]], frozen=True):
+    """Lists the buckets of all accounts."""
+
+    route = "GET /buckets"
+
+
+class ListAccounts(AdminRequest[list[AccountInfo]], frozen=True):
+    """Lists all accounts."""
+
+    route = "GET /accounts"
+
+
+class CreateAccount(AdminRequest[None], frozen=True):
+    """Creates an account."""
+
+    route = "POST /account/create"
+    account: Name
+
+
+class RemoveAccount(AdminRequest[None], frozen=True):
+    """Removes an account that has no users and no buckets."""
+
+    route = "POST /account/remove"
+    account: Name
+
+
+class SetBucketQuota(AdminRequest[None], frozen=True):
+    """Limits the size of a bucket."""
+
+    route = "POST /bucket/quota"
+    bucket: Name
+    bytes: _Limit = 0
+    objects: _Limit = 0
+
+
+class SetAccountQuota(AdminRequest[None], frozen=True):
+    """Limits the total size of the buckets of an account."""
+
+    route = "POST /account/quota"
+    account: Name
+    bytes: _Limit = 0
+    objects: _Limit = 0
+
+
+class SetUserQuota(AdminRequest[None], frozen=True):
+    """Limits the total size of the buckets that a user has created."""
+
+    route = "POST /user/quota"
+    user: Name
+    bytes: _Limit = 0
+    objects: _Limit = 0

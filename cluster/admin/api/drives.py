@@ -1,0 +1,209 @@
+"""Messages about drives.
+
+A request names a drive by its path, or by at least four digits of its id. A path that several nodes use means the drive
+of the node that receives the request. Any node accepts these requests, and forwards them to the drive's node.
+"""
+
+from typing import Literal
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+
+
+class ScrubProgress(AdminResponse, frozen=True, kw_only=True):
+    """The progress of a drive's scrub. All fields are null if the drive does not report it."""
+
+    checked_ms: int | None = None  # all data has been verified or written since then
+    begun_ms: int | None = None  # the start of the current or last pass
+    progress: float | None = None  # of that pass, from 0 to 1
+    end_ms: int | None = None  # its expected end
+    corruptions: int | None = None  # corrupt or missing shards and rows that it has found
+
+
+class DriveInfo(AdminResponse, frozen=True):
+    """A drive. Sizes are those of its file system, and null if they are unknown."""
+
+    drive: str
+    node: int
+    node_name: str
+    machine: str
+    path: str  # if its node does not answer, a placeholder that does not begin with "/"
+    set: int | None  # null if the drive has no position in an erasure set
+    position: int | None
+    state: str  # see "States of a drive" in the operator's guide
+    reason: str  # why the drive is not active, and what to do about it
+    votes: bool  # it has copied the object metadata of its set, and counts for quorums
+    is_complete: bool  # it has received all shards of its position
+    total_bytes: int | None
+    used_bytes: int | None
+    free_bytes: int | None
+    missing_shards: int | None  # the length of its repair queue; null if it is unknown
+    scrub: ScrubProgress
+
+
+class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):
+    """Lists the drives of all nodes, in the order of their sets and positions."""
+
+    route = "GET /drives"
+
+
+class GetDrive(AdminRequest[DriveInfo], frozen=True):
+    """Describes one drive."""
+
+    route = "GET /drive"
+    drive: Name
+
+
+class ReplacementPlan(AdminResponse, frozen=True):
+    """A replacement that is possible now. Either `new` or `directory` is set."""
+
+    old: DriveInfo
+    new: DriveInfo | None  # the spare drive that takes over
+    directory: str | None  # the directory that is formatted as the new drive
+    node: int  # of the new drive
+    node_name: str
+    renews_index: bool  # the directory is that of the old drive, and keeps its shard files
+    tolerates_drives: int  # further losses until the rebuild ends; -1 if the set accepts no writes
+    tolerates_drives_then: int  # further losses after it
+
+
+class ReplacementRefusal(AdminResponse, frozen=True):
+    """Why a failed drive cannot be replaced."""
+
+    drive: str
+    reason: str
+
+
+class ReplacementPlans(AdminResponse, frozen=True):
+    """The replacements that are possible, and those that are not."""
+
+    planned: list[ReplacementPlan]
+    refused: list[ReplacementRefusal]
+
+
+class ReplacedDrive(AdminResponse, frozen=True):
+    """A replacement that has begun. `drive` is the new drive."""
+
+    old: str
+    drive: str
+    node: int
+    set: int
+    position: int
+    epoch: int
+
+
+class PlanDriveReplacement(AdminRequest[ReplacementPlans], frozen=True):
+    """Shows what ReplaceDrive would do. Without `old`, it plans the replacement of all failed drives."""
+
+    route = "GET /drive/replace"
+    is_forwardable = True
+    old: str = ""
+    new: str = ""
+    node: str = ""
+    force: bool = False
+    accept_data_loss: bool = False
+    reserved: tuple[str, ...] = ()  # the full ids of spare drives that the plan must not use
+
+
+class ReplaceDrive(AdminRequest[ReplacedDrive], frozen=True):
+    """Gives the position of a failed drive to an empty one, which is then rebuilt in the background.
+
+    `new` is a spare drive, or the absolute path of an empty directory on `node`, by default the old drive's node.
+    Without it, an empty disk at the old drive's path is used, or else any suitable spare drive.
+
+    `force` accepts a drive that still works, a directory that is not a mount point, and a machine that has too many
+    drives of the set. `accept_data_loss` accepts a set that has lost more drives than its erasure code tolerates.
+    """
+
+    route = "POST /drive/replace"
+    is_forwardable = True
+    old: Name
+    new: str = ""
+    node: str = ""
+    force: bool = False
+    accept_data_loss: bool = False
+
+
+class NewDrive(AdminResponse, frozen=True):
+    """A directory that can become a drive, or has become one."""
+
+    node: int
+    node_name: str
+    directory: str
+    total_bytes: int
+    drive: str | None  # null in a plan
+
+
+class PlanDriveAddition(AdminRequest[NewDrive], frozen=True):
+    """Checks that AddDrive would accept a directory."""
+
+    route = "GET /drive/add"
+    is_forwardable = True
+    directory: str
+    node: str = ""
+    force: bool = False
+
+
+class AddDrive(AdminRequest[NewDrive], frozen=True):
+    """Formats an empty directory as a spare drive of `node`, by default the node that receives the request.
+
+    The path must be absolute. `force` accepts a directory that is not a mount point.
+    """
+
+    route = "POST /drive/add"
+    is_forwardable = True
+    directory: str
+    node: str = ""
+    force: bool = False
+
+
+class DriveRetirement(AdminResponse, frozen=True):
+    """The retirement of a drive. The successor's fields are null for a spare drive, which is removed at once."""
+
+    old: DriveInfo
+    drive: str | None
+    node: int | None
+    node_name: str | None
+    has_begun: bool  # through an earlier request
+
+
+class PlanDriveRetirement(AdminRequest[DriveRetirement], frozen=True):
+    """Shows what RetireDrive would do."""
+
+    route = "GET /drive/retire"
+    drive: Name
+
+
+class RetireDrive(AdminRequest[DriveRetirement], frozen=True):
+    """Moves the position of a working drive to a spare drive. The old drive serves its data until that is done."""
+
+    route = "POST /drive/retire"
+    is_forwardable = True
+    drive: Name
+
+
+class CancelDriveRetirement(AdminRequest[DriveInfo], frozen=True):
+    """Cancels the retirement of a drive that has not handed over its position yet."""
+
+    route = "POST /drive/keep"
+    drive: Name
+
+
+class ReadmittedDrive(AdminResponse, frozen=True):
+    """The result of verifying a drive. "pending" means that its node is still verifying it, or waits for its disk."""
+
+    drive: str
+    path: str
+    outcome: Literal["readmitted", "healthy", "pending", "refused"]
+    reason: str
+
+
+class ReadmitDrives(AdminRequest[list[ReadmittedDrive]], frozen=True):
+    """Verifies drives that are out of service, and returns the intact ones to service. It needs no quorum.
+
+    Without `drives`, it verifies all drives of `node`, by default the node that receives the request.
+    """
+
+    route = "POST /drive/readmit"
+    is_forwardable = True
+    drives: tuple[Name, ...] = ()
+    node: str = ""

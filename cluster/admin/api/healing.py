@@ -1,0 +1,107 @@
+"""Messages about background work: the repair of missing shards, and scrubbing."""
+
+from typing import Annotated
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse
+from cluster.admin.api.drives import ScrubProgress
+
+
+class BackgroundState(AdminResponse, frozen=True):
+    """The settings of background work in the whole cluster."""
+
+    paused: bool | None  # null if the node has not read the settings yet
+    mib_per_second: float | None  # the limit for each drive; null if there is none
+
+
+class UnreadableObject(AdminResponse, frozen=True):
+    """A key with a version or part of which too few shards are reachable to decode it."""
+
+    bucket: str  # its id in hexadecimal, if the name cannot be read
+    key: str
+    shards: int
+    needed: int
+
+
+class DriveRepairs(AdminResponse, frozen=True):
+    """The length of a drive's repair queue. It is null if the drive does not report it."""
+
+    drive: str
+    node: int
+    node_name: str
+    path: str
+    missing_shards: int | None
+
+
+class RepairReport(BackgroundState, frozen=True):
+    """What has to be repaired, and what cannot be repaired now."""
+
+    missing_shards: int | None
+    drives: list[DriveRepairs]
+    lost: list[UnreadableObject]  # at most 100
+    are_all_lost_shown: bool
+
+
+class GetRepairStatus(AdminRequest[RepairReport], frozen=True):
+    """Returns the repair queues of all drives, and searches them for unreadable objects for up to ten seconds."""
+
+    route = "GET /heal"
+
+
+class PauseBackgroundWork(AdminRequest[BackgroundState], frozen=True):
+    """Pauses repair and scrubbing on all nodes. The pause lasts across restarts."""
+
+    route = "POST /heal/pause"
+
+
+class ResumeBackgroundWork(AdminRequest[BackgroundState], frozen=True):
+    """Resumes repair and scrubbing on all nodes."""
+
+    route = "POST /heal/resume"
+
+
+class ThrottleBackgroundWork(AdminRequest[BackgroundState], frozen=True):
+    """Limits the rate at which background work reads and writes each drive. Null removes the limit."""
+
+    route = "POST /heal/speed"
+    mib_per_second: Annotated[float, msgspec.Meta(gt=0, le=1e6)] | None
+
+
+class ScrubSummary(AdminResponse, frozen=True):
+    """The scrub of the whole cluster: the worst value of any drive, and the sum of corruptions. See ScrubProgress."""
+
+    now_ms: int
+    checked_ms: int | None
+    progress: float | None
+    end_ms: int | None
+    corruptions: int
+
+
+class DriveScrub(ScrubProgress, frozen=True):
+    """A drive and the progress of its scrub."""
+
+    drive: str
+    node: int
+    node_name: str
+    path: str
+
+
+class ScrubReport(ScrubSummary, frozen=True):
+    """The scrubs of all drives, and the settings of background work. See BackgroundState."""
+
+    paused: bool | None
+    mib_per_second: float | None
+    drives: list[DriveScrub]
+
+
+class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
+    """Returns the progress of scrubbing on all drives."""
+
+    route = "GET /scrub"
+
+
+class StartScrub(AdminRequest[BackgroundState], frozen=True):
+    """Verifies all data now, on all drives."""
+
+    route = "POST /scrub/start"

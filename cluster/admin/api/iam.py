@@ -1,0 +1,234 @@
+"""Messages about users, access keys, policies and encryption keys. A secret is returned only when it is created."""
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+from cluster.admin.api.buckets import QuotaUsage
+
+
+class UserInfo(QuotaUsage, frozen=True):
+    """A user. Its quota covers the buckets that it has created."""
+
+    user: str
+    id: str  # the value of aws:userid in policies
+    account: str
+    disabled: bool
+    policies: tuple[str, ...]
+    created_ms: int
+
+
+class ListUsers(AdminRequest[list[UserInfo]], frozen=True):
+    """Lists the users of all accounts."""
+
+    route = "GET /users"
+
+
+class AddUser(AdminRequest[None], frozen=True):
+    """Creates a user with these policies, by default in the root account."""
+
+    route = "POST /user/add"
+    user: Name
+    policies: tuple[Name, ...] = ()
+    account: str = ""
+
+
+class RemoveUser(AdminRequest[None], frozen=True):
+    """Removes a user with its access keys and its quota. Its buckets and objects are kept."""
+
+    route = "POST /user/remove"
+    user: Name
+
+
+class DisableUser(AdminRequest[None], frozen=True):
+    """Makes all nodes refuse the access keys of a user."""
+
+    route = "POST /user/disable"
+    user: Name
+
+
+class EnableUser(AdminRequest[None], frozen=True):
+    """Makes all nodes accept the access keys of a user again."""
+
+    route = "POST /user/enable"
+    user: Name
+
+
+class AttachPolicy(AdminRequest[None], frozen=True):
+    """Attaches a policy to a user."""
+
+    route = "POST /user/attach"
+    user: Name
+    policy: Name
+
+
+class DetachPolicy(AdminRequest[None], frozen=True):
+    """Detaches a policy from a user."""
+
+    route = "POST /user/detach"
+    user: Name
+    policy: Name
+
+
+class AccessKeyInfo(AdminResponse, frozen=True):
+    """An access key, without its secret."""
+
+    access_key: str
+    user: str
+    disabled: bool
+    needs_rotation: bool  # its secret was encrypted with a master key that has been lost
+    created_ms: int
+
+
+class NewKeyPair(AdminResponse, frozen=True):
+    """An access key with its new secret."""
+
+    access_key: str
+    secret_key: str
+
+
+class NewRootKeyPair(NewKeyPair, frozen=True):
+    """The new root key pair."""
+
+    was_given: bool  # the node was started with the old pair in its environment
+
+
+class ListAccessKeys(AdminRequest[list[AccessKeyInfo]], frozen=True):
+    """Lists the access keys of all users. The root key is not among them."""
+
+    route = "GET /keys"
+
+
+class CreateAccessKey(AdminRequest[NewKeyPair], frozen=True):
+    """Creates an access key for a user."""
+
+    route = "POST /key/create"
+    user: Name
+
+
+class RotateAccessKey(AdminRequest[NewKeyPair], frozen=True):
+    """Gives an access key a new secret."""
+
+    route = "POST /key/rotate"
+    key: Name
+
+
+class RotateRootKey(AdminRequest[NewRootKeyPair], frozen=True):
+    """Replaces the root key pair."""
+
+    route = "POST /key/rotate-root"
+
+
+class RemoveAccessKey(AdminRequest[None], frozen=True):
+    """Removes an access key."""
+
+    route = "POST /key/remove"
+    key: Name
+
+
+class DisableAccessKey(AdminRequest[None], frozen=True):
+    """Makes all nodes refuse an access key."""
+
+    route = "POST /key/disable"
+    key: Name
+
+
+class EnableAccessKey(AdminRequest[None], frozen=True):
+    """Makes all nodes accept an access key again."""
+
+    route = "POST /key/enable"
+    key: Name
+
+
+class ReplaceMasterKey(AdminRequest[NewKeyPair | None], frozen=True):
+    """Replaces a lost master key, and returns the new root key pair. Returns null if the key is not lost."""
+
+    route = "POST /master-key/replace"
+
+
+class PolicyInfo(AdminResponse, frozen=True):
+    """The name of a policy."""
+
+    policy: str
+    built_in: bool
+
+
+class PolicyText(AdminResponse, frozen=True):
+    """The JSON document of a policy."""
+
+    document: str
+
+
+class PolicyWarnings(AdminResponse, frozen=True):
+    """The actions in a stored policy that match no action of this version."""
+
+    without_effect: list[str]
+
+
+class ListPolicies(AdminRequest[list[PolicyInfo]], frozen=True):
+    """Lists all policies, including the built-in ones."""
+
+    route = "GET /policies"
+
+
+class GetPolicy(AdminRequest[PolicyText], frozen=True):
+    """Returns the document of a policy."""
+
+    route = "GET /policy"
+    policy: Name
+
+
+class SetPolicy(AdminRequest[PolicyWarnings], frozen=True):
+    """Validates a policy document, and creates or replaces the policy."""
+
+    route = "POST /policy/set"
+    unlogged = frozenset({"document"})
+    policy: Name
+    document: Name
+
+
+class RemovePolicy(AdminRequest[None], frozen=True):
+    """Removes a policy that is not attached to any user."""
+
+    route = "POST /policy/remove"
+    policy: Name
+
+
+class EncryptionKeyInfo(AdminResponse, frozen=True):
+    """A named key-encryption key (SSE-KMS)."""
+
+    encryption_key: str
+    disabled: bool
+    secrets: int  # one, plus one for each rotation
+    created_ms: int
+
+
+class ListEncryptionKeys(AdminRequest[list[EncryptionKeyInfo]], frozen=True):
+    """Lists the named encryption keys."""
+
+    route = "GET /encryption-keys"
+
+
+class CreateEncryptionKey(AdminRequest[None], frozen=True):
+    """Creates an encryption key, whose name clients use as the KMS key id."""
+
+    route = "POST /encryption-key/create"
+    name: Name
+
+
+class RotateEncryptionKey(AdminRequest[None], frozen=True):
+    """Gives an encryption key a new secret for new objects. Existing objects stay readable."""
+
+    route = "POST /encryption-key/rotate"
+    name: Name
+
+
+class DisableEncryptionKey(AdminRequest[None], frozen=True):
+    """Makes all nodes refuse to read or write objects with an encryption key."""
+
+    route = "POST /encryption-key/disable"
+    name: Name
+
+
+class EnableEncryptionKey(AdminRequest[None], frozen=True):
+    """Enables an encryption key again."""
+
+    route = "POST /encryption-key/enable"
+    name: Name

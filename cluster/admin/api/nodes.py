@@ -1,0 +1,165 @@
+"""Messages about nodes. A request names a node by its name, its peer address or its id."""
+
+from typing import Literal
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+
+
+class NodeInfo(AdminResponse, frozen=True):
+    """A member of the cluster, as seen by the node that answers."""
+
+    node: int
+    name: str
+    address: str
+    machine: str
+    drives: int
+    is_asked: bool  # it is the node that answers
+    is_excluded: bool  # by a forced recovery
+    is_up: bool
+    in_maintenance: bool
+    reason: str  # why it is down
+    connected_over: dict[str, str]  # the protocol for each kind of traffic
+    clock_ahead_ms: int | None  # the offset of its wall clock; null if it is unknown
+
+
+class ListNodes(AdminRequest[list[NodeInfo]], frozen=True):
+    """Lists the members of the cluster, without waiting for any of them."""
+
+    route = "GET /nodes"
+
+
+class FindNodes(AdminRequest[list[NodeInfo]], frozen=True):
+    """Returns the named node, or all nodes of the named machine."""
+
+    route = "GET /node"
+    node: Name
+
+
+class NewJoinToken(AdminResponse, frozen=True):
+    """A token with which nodes can join."""
+
+    token: str
+
+
+class CreateJoinToken(AdminRequest[NewJoinToken], frozen=True):
+    """Creates a token with which `uses` nodes can join within `seconds`, which may be up to 30 days."""
+
+    route = "POST /node/token"
+    uses: int = 1
+    seconds: int = 3600
+
+
+class RemovedNode(AdminResponse, frozen=True):
+    """A former member, and the epoch of the first layout without it."""
+
+    node: int
+    name: str
+    epoch: int
+
+
+class PlanNodeRemoval(AdminRequest[NodeInfo], frozen=True):
+    """Checks that RemoveNode would accept a node."""
+
+    route = "GET /node/remove"
+    node: Name
+
+
+class RemoveNode(AdminRequest[RemovedNode], frozen=True):
+    """Permanently removes a node whose drives are in no erasure set. A node cannot remove itself."""
+
+    route = "POST /node/remove"
+    node: Name
+
+
+class DegradedSet(AdminResponse, frozen=True):
+    """An erasure set that contains failed drives of a node that is being retired."""
+
+    set_id: int
+    tolerates: int  # further losses until the rebuild ends; -1 if the set accepts no writes
+    tolerates_then: int  # further losses after it
+
+
+class NodeRetirement(AdminResponse, frozen=True):
+    """The progress of a node's retirement."""
+
+    node: int
+    name: str
+    positions: int  # that its drives still have
+    is_draining: bool
+    is_empty: bool  # the node can be removed
+    degraded_sets: list[DegradedSet]
+
+
+class PlanNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
+    """Checks that a node can be retired, or shows the progress of its retirement."""
+
+    route = "GET /node/retire"
+    node: Name
+
+
+class RetireNode(AdminRequest[NodeRetirement], frozen=True):
+    """Begins to move the positions of a node's drives to spare drives of other nodes. The node may be down."""
+
+    route = "POST /node/retire"
+    node: Name
+
+
+class CancelNodeRetirement(AdminRequest[NodeRetirement], frozen=True):
+    """Stops the retirement of a node. Moves that have begun are completed."""
+
+    route = "POST /node/keep"
+    node: Name
+
+
+class StopVerdict(AdminResponse, frozen=True):
+    """Whether a node can stop without failing requests."""
+
+    node: int
+    name: str
+    ok: bool
+    reason: str
+    is_permanent: bool  # the reason would hold even if all other nodes and drives were healthy
+
+
+class MaintenanceState(StopVerdict, frozen=True):
+    """The result of an attempt to begin or end maintenance."""
+
+    maintenance: Literal["on", "off"]
+
+
+class CheckNodeStop(AdminRequest[StopVerdict], frozen=True):
+    """Checks whether a node, or all nodes of a machine, can stop. It takes up to 25 seconds.
+
+    The default is the node that receives the request.
+    """
+
+    route = "GET /node/ok-to-stop"
+    node: str = ""
+
+
+class SetMaintenance(AdminRequest[MaintenanceState], frozen=True):
+    """Makes one attempt to begin or end maintenance of `node`, by default the node that receives the request.
+
+    It takes up to a minute. `force` skips the check whether the node can stop.
+    """
+
+    route = "POST /node/maintenance"
+    is_forwardable = True
+    maintenance: Literal["on", "off"]
+    force: bool = False
+    node: str = ""
+
+
+class ClockState(AdminResponse, frozen=True):
+    """A node's wall clock, and why the node still distrusts it. `doubt` is empty if it trusts the clock."""
+
+    wall_ms: int
+    doubt: str
+
+
+class AcceptClock(AdminRequest[ClockState], frozen=True):
+    """Confirms the wall clock of `node` after a jump; by default that of the node that receives the request."""
+
+    route = "POST /node/accept-clock"
+    is_forwardable = True
+    node: str = ""

@@ -1,0 +1,123 @@
+"""Messages about the health of the cluster, and of a single object."""
+
+from cluster.admin.api.base import AdminRequest, AdminResponse, Name
+from cluster.admin.api.drives import DriveInfo
+from cluster.admin.api.healing import ScrubSummary
+from cluster.admin.api.nodes import NodeInfo
+
+
+class FaultTolerance(AdminResponse, frozen=True):
+    """How many more drives or nodes may fail. -1 means that requests fail already, and null that it is unknown."""
+
+    drives: int | None  # for both reads and writes
+    nodes: int | None
+    read_drives: int | None
+    read_nodes: int | None
+    write_drives: int
+    write_nodes: int
+
+
+class UnreadableCount(AdminResponse, frozen=True):
+    """How many objects are known to have too few reachable shards."""
+
+    objects: int
+    may_be_more: bool
+
+
+class SetHealth(AdminResponse, frozen=True):
+    """The health of an erasure set."""
+
+    set: int
+    code: str
+    drives: int
+    voting: int
+    can_write: bool
+    is_full: bool
+    largest_object_bytes: int  # the largest object that fits into its free space
+    refusal: str  # why a PUT would be refused
+    tolerates: FaultTolerance
+
+
+class ClusterStatus(AdminResponse, frozen=True):
+    """The health of the cluster, as seen by the node that answers."""
+
+    cluster: str
+    epoch: int
+    code: str
+    codec: str
+    ready: bool
+    reason: str  # why the node is not ready
+    has_quorum: bool
+    tolerates: FaultTolerance
+    unreadable: UnreadableCount
+    nodes: list[NodeInfo]
+    sets: list[SetHealth]
+    drives: list[DriveInfo]  # those in erasure sets, and the other drives of this node
+    missing_shards: int | None  # the total length of all repair queues; null if it is unknown
+    scrub: ScrubSummary
+    warnings: list[str]
+
+
+class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):
+    """Returns the health of the cluster. It needs no quorum."""
+
+    route = "GET /cluster/status"
+
+
+class BucketIdentity(AdminResponse, frozen=True):
+    """The bucket of an object."""
+
+    name: str
+    id: str
+    epoch: int
+
+
+class VersionInfo(AdminResponse, frozen=True):
+    """The current version of an object."""
+
+    size: int
+    etag: str
+    ballot: tuple[int, ...]  # of the write that created it
+    mtime_ms: int
+    inline: bool  # its data is stored with its metadata
+
+
+class ShardInfo(AdminResponse, frozen=True):
+    """A shard, and the drive that should hold it."""
+
+    position: int
+    drive: str
+    staged_at_commit: bool
+    state: str  # "present", "missing", or "unreachable: " and the reason
+
+
+class PartPlacement(AdminResponse, frozen=True):
+    """An erasure-coded part of an object."""
+
+    number: int
+    size: int
+    data_id: str
+    code: str
+    codec: str
+    set: int
+    shards: list[ShardInfo]
+
+
+class ObjectPlacement(AdminResponse, frozen=True):
+    """The metadata of an object, and the location of its data."""
+
+    bucket: BucketIdentity
+    key: str
+    row: str  # the key of its row in the drives' indexes, in hexadecimal
+    home_set: int  # the erasure set that stores its metadata
+    ballot: tuple[int, ...]  # of the last change of its metadata
+    version: VersionInfo
+    parts: list[PartPlacement]
+
+
+class InspectObject(AdminRequest[ObjectPlacement], frozen=True):
+    """Returns the metadata of an object's current version, and the state of each of its shards."""
+
+    route = "GET /object"
+    bucket: Name
+    key: Name

@@ -1,0 +1,96 @@
+"""Handles the operations on buckets, accounts and quotas."""
+
+from cluster.admin.api import buckets as api
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import DEFAULT_ACCOUNT
+from cluster.objects.model import Quota
+from cluster.objects.quotas.usage import Usage
+
+
+def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | None]:
+    """Returns the fields of a QuotaUsage. `usage` is None if it has not been counted."""
+    return {
+        "bytes": None if usage is None else max(usage.bytes, 0),
+        "objects": None if usage is None else max(usage.objects, 0),
+        "quota_bytes": (quota and quota.bytes) or None,
+        "quota_objects": (quota and quota.objects) or None,
+    }
+
+
+async def _list_buckets(context: AdminContext, _: api.ListAllBuckets) -> list[api.BucketInfo]:
+    store = context.node.store
+    buckets = await store.list_buckets()
+    owners = {bucket.owner for bucket in buckets if bucket.quota is not None}
+    ledgers = {owner: await store.context.quotas.read(owner) for owner in owners}
+    rows = []
+    for bucket in buckets:
+        entry = (
+            None if bucket.quota is None else ledgers[bucket.owner].buckets.get(bucket.bucket_id)
+        )
+        usage = entry.usage if entry is not None and entry.is_complete else None
+        rows.append(api.BucketInfo(
+            bucket=bucket.name, account=bucket.owner, created_by=bucket.creator or None,
+            created_ms=bucket.created_ms, **quota_fields(bucket.quota, usage),
+        ))  # fmt: skip
+    return rows
+
+
+async def _list_accounts(context: AdminContext, _: api.ListAccounts) -> list[api.AccountInfo]:
+    node = context.node
+    users, buckets = await node.directory.users(), await node.store.list_buckets()
+    created = [(account.name, account.created_ms) for account in await node.directory.accounts()]
+    rows = []
+    for name, created_ms in [(DEFAULT_ACCOUNT, None), *created]:
+        ledger = await node.store.context.quotas.read(name)
+        is_counted = bool(ledger.quota) and ledger.is_complete()
+        rows.append(api.AccountInfo(
+            account=name, created_ms=created_ms,
+            users=sum(user.account == name for user in users),
+            buckets=sum(bucket.owner == name for bucket in buckets),
+            **quota_fields(ledger.quota, ledger.total() if is_counted else None),
+        ))  # fmt: skip
+    return rows
+
+
+async def _create_account(context: AdminContext, request: api.CreateAccount) -> None:
+    await context.node.directory.create_account(request.account)
+
+
+async def _remove_account(context: AdminContext, request: api.RemoveAccount) -> None:
+    node, name = context.node, request.account
+    bucket = next((one for one in await node.store.list_buckets() if one.owner == name), None)
+    if bucket is not None and name != DEFAULT_ACCOUNT:
+        raise ConfigError(f"account {name} has the bucket {bucket.name}: delete its buckets first")
+    await node.directory.remove_account(name)
+
+
+async def _set_bucket_quota(context: AdminContext, request: api.SetBucketQuota) -> None:
+    await context.node.store.set_quota(request.bucket, Quota(request.bytes, request.objects))
+
+
+async def _set_account_quota(context: AdminContext, request: api.SetAccountQuota) -> None:
+    node, name = context.node, request.account
+    if not await node.directory.has_account(name):
+        raise NotFoundError("account", name)
+    await node.store.set_account_quota(name, Quota(request.bytes, request.objects))
+
+
+async def set_user_quota(context: AdminContext, request: api.SetUserQuota) -> None:
+    """Sets or removes the quota of a user. Raises NotFoundError."""
+    node, name = context.node, request.user
+    account = next((u.account for u in await node.directory.users() if u.name == name), None)
+    if account is None:
+        raise NotFoundError("user", name)
+    await node.store.set_user_quota(account, name, Quota(request.bytes, request.objects))
+
+
+BUCKET_OPERATIONS = (
+    AdminOperation(api.ListAllBuckets, _list_buckets),
+    AdminOperation(api.ListAccounts, _list_accounts),
+    AdminOperation(api.CreateAccount, _create_account),
+    AdminOperation(api.RemoveAccount, _remove_account),
+    AdminOperation(api.SetBucketQuota, _set_bucket_quota),
+    AdminOperation(api.SetAccountQuota, _set_account_quota),
+    AdminOperation(api.SetUserQuota, set_user_quota),
+)

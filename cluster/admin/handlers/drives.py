@@ -1,0 +1,233 @@
+"""Handles the operations on drives. Whatever needs a drive's own file system is forwarded to the drive's node."""
+
+from pathlib import Path
+
+import trio
+from msgspec.structs import asdict, replace
+
+from cluster.admin.api import drives as api
+from cluster.admin.api.base import AdminError
+from cluster.admin.known_drives import KnownDrive, describe_drive, find_known_drive, known_drives
+from cluster.admin.replacement import Replacement, plan_replacement, start_replacement
+from cluster.admin.retirement import cancel_drive_retirement, find_successor, retire_drive
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError, UnavailableError
+from cluster.base.ids import DriveId, NodeId
+from cluster.drives.drive import ANSWERING
+from cluster.drives.slots.readmission import readmit_running
+from cluster.layout.names import name_of
+from cluster.node.running import Node
+
+
+async def _find(node: Node, name: str) -> KnownDrive:
+    return find_known_drive(await known_drives(node), name, node.core.me)
+
+
+async def _list(context: AdminContext, _: api.ListDrives) -> list[api.DriveInfo]:
+    layout = context.node.layout
+    return [describe_drive(layout, drive) for drive in await known_drives(context.node)]
+
+
+async def _get(context: AdminContext, request: api.GetDrive) -> api.DriveInfo:
+    return describe_drive(context.node.layout, await _find(context.node, request.drive))
+
+
+# -- replacement
+
+
+def _choose_executor(
+    context: AdminContext, old: KnownDrive, request: api.PlanDriveReplacement | api.ReplaceDrive
+) -> NodeId:
+    """Returns the node on which a replacement runs. Only that node's directories can become the new drive."""
+    core, is_directory = context.node.core, request.new.startswith("/")
+    if request.node:
+        if not is_directory:
+            raise ConfigError("--node says where the new directory is, so name that directory too")
+        return context.find_node(request.node)
+    if core.is_up(old.ref.node):
+        return old.ref.node
+    if is_directory:
+        raise UnavailableError(
+            f"{old.name} belongs to node {old.node_name}, which is down, so {request.new} cannot be used there. Start "
+            "that node, or use --node to name a directory of another node"
+        )
+    return core.me  # any node can give the position to a spare drive
+
+
+async def _plan_here(
+    node: Node,
+    old: KnownDrive,
+    request: api.PlanDriveReplacement | api.ReplaceDrive,
+    reserved: tuple[str, ...] = (),
+) -> Replacement:
+    return await plan_replacement(
+        node, old.ref.drive.hex(), request.new, force=request.force, accept_data_loss=request.accept_data_loss,
+        reserved=reserved,
+    )  # fmt: skip
+
+
+async def _plan_one(
+    context: AdminContext, old: KnownDrive, request: api.PlanDriveReplacement
+) -> list[api.ReplacementPlan]:
+    node, executor = context.node, _choose_executor(context, old, request)
+    if executor != node.core.me:
+        request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
+        return (await context.forward(executor, request)).planned
+    planned = await _plan_here(node, old, request, request.reserved)
+    host = planned.spare.ref.node if planned.spare is not None else executor
+    return [api.ReplacementPlan(
+        old=describe_drive(node.layout, planned.old),
+        new=describe_drive(node.layout, planned.spare) if planned.spare is not None else None,
+        directory=str(planned.directory) if planned.directory is not None else None,
+        node=host, node_name=name_of(node.layout, host), renews_index=planned.renews_index,
+        tolerates_drives=planned.tolerates, tolerates_drives_then=planned.tolerates_then,
+    )]  # fmt: skip
+
+
+async def _plan_replacement(
+    context: AdminContext, request: api.PlanDriveReplacement
+) -> api.ReplacementPlans:
+    if request.old:
+        old = await _find(context.node, request.old)
+        return api.ReplacementPlans(await _plan_one(context, old, request), refused=[])
+    if request.new or request.node:
+        raise ConfigError("a new drive was named, so name the drive that it replaces too")
+    plans = api.ReplacementPlans(planned=[], refused=[])
+    for old in await known_drives(context.node):
+        if old.position is None or old.status.state in ANSWERING:
+            continue
+        spares = (*request.reserved, *(one.new.drive for one in plans.planned if one.new))
+        try:
+            plans.planned.extend(await _plan_one(context, old, replace(request, reserved=spares)))
+        except (ConfigError, AdminError) as error:
+            if isinstance(error, AdminError) and error.status != 400:
+                raise
+            plans.refused.append(api.ReplacementRefusal(old.ref.drive.hex(), str(error)))
+    return plans
+
+
+async def _replace(context: AdminContext, request: api.ReplaceDrive) -> api.ReplacedDrive:
+    node, old = context.node, await _find(context.node, request.old)
+    executor = _choose_executor(context, old, request)
+    if executor != node.core.me:
+        request = replace(request, old=old.ref.drive.hex(), node=request.node and str(executor))
+        return await context.forward(executor, request)
+    planned = await _plan_here(node, old, request)
+    new = await start_replacement(node, planned)
+    return api.ReplacedDrive(
+        old=old.ref.drive.hex(), drive=new.drive.hex(), node=new.node, set=planned.position.set_id,
+        position=planned.position.position, epoch=node.layout.epoch,
+    )  # fmt: skip
+
+
+# -- addition and retirement
+
+
+async def _add(
+    context: AdminContext, request: api.PlanDriveAddition | api.AddDrive
+) -> api.NewDrive:
+    node, target = context.node, context.find_node(request.node)
+    if target != node.core.me:
+        return await context.forward(target, replace(request, node=""))
+    directory = Path(request.directory)
+    if not directory.is_absolute():
+        raise ConfigError(f"{request.directory!r} is not an absolute path")
+    await node.node_drives.check_folder(directory)
+    if not request.force:
+        await node.node_drives.check_mount(directory)
+    return api.NewDrive(
+        node=target,
+        node_name=name_of(node.layout, target),
+        directory=str(directory),
+        total_bytes=await node.node_drives.measure(directory),
+        drive=(await node.node_drives.add(directory)).hex() if request.is_change() else None,
+    )
+
+
+async def _retire(
+    context: AdminContext, request: api.PlanDriveRetirement | api.RetireDrive
+) -> api.DriveRetirement:
+    node, drives = context.node, await known_drives(context.node)
+    old = find_known_drive(drives, request.drive, node.core.me)
+    if request.is_change() and old.role == "free" and old.ref.node != node.core.me:
+        return await context.forward(old.ref.node, api.RetireDrive(old.ref.drive.hex()))
+    new, has_begun = await find_successor(node, drives, old)
+    described = describe_drive(node.layout, old)
+    if request.is_change() and not has_begun:
+        await retire_drive(node, old, new)
+    return api.DriveRetirement(
+        old=described,
+        drive=new.drive.hex() if new is not None else None,
+        node=new.node if new is not None else None,
+        node_name=name_of(node.layout, new.node) if new is not None else None,
+        has_begun=has_begun,
+    )
+
+
+async def _cancel_retirement(
+    context: AdminContext, request: api.CancelDriveRetirement
+) -> api.DriveInfo:
+    drive = await _find(context.node, request.drive)
+    await cancel_drive_retirement(context.node, drive)
+    return describe_drive(context.node.layout, drive)
+
+
+# -- readmission
+
+
+async def _readmit(context: AdminContext, request: api.ReadmitDrives) -> list[api.ReadmittedDrive]:
+    node, target = context.node, context.find_node(request.node)
+    if target != node.core.me:
+        return await context.forward(target, replace(request, node=""))
+    if not request.drives:
+        return await _readmit_here(node, list(node.slots.by_id))
+    by_node: dict[NodeId, list[KnownDrive]] = {}
+    drives = await known_drives(node)
+    for drive in (find_known_drive(drives, name, target) for name in request.drives):
+        if drive not in by_node.setdefault(drive.ref.node, []):
+            by_node[drive.ref.node].append(drive)
+    results: dict[NodeId, list[api.ReadmittedDrive]] = {}
+
+    async def readmit_at(host: NodeId) -> None:
+        ids = [drive.ref.drive for drive in by_node[host]]
+        try:
+            if host == target:
+                results[host] = await _readmit_here(node, ids)
+            else:
+                forwarded = api.ReadmitDrives(tuple(drive.hex() for drive in ids))
+                results[host] = await context.forward(host, forwarded)
+        except (UnavailableError, AdminError) as error:  # the other nodes' results still count
+            results[host] = [
+                api.ReadmittedDrive(one.ref.drive.hex(), one.status.path, "refused", str(error))
+                for one in by_node[host]
+            ]
+
+    async with trio.open_nursery() as nursery:
+        for host in by_node:
+            nursery.start_soon(readmit_at, host)
+    return [row for host in by_node for row in results[host]]
+
+
+async def _readmit_here(node: Node, drives: list[DriveId]) -> list[api.ReadmittedDrive]:
+    present = [drive for drive in drives if drive in node.slots.by_id]
+    absent = [
+        api.ReadmittedDrive(drive.hex(), "-", "refused", "its node no longer has this drive")
+        for drive in drives
+        if drive not in present
+    ]
+    results = await readmit_running(node.slots, present)
+    return [api.ReadmittedDrive(**asdict(result)) for result in results] + absent
+
+
+DRIVE_OPERATIONS = (
+    AdminOperation(api.ListDrives, _list),
+    AdminOperation(api.GetDrive, _get),
+    AdminOperation(api.PlanDriveReplacement, _plan_replacement),
+    AdminOperation(api.ReplaceDrive, _replace),
+    AdminOperation(api.PlanDriveAddition, _add),
+    AdminOperation(api.AddDrive, _add),
+    AdminOperation(api.PlanDriveRetirement, _retire),
+    AdminOperation(api.RetireDrive, _retire),
+    AdminOperation(api.CancelDriveRetirement, _cancel_retirement),
+    AdminOperation(api.ReadmitDrives, _readmit),
+)

@@ -1,0 +1,140 @@
+"""Handles the operations on background work: repair and scrubbing."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+import trio
+from msgspec.structs import asdict, replace
+
+from cluster.admin.api import healing as api
+from cluster.admin.api.drives import DriveInfo
+from cluster.admin.known_drives import describe_drives
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ClusterError
+from cluster.drives.throttle import UpkeepOrders
+from cluster.healing.repair.lost_data import LostData, find_lost_data
+from cluster.healing.row_repair import Copier
+from cluster.healing.settings import HealingSettings
+from cluster.node.core import Core
+from cluster.node.running import Node
+from cluster.register.keys import BUCKET_ID_BYTES, bucket_of
+
+_SEARCH_SECONDS = 10.0
+_MAX_UNREADABLE = 100
+
+
+async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> api.RepairReport:
+    core, drives = context.node.core, await _drives_in_sets(context.node)
+    counts = [drive.missing_shards for drive in drives]
+    lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS) if any(counts) else ([], True)
+    return api.RepairReport(
+        **asdict(_describe_settings(core.upkeep.switch.orders)),
+        missing_shards=None if None in counts else sum(count or 0 for count in counts),
+        drives=[
+            api.DriveRepairs(one.drive, one.node, one.node_name, one.path, one.missing_shards)
+            for one in drives
+        ],
+        lost=lost,
+        are_all_lost_shown=is_complete,
+    )
+
+
+async def _drives_in_sets(node: Node) -> list[DriveInfo]:
+    drives = describe_drives(node, node.layout, await node.core.drive_statuses())
+    return [
+        drive for drive in drives if drive.set is not None or drive.state in {"coming", "leaving"}
+    ]
+
+
+async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.UnreadableObject], bool]:
+    """Searches the repair queues of all drives for at most `seconds`, and returns at most 100 unreadable objects.
+
+    The flag is False if there may be more, because the search has reached one of these limits or has lacked a quorum.
+    """
+    lost: list[LostData] = []
+    names: dict[bytes, str] = {}
+    is_complete = False
+    with trio.move_on_after(seconds), suppress(ClusterError):
+        layout = core.layout
+        for erasure_set in layout.sets:
+            copier = Copier(core.table, erasure_set.set_id, HealingSettings())
+            drives = core.layout_drives.drives_of(erasure_set.set_id)
+            k = layout.code_of(erasure_set.set_id).k
+            await find_lost_data(copier, drives, k, _MAX_UNREADABLE, lost)
+        is_complete = len(lost) < _MAX_UNREADABLE
+    if lost:
+        with trio.move_on_after(seconds), suppress(ClusterError):
+            names = {bucket.bucket_id: bucket.name for bucket in await core.store.list_buckets()}
+    found = [
+        api.UnreadableObject(
+            bucket=names.get(bucket_of(body.owner), bucket_of(body.owner).hex()),
+            key=body.owner[BUCKET_ID_BYTES + 1 :].decode(errors="replace"),
+            shards=body.shards,
+            needed=body.needed,
+        )
+        for body in {body.owner: body for body in lost}.values()
+    ]
+    return found, is_complete
+
+
+def _describe_settings(settings: UpkeepOrders | None) -> api.BackgroundState:
+    if settings is None:
+        return api.BackgroundState(paused=None, mib_per_second=None)
+    return api.BackgroundState(settings.is_paused, settings.mib_per_second or None)
+
+
+async def _pause_or_resume(
+    context: AdminContext, request: api.PauseBackgroundWork | api.ResumeBackgroundWork
+) -> api.BackgroundState:
+    change = partial(replace, is_paused=isinstance(request, api.PauseBackgroundWork))
+    return _describe_settings(await context.node.core.upkeep.change(change))
+
+
+async def _throttle(
+    context: AdminContext, request: api.ThrottleBackgroundWork
+) -> api.BackgroundState:
+    change = partial(replace, mib_per_second=request.mib_per_second or 0.0)
+    return _describe_settings(await context.node.core.upkeep.change(change))
+
+
+async def _start_scrub(context: AdminContext, _: api.StartScrub) -> api.BackgroundState:
+    settings = await context.node.core.upkeep.change(
+        lambda old: replace(old, scrub_request=old.scrub_request + 1)
+    )
+    return _describe_settings(settings)
+
+
+async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
+    core, drives = context.node.core, await _drives_in_sets(context.node)
+    return api.ScrubReport(
+        **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
+        **asdict(_describe_settings(core.upkeep.switch.orders)),
+        drives=[
+            api.DriveScrub(one.drive, one.node, one.node_name, one.path, **asdict(one.scrub))
+            for one in drives
+        ],
+    )
+
+
+def summarize_scrubs(drives: Sequence[DriveInfo], now_ms: int) -> api.ScrubSummary:
+    """Summarizes the scrubs of those drives that belong to erasure sets."""
+    scrubs = [drive.scrub for drive in drives if drive.set is not None]
+    checked = [scrub.checked_ms for scrub in scrubs if scrub.checked_ms is not None]
+    return api.ScrubSummary(
+        now_ms=now_ms,
+        checked_ms=min(checked, default=None) if len(checked) == len(scrubs) else None,
+        progress=min((one.progress for one in scrubs if one.progress is not None), default=None),
+        end_ms=max((one.end_ms for one in scrubs if one.end_ms is not None), default=None),
+        corruptions=sum(scrub.corruptions or 0 for scrub in scrubs),
+    )
+
+
+HEALING_OPERATIONS = (
+    AdminOperation(api.GetRepairStatus, _get_repair_status),
+    AdminOperation(api.PauseBackgroundWork, _pause_or_resume),
+    AdminOperation(api.ResumeBackgroundWork, _pause_or_resume),
+    AdminOperation(api.ThrottleBackgroundWork, _throttle),
+    AdminOperation(api.GetScrubStatus, _get_scrub_status),
+    AdminOperation(api.StartScrub, _start_scrub),
+)

@@ -1,0 +1,183 @@
+"""Handles the operations on users, access keys, policies and encryption keys."""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import attrs
+
+from cluster.admin.api import iam as api
+from cluster.admin.api.buckets import SetUserQuota
+from cluster.admin.handlers.buckets import quota_fields, set_user_quota
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
+
+
+async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserInfo]:
+    users, quotas = await context.node.directory.users(), context.node.store.context.quotas
+    ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
+    rows = []
+    for user in users:
+        ledger = ledgers[user.account]
+        quota = ledger.users.get(user.name)
+        is_counted = quota is not None and ledger.is_complete(user.name)
+        rows.append(api.UserInfo(
+            user=user.name, id=principal_id(user.name, user.user_id), account=user.account, disabled=user.disabled, policies=user.policies,
+            created_ms=user.created_ms, **quota_fields(quota, ledger.total_of(user.name) if is_counted else None),
+        ))  # fmt: skip
+    return rows
+
+
+async def _add_user(context: AdminContext, request: api.AddUser) -> None:
+    account = request.account or DEFAULT_ACCOUNT
+    await context.node.directory.add_user(request.user, request.policies, account)
+
+
+async def _remove_user(context: AdminContext, request: api.RemoveUser) -> None:
+    # A later user with the same name must not inherit the quota.
+    await set_user_quota(context, SetUserQuota(request.user))
+    await context.node.directory.remove_user(request.user)
+
+
+async def _switch_user(context: AdminContext, request: api.DisableUser | api.EnableUser) -> None:
+    disabled = isinstance(request, api.DisableUser)
+    await context.node.directory.set_user_disabled(request.user, disabled=disabled)
+
+
+async def _attach_policy(context: AdminContext, request: api.AttachPolicy) -> None:
+    await context.node.directory.attach(request.user, request.policy)
+
+
+async def _detach_policy(context: AdminContext, request: api.DetachPolicy) -> None:
+    await context.node.directory.detach(request.user, request.policy)
+
+
+async def _list_keys(context: AdminContext, _: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
+    directory = context.node.directory
+    return [
+        api.AccessKeyInfo(
+            access_key=key.key_id, user=key.user, disabled=key.disabled,
+            needs_rotation=not directory.has_secret(key), created_ms=key.created_ms,
+        )
+        for key in await directory.keys()
+    ]  # fmt: skip
+
+
+async def _create_key(context: AdminContext, request: api.CreateAccessKey) -> api.NewKeyPair:
+    pair = await context.node.directory.create_key(request.user)
+    return api.NewKeyPair(pair.access_key, pair.secret_key)
+
+
+async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:
+    pair = await context.node.directory.rotate_key(request.key)
+    return api.NewKeyPair(pair.access_key, pair.secret_key)
+
+
+async def _rotate_root_key(context: AdminContext, _: api.RotateRootKey) -> api.NewRootKeyPair:
+    keyring = context.node.keyring
+    pair = await keyring.rotate_root()
+    return api.NewRootKeyPair(pair.access_key, pair.secret_key, was_given=keyring.given is not None)
+
+
+async def _remove_key(context: AdminContext, request: api.RemoveAccessKey) -> None:
+    await context.node.directory.remove_key(request.key)
+
+
+async def _switch_key(
+    context: AdminContext, request: api.DisableAccessKey | api.EnableAccessKey
+) -> None:
+    disabled = isinstance(request, api.DisableAccessKey)
+    await context.node.directory.set_key_disabled(request.key, disabled=disabled)
+
+
+async def _replace_master_key(
+    context: AdminContext, _: api.ReplaceMasterKey
+) -> api.NewKeyPair | None:
+    pair = await context.node.replace_sealing_key()
+    return None if pair is None else api.NewKeyPair(pair.access_key, pair.secret_key)
+
+
+async def _list_encryption_keys(
+    context: AdminContext, _: api.ListEncryptionKeys
+) -> list[api.EncryptionKeyInfo]:
+    return [
+        api.EncryptionKeyInfo(key.name, key.disabled, len(key.secrets), key.created_ms)
+        for key in await context.node.core.data_keys.list()
+    ]
+
+
+async def _create_encryption_key(context: AdminContext, request: api.CreateEncryptionKey) -> None:
+    await context.node.core.data_keys.create(request.name)
+
+
+async def _rotate_encryption_key(context: AdminContext, request: api.RotateEncryptionKey) -> None:
+    await context.node.core.data_keys.rotate(request.name)
+
+
+async def _switch_encryption_key(
+    context: AdminContext, request: api.DisableEncryptionKey | api.EnableEncryptionKey
+) -> None:
+    disabled = isinstance(request, api.DisableEncryptionKey)
+    await context.node.core.data_keys.set_disabled(request.name, disabled=disabled)
+
+
+IAM_OPERATIONS = (
+    AdminOperation(api.ListUsers, _list_users),
+    AdminOperation(api.AddUser, _add_user),
+    AdminOperation(api.RemoveUser, _remove_user),
+    AdminOperation(api.DisableUser, _switch_user),
+    AdminOperation(api.EnableUser, _switch_user),
+    AdminOperation(api.AttachPolicy, _attach_policy),
+    AdminOperation(api.DetachPolicy, _detach_policy),
+    AdminOperation(api.ListAccessKeys, _list_keys),
+    AdminOperation(api.CreateAccessKey, _create_key),
+    AdminOperation(api.RotateAccessKey, _rotate_key),
+    AdminOperation(api.RotateRootKey, _rotate_root_key),
+    AdminOperation(api.RemoveAccessKey, _remove_key),
+    AdminOperation(api.DisableAccessKey, _switch_key),
+    AdminOperation(api.EnableAccessKey, _switch_key),
+    AdminOperation(api.ReplaceMasterKey, _replace_master_key),
+    AdminOperation(api.ListEncryptionKeys, _list_encryption_keys),
+    AdminOperation(api.CreateEncryptionKey, _create_encryption_key),
+    AdminOperation(api.RotateEncryptionKey, _rotate_encryption_key),
+    AdminOperation(api.DisableEncryptionKey, _switch_encryption_key),
+    AdminOperation(api.EnableEncryptionKey, _switch_encryption_key),
+)
+
+
+@attrs.frozen
+class PolicyHandlers:
+    """Handles the operations on policies. The cluster stores their documents, but cannot parse them.
+
+    Attributes:
+        built_in: The documents of the built-in policies, by name.
+        validate: Takes the name and the document of a policy, and returns those of its actions that have no effect.
+            It raises ConfigError for an invalid document.
+    """
+
+    built_in: Mapping[str, str]
+    validate: Callable[[str, str], list[str]]
+
+    def operations(self) -> list[AdminOperation[Any]]:
+        """Returns the operations on policies."""
+        return [
+            AdminOperation(api.ListPolicies, self._list),
+            AdminOperation(api.GetPolicy, self._get),
+            AdminOperation(api.SetPolicy, self._set),
+            AdminOperation(api.RemovePolicy, self._remove),
+        ]
+
+    async def _list(self, context: AdminContext, _: api.ListPolicies) -> list[api.PolicyInfo]:
+        stored = [policy.name for policy in await context.node.directory.policies()]
+        return [api.PolicyInfo(name, name in self.built_in) for name in (*self.built_in, *stored)]
+
+    async def _get(self, context: AdminContext, request: api.GetPolicy) -> api.PolicyText:
+        name = request.policy
+        return api.PolicyText(self.built_in.get(name) or await context.node.directory.policy(name))
+
+    async def _set(self, context: AdminContext, request: api.SetPolicy) -> api.PolicyWarnings:
+        without_effect = self.validate(request.policy, request.document)
+        await context.node.directory.set_policy(request.policy, request.document)
+        return api.PolicyWarnings(without_effect)
+
+    async def _remove(self, context: AdminContext, request: api.RemovePolicy) -> None:
+        await context.node.directory.remove_policy(request.policy)

@@ -1,0 +1,178 @@
+"""Handles the operations on nodes: joining, maintenance, retirement and removal."""
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+from msgspec.structs import asdict, replace
+
+from cluster.admin.api import nodes as api
+from cluster.admin.retirement import check_node_retirement, describe_node_retirement
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError
+from cluster.base.ids import NodeId
+from cluster.layout.document import NodeEntry
+from cluster.layout.names import find_node, name_of, node_names
+from cluster.node.join.tokens import MAX_USES
+from cluster.node.running import Node
+from cluster.node.stop_gate import Obstacle
+from cluster.topology.changes.members import remove_node, set_node_state
+from cluster.transport.base import Traffic
+
+if TYPE_CHECKING:
+    from cluster.node.join.server import JoinDesk
+
+_MAX_TOKEN_SECONDS = 30 * 86400
+
+
+def describe_nodes(node: Node) -> list[api.NodeInfo]:
+    """Describes the members of the cluster as this node sees them, without asking any of them."""
+    names = node_names(node.layout.nodes)
+    return [_describe_node(node, entry, names[entry.node]) for entry in node.layout.nodes]
+
+
+def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
+    peer = None if entry.node == node.core.me else node.core.peers.node(entry.node)
+    links = node.member.transport.statuses() if node.member is not None else ()
+    # Of two connections for one kind of traffic, the first is in use and the other is about to close.
+    media = {link.traffic: link.medium for link in reversed(links) if link.peer == entry.node}
+    notices = node.store.context.stop_notices
+    return api.NodeInfo(
+        node=entry.node,
+        name=name,
+        address=entry.address,
+        machine=entry.machine,
+        drives=len(node.drives if peer is None else peer.drives),
+        is_asked=peer is None,
+        is_excluded=entry.node in node.layout.excluded,
+        is_up=peer is None or peer.is_up,
+        in_maintenance=notices.is_in_maintenance(entry.node, trio.current_time()),
+        reason="" if peer is None else peer.reason,
+        connected_over={kind.value: media[kind].value for kind in Traffic if kind in media},
+        clock_ahead_ms=None if peer is None else node.core.clock_watch.ahead_ms(entry.node),
+    )
+
+
+async def _list_nodes(context: AdminContext, _: api.ListNodes) -> list[api.NodeInfo]:
+    return describe_nodes(context.node)
+
+
+async def _find_nodes(context: AdminContext, request: api.FindNodes) -> list[api.NodeInfo]:
+    found = {entry.node for entry in find_node(context.node.layout, request.node)}
+    return [row for row in describe_nodes(context.node) if row.node in found]
+
+
+def create_join_token(server: "JoinDesk", request: api.CreateJoinToken) -> api.NewJoinToken:
+    """Creates a join token. This also works while the cluster is being bootstrapped. Raises ConfigError."""
+    if not 1 <= request.uses <= MAX_USES or not 1 <= request.seconds <= _MAX_TOKEN_SECONDS:
+        raise ConfigError(f"a token must be valid for 1 to {MAX_USES} nodes, and for 1 second to 30 days")  # fmt: skip
+    return api.NewJoinToken(server.make_token(uses=request.uses, seconds=request.seconds))
+
+
+async def _create_token(context: AdminContext, request: api.CreateJoinToken) -> api.NewJoinToken:
+    member = context.node.member
+    if member is None or not member.transport.address:
+        raise ConfigError(
+            "no other node can reach this one: start it with --peer-listen HOST:PORT first"
+        )
+    if member.desk is None:
+        raise ConfigError(
+            "the node has not finished starting: `storectl cluster status` shows what it is waiting for"
+        )
+    return create_join_token(member.desk, request)
+
+
+async def _plan_removal(context: AdminContext, request: api.PlanNodeRemoval) -> api.NodeInfo:
+    node, target = context.node, context.find_node(request.node)
+    if target == node.core.me:
+        raise ConfigError("a node cannot remove itself: run the command on another node")
+    remove_node(node.layout, target)  # raises if the node is still in use
+    return next(row for row in describe_nodes(node) if row.node == target)
+
+
+async def _remove(context: AdminContext, request: api.RemoveNode) -> api.RemovedNode:
+    core, target = (
+        context.node.core,
+        await _plan_removal(context, api.PlanNodeRemoval(request.node)),
+    )
+    change = partial(remove_node, node=NodeId(target.node))
+    layout = await core.agreement.propose(core.table, change)
+    return api.RemovedNode(target.node, target.name, layout.epoch)
+
+
+async def _retire(
+    context: AdminContext, request: api.PlanNodeRetirement | api.RetireNode
+) -> api.NodeRetirement:
+    node, target = context.node, context.find_node(request.node)
+    progress = describe_node_retirement(node, target)
+    if progress.is_draining or progress.is_empty:
+        return progress
+    await check_node_retirement(node, target)
+    if request.is_change():
+        change = partial(set_node_state, node=target, state="draining")
+        await node.core.agreement.propose(node.table, change)
+    return describe_node_retirement(node, target)
+
+
+async def _cancel_retirement(
+    context: AdminContext, request: api.CancelNodeRetirement
+) -> api.NodeRetirement:
+    node, target = context.node, context.find_node(request.node)
+    change = partial(set_node_state, node=target, state="active")
+    await node.core.agreement.propose(node.table, change)
+    return describe_node_retirement(node, target)
+
+
+async def _check_stop(context: AdminContext, request: api.CheckNodeStop) -> api.StopVerdict:
+    node, targets = context.node, [context.node.core.me]
+    if request.node:
+        targets = [entry.node for entry in find_node(node.layout, request.node)]
+    return _describe_stop(node, targets[0], await node.core.stop_gate.check(targets))
+
+
+async def _set_maintenance(
+    context: AdminContext, request: api.SetMaintenance
+) -> api.MaintenanceState:
+    node, target = context.node, context.find_node(request.node)
+    if target != node.core.me:
+        return await context.forward(target, replace(request, node=""))
+    maintenance, obstacle = node.core.maintenance, None
+    if request.maintenance == "on":
+        obstacle = await maintenance.enter(force=request.force)
+    else:
+        await maintenance.leave()
+    verdict = _describe_stop(node, target, obstacle)
+    return api.MaintenanceState(**asdict(verdict), maintenance="on" if maintenance.is_on else "off")
+
+
+def _describe_stop(node: Node, target: NodeId, obstacle: Obstacle | None) -> api.StopVerdict:
+    return api.StopVerdict(
+        node=target,
+        name=name_of(node.layout, target),
+        ok=obstacle is None,
+        reason=obstacle.reason if obstacle is not None else "",
+        is_permanent=obstacle is not None and obstacle.is_permanent,
+    )
+
+
+async def _accept_clock(context: AdminContext, request: api.AcceptClock) -> api.ClockState:
+    core, target = context.node.core, context.find_node(request.node)
+    if target != core.me:
+        return await context.forward(target, api.AcceptClock())
+    await core.clock_watch.accept()
+    return api.ClockState(core.runtime.wall_ms(), core.clock_watch.doubt())
+
+
+NODE_OPERATIONS = (
+    AdminOperation(api.ListNodes, _list_nodes),
+    AdminOperation(api.FindNodes, _find_nodes),
+    AdminOperation(api.CreateJoinToken, _create_token),
+    AdminOperation(api.PlanNodeRemoval, _plan_removal),
+    AdminOperation(api.RemoveNode, _remove),
+    AdminOperation(api.PlanNodeRetirement, _retire),
+    AdminOperation(api.RetireNode, _retire),
+    AdminOperation(api.CancelNodeRetirement, _cancel_retirement),
+    AdminOperation(api.CheckNodeStop, _check_stop),
+    AdminOperation(api.SetMaintenance, _set_maintenance),
+    AdminOperation(api.AcceptClock, _accept_clock),
+)

@@ -1,0 +1,147 @@
+"""Handles the operations of a forced recovery."""
+
+from collections.abc import Mapping
+from hashlib import blake2b
+
+import trio
+
+from cluster.admin.api import recovery as api
+from cluster.admin.forced_recovery import finish_recovery, force_recovery, prepare_recovery
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import DriveId, RowKey
+from cluster.drives.drive import DriveStatus
+from cluster.healing.repair.undecodable import Survey, Undecodable
+from cluster.healing.settings import span_of
+from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.names import node_names
+from cluster.layout.votes import voters_of
+from cluster.node.recovery_advice import list_remaining_steps
+from cluster.node.running import Node
+from cluster.register.keys import bucket_of, object_key
+from cluster.topology.changes.forced_recovery import ForcedRecovery, QuorumExistsError, resume_gc
+
+# A page of undecodable objects ends at whichever of these limits it reaches first.
+_PAGE_SECONDS = 5.0
+_PAGE_OBJECTS = 1000
+
+
+async def _plan(context: AdminContext, _: api.PlanRecovery) -> api.RecoveryPlan | None:
+    try:
+        planned, statuses = await prepare_recovery(context.node.core)
+    except QuorumExistsError:
+        if context.node.layout.is_gc_paused:
+            return None
+        raise
+    return _describe_plan(context.node, planned, statuses)
+
+
+def _describe_plan(
+    node: Node, planned: ForcedRecovery, statuses: Mapping[DriveId, DriveStatus]
+) -> api.RecoveryPlan:
+    layout, survivors, names = node.layout, planned.survivors, node_names(node.layout.nodes)
+    drives = {
+        ref.drive: api.AffectedDrive(
+            ref.drive.hex(), ref.node, names[ref.node], statuses[ref.drive].path, statuses[ref.drive].reason
+        )
+        for ref in layout.all_drives()
+    }  # fmt: skip
+    return api.RecoveryPlan(
+        lost_nodes=[
+            api.AbandonedNode(one.node, names[one.node], node.core.peers.node(one.node).reason)
+            for one in layout.nodes
+            if one.node in layout.members and one.node not in survivors.nodes
+        ],
+        lost_drives=[row for drive, row in drives.items() if drive not in survivors.drives],
+        rolled_back_drives=[row for drive, row in drives.items() if drive in survivors.rolled_back],
+        sets=[_describe_set(layout, planned, set_id) for set_id in planned.risks],
+        survivors=_fingerprint(planned),
+    )
+
+
+def _describe_set(layout: Layout, planned: ForcedRecovery, set_id: int) -> api.AffectedSet:
+    voters, survivors = voters_of(layout, set_id), planned.survivors
+    read = voters.electorate.read
+    return api.AffectedSet(
+        set="system" if set_id == SYSTEM else set_id,
+        drives=len(voters.refs),
+        surviving=voters.bitmap(survivors.drives).bit_count(),
+        intact_voters=(voters.bitmap(survivors.intact) & read.members).bit_count(),
+        read_quorum=read.needed,
+        may_undo=planned.risks[set_id].value,
+    )
+
+
+def _fingerprint(planned: ForcedRecovery) -> str:
+    survivors = planned.survivors
+    groups = (survivors.nodes, survivors.drives, survivors.rolled_back)
+    return blake2b(repr([sorted(group) for group in groups]).encode(), digest_size=8).hexdigest()
+
+
+async def _plan_again(node: Node, fingerprint: str) -> ForcedRecovery:
+    """Raises ConfigError if the survivors are no longer those that the operator has seen."""
+    planned, _ = await prepare_recovery(node.core)
+    if _fingerprint(planned) != fingerprint:
+        raise ConfigError(
+            "the surviving nodes or drives have changed since the plan was made, so nothing was changed: run the "
+            "command again"
+        )
+    return planned
+
+
+async def _list_undecodable(
+    context: AdminContext, request: api.ListUndecodableObjects
+) -> api.UndecodablePage:
+    node = context.node
+    planned = await _plan_again(node, request.survivors)
+    if node.layout.find_set(request.set) is None:
+        raise NotFoundError("set", str(request.set))
+    survey = Survey(node.table, node.layout, node.core.layout_drives, planned.survivors.drives)
+    start: RowKey | None = RowKey(bytes.fromhex(request.start)) or span_of(request.set)[0]
+    found, deadline = list[Undecodable](), trio.current_time() + _PAGE_SECONDS
+    while start is not None and len(found) < _PAGE_OBJECTS and trio.current_time() < deadline:
+        more, start = await survey.check_page(request.set, start)
+        found += more
+    names = await survey.bucket_names() if found else {}
+    objects = [
+        api.UndecodableVersion(
+            bucket=names[bucket_of(one.owner)],
+            key=object_key(one.owner).decode(errors="replace"),
+            version_id=one.version_id.hex() if one.version_id else None,
+            shards=one.shards,
+            needed=one.needed,
+        )
+        for one in found
+        if bucket_of(one.owner) in names  # otherwise the bucket has been deleted
+    ]
+    return api.UndecodablePage(objects, next=None if start is None else start.hex())
+
+
+async def _force(context: AdminContext, request: api.ForceRecovery) -> api.RecoverySteps:
+    await force_recovery(context.node.core, await _plan_again(context.node, request.survivors))
+    return _describe_steps(context.node.layout)
+
+
+async def _finish(context: AdminContext, _: api.FinishRecovery) -> api.RecoverySteps:
+    await finish_recovery(context.node.core)
+    return _describe_steps(context.node.layout)
+
+
+async def _resume_gc(context: AdminContext, _: api.ResumeGarbageCollection) -> api.RecoverySteps:
+    node = context.node
+    if node.layout.is_gc_paused:
+        await node.core.agreement.propose(node.table, resume_gc)
+    return _describe_steps(node.layout)
+
+
+def _describe_steps(layout: Layout) -> api.RecoverySteps:
+    return api.RecoverySteps(layout.epoch, list_remaining_steps(layout))
+
+
+RECOVERY_OPERATIONS = (
+    AdminOperation(api.PlanRecovery, _plan),
+    AdminOperation(api.ListUndecodableObjects, _list_undecodable),
+    AdminOperation(api.ForceRecovery, _force),
+    AdminOperation(api.FinishRecovery, _finish),
+    AdminOperation(api.ResumeGarbageCollection, _resume_gc),
+)

@@ -1,0 +1,175 @@
+"""Handles the operations that report the health of the cluster, and of a single object."""
+
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import asdict, astuple
+
+from cluster.admin.api import status as api
+from cluster.admin.handlers.healing import find_unreadable, summarize_scrubs
+from cluster.admin.handlers.nodes import describe_nodes
+from cluster.admin.health_warnings import list_warnings
+from cluster.admin.known_drives import describe_drives
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import NotFoundError, StorageFullError, UnavailableError
+from cluster.base.ids import DriveId
+from cluster.drives.drive import FULL, STAGING, VOTING, Drive, DriveError, DriveStatus
+from cluster.layout.document import Code, ErasureSet
+from cluster.layout.placement import home_set
+from cluster.layout.quorum import data_shards
+from cluster.metadata.table import RegisterRef
+from cluster.node.running import Node
+from cluster.register.keys import object_row
+from cluster.register.records import Part, decode_parts
+from cluster.topology.remaining import RemainingTolerance, remaining_tolerance
+
+_SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
+
+
+async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.ClusterStatus:
+    node, layout = context.node, context.node.layout
+    statuses = await node.core.drive_statuses()
+    is_ready, reason = await node.ready()
+    drives = describe_drives(node, layout, statuses)
+    missing = [None if status.holds_hints else status.heal_debt for status in statuses]
+    sets = [_describe_set(node, erasure_set, statuses) for erasure_set in layout.sets]
+    remaining = remaining_tolerance(
+        layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
+    )
+    return api.ClusterStatus(
+        cluster=layout.cluster.hex(),
+        epoch=layout.epoch,
+        code=", ".join(dict.fromkeys(one.code for one in sets)),
+        codec=layout.codec,
+        ready=is_ready,
+        reason=reason,
+        has_quorum=not node.core.describe_lost_quorum(),
+        tolerates=_describe_tolerance(remaining),
+        unreadable=await _count_unreadable(node, remaining),
+        nodes=describe_nodes(node),
+        sets=sets,
+        drives=drives,
+        missing_shards=None if None in missing else sum(count or 0 for count in missing),
+        scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
+        warnings=list_warnings(node, statuses, sets),
+    )
+
+
+async def _count_unreadable(node: Node, remaining: RemainingTolerance) -> api.UnreadableCount:
+    if remaining.read_drives is not None:  # enough drives are complete, or too few answer at all
+        return api.UnreadableCount(0, may_be_more=remaining.read_drives < 0)
+    found, is_complete = await find_unreadable(node.core, _SEARCH_SECONDS)
+    return api.UnreadableCount(len(found), may_be_more=not is_complete)
+
+
+def _describe_tolerance(counts: RemainingTolerance) -> api.FaultTolerance:
+    return api.FaultTolerance(drives=counts.drives, nodes=counts.nodes, **asdict(counts))
+
+
+def _describe_set(
+    node: Node, erasure_set: ErasureSet, drives: Sequence[DriveStatus]
+) -> api.SetHealth:
+    set_id, code = erasure_set.set_id, node.layout.code_of(erasure_set.set_id)
+    members = {position.drive for position in erasure_set.positions}
+    refusal, is_full = _find_refusal(node, set_id)
+    counts = remaining_tolerance(
+        node.layout, drives, set_id=set_id, can_read=node.waits is None, can_write=not refusal
+    )
+    return api.SetHealth(
+        set=set_id,
+        code=str(code),
+        drives=len(members),
+        voting=sum(drive.drive in members and drive.state in VOTING for drive in drives),
+        can_write=not refusal,
+        is_full=is_full,
+        largest_object_bytes=_largest_object(code, members, drives, erasure_set.lost),
+        refusal=refusal,
+        tolerates=_describe_tolerance(counts),
+    )
+
+
+def _find_refusal(node: Node, set_id: int) -> tuple[str, bool]:
+    """Returns why a PUT to this set would be refused, or an empty string, and whether the set is out of space."""
+    if node.waits is not None:
+        return node.waits.reason, False
+    try:
+        node.store.check_put(set_id)
+    except StorageFullError as error:
+        return str(error), True
+    except UnavailableError as error:
+        return str(error), False
+    return "", False
+
+
+def _largest_object(
+    code: Code, members: Collection[DriveId], drives: Sequence[DriveStatus], lost: int
+) -> int:
+    """Returns the size in bytes of the largest object that the set can store now."""
+    spaces = sorted(
+        drive.usage.room
+        for drive in drives
+        if drive.drive in members and drive.state in STAGING and drive.usage is not None
+    )
+    full = sum(drive.drive in members and drive.state in FULL for drive in drives)
+    sizes = (  # each drive that is too small for its shard counts as full
+        space
+        * (data_shards(code.k, code.m, live=len(spaces) - small, full=full + small, lost=lost) or 0)
+        for small, space in enumerate(spaces)
+    )
+    return max(sizes, default=0)
+
+
+async def _inspect_object(context: AdminContext, request: api.InspectObject) -> api.ObjectPlacement:
+    node, key = context.node, request.key.encode()
+    bucket = await node.store.get_bucket(request.bucket)
+    row = object_row(bucket.bucket_id, key)
+    ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.generation), bucket.epoch)
+    reading = await node.table.read(ref, bodies=True)
+    live = reading.state.live
+    if live is None:
+        raise NotFoundError("key", request.key)
+    parts = live.parts
+    if live.body is not None and live.body.count:
+        data = reading.bodies.get(live.body.id) or await node.table.read_body(ref, live.body)
+        parts = decode_parts(data) if data is not None else ()
+    return api.ObjectPlacement(
+        bucket=api.BucketIdentity(bucket.name, bucket.bucket_id.hex(), bucket.epoch),
+        key=request.key,
+        row=row.hex(),
+        home_set=ref.set_id,
+        ballot=astuple(reading.ballot),
+        version=api.VersionInfo(
+            size=live.size, etag=live.validator, ballot=astuple(live.stamp), mtime_ms=live.mtime_ms,
+            inline=live.body is not None and not live.body.count,
+        ),
+        parts=[await _describe_part(node, part) for part in parts],
+    )  # fmt: skip
+
+
+async def _describe_part(node: Node, part: Part) -> api.PartPlacement:
+    shards = [
+        api.ShardInfo(
+            position=position,
+            drive=drive.drive_id.hex(),
+            staged_at_commit=bool(part.staged >> position & 1),
+            state=await _find_shard_state(drive, part, position),
+        )
+        for position, drive in enumerate(node.core.layout_drives.drives_of(part.set_id))
+    ]
+    return api.PartPlacement(
+        number=part.number, size=part.size, data_id=part.data_id.hex(), code=f"{part.k}+{part.m}",
+        codec=part.codec, set=part.set_id, shards=shards,
+    )  # fmt: skip
+
+
+async def _find_shard_state(drive: Drive, part: Part, position: int) -> str:
+    try:
+        present = await drive.stat_shard(part.data_id, position)
+    except (DriveError, OSError) as error:
+        return f"unreachable: {error}"
+    return "missing" if present is None else "present"
+
+
+STATUS_OPERATIONS = (
+    AdminOperation(api.GetClusterStatus, _get_status),
+    AdminOperation(api.InspectObject, _inspect_object),
+)

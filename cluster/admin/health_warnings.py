@@ -1,0 +1,84 @@
+"""Composes the warnings of the cluster's status, each with the advice that fits its cause."""
+
+from collections.abc import Iterator, Sequence
+
+import trio
+
+from cluster.admin.api.status import SetHealth
+from cluster.drives.drive import DriveState, DriveStatus
+from cluster.layout.document import EXCLUDED, REMOVED
+from cluster.layout.names import node_names
+from cluster.node.core import Core
+from cluster.node.recovery_advice import list_recovery_warnings
+from cluster.node.running import Node
+from cluster.node.space_warnings import list_space_warnings
+
+
+def list_warnings(
+    node: Node, drives: Sequence[DriveStatus], sets: Sequence[SetHealth]
+) -> list[str]:
+    """Returns everything that needs an operator's attention, as seen by this node."""
+    core, layout = node.core, node.layout
+    # A former member sees all other nodes as down, so any further advice would be wrong.
+    if core.excluded.is_set():
+        return [EXCLUDED]
+    if node.is_removed:
+        return [REMOVED]
+    warnings = [*core.clock_watch.problems().values()]
+    warnings += [*_warn_of_nodes(core), *_warn_of_drives(core, drives)]
+    warnings += [
+        f"set {one.set} is out of space, so a PUT gets 507: {one.refusal}"
+        for one in sets
+        if one.is_full
+    ]
+    warnings += list_space_warnings(layout, drives)
+    settings = core.upkeep.switch.orders
+    if settings is not None and settings.is_paused:
+        warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
+    warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]
+    if node.waits is not None:
+        warnings.append(node.waits.reason)
+    warnings += list_recovery_warnings(layout, core.describe_lost_quorum())
+    if any(layout.code_of(one.set_id).m == 0 for one in layout.sets):
+        warnings.append("this layout has no parity: the loss of any drive loses data")
+    elif len({layout.machines[entry.node] for entry in layout.nodes}) == 1:
+        warnings.append("all drives are on one node: the store is down whenever this machine is")
+    return list(dict.fromkeys(warnings))
+
+
+def _warn_of_nodes(core: Core) -> Iterator[str]:
+    """Yields a warning for each node that is down or in maintenance."""
+    names, notices = node_names(core.layout.nodes), core.store.context.stop_notices
+    for member in (one.node for one in core.layout.nodes if one.node not in core.layout.excluded):
+        name = names[member]
+        if core.is_up(member):
+            if notices.is_in_maintenance(member, trio.current_time()):
+                yield (
+                    f"node {name} is in maintenance, so new objects are stored without its drives: restart it, or run "
+                    f"`storectl node maintenance off --node {name}`"
+                )
+        elif (peer := core.peers.node(member)).wall_clock is not None:
+            yield peer.reason  # it is running, and has said why it refuses the connection
+        else:
+            yield (
+                f"{peer.reason}. Check that it is running and reachable; its drives then return to service "
+                f"automatically. Only if it is permanently lost, run `storectl node retire {name}`"
+            )
+
+
+def _warn_of_drives(core: Core, drives: Sequence[DriveStatus]) -> Iterator[str]:
+    """Yields a warning for each drive that is not active although its node is up."""
+    names = node_names(core.layout.nodes)
+    hosts = {ref.drive: ref.node for ref in core.layout.all_drives()}
+    may_have_failed = False
+    for drive in drives:
+        host = hosts.get(drive.drive, core.me)
+        is_spare = drive.drive not in hosts and drive.state is DriveState.REBUILDING
+        if not drive.reason or is_spare or not core.is_up(host):
+            continue
+        line = drive.reason if drive.path in drive.reason else f"{drive.path}: {drive.reason}"
+        yield line if host == core.me or names[host] in line else f"{names[host]}: {line}"
+        if drive.drive in hosts and drive.state in {DriveState.FAULTY, DriveState.MISSING}:
+            may_have_failed = True
+    if may_have_failed:
+        yield "if a disk has failed permanently, mount an empty one at its path and run `storectl drive replace`"

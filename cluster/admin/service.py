@@ -1,0 +1,216 @@
+"""Executes admin operations on a node: looks up the handler, translates errors, logs changes, and forwards requests.
+
+Every interface, such as the unix socket, authenticates its caller, decodes a request of one of the table's types, and
+passes both to `AdminService.execute`.
+"""
+
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager
+from typing import Any, Generic, TypeVar, cast
+
+import attrs
+import msgspec
+import trio
+
+from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
+from cluster.base.errors import (
+    ClusterError,
+    ConfigError,
+    ExistsError,
+    NotFoundError,
+    OutcomeUnknownError,
+    QuorumError,
+    StorageFullError,
+    UnavailableError,
+)
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Emit, TaskFailed
+from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.node import CALL_ERRORS
+from cluster.layout.names import find_node, name_of
+from cluster.node.running import Node
+
+_Q = TypeVar("_Q", bound=AdminRequest[Any])
+_R = TypeVar("_R")
+
+_FORWARD_SECONDS = 80.0  # longer than any operation takes, and shorter than a command waits
+_LAYOUT_SECONDS = 5.0  # to receive a layout that the other node of a forwarded request has
+_MAX_LOGGED = 1024  # characters of a request
+_STATUSES = (
+    (NotFoundError, 404),
+    (ConfigError, 400),
+    (ExistsError, 409),
+    (UnavailableError, 503),
+    (StorageFullError, 507),
+)
+
+
+class AdminChange(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: an operation that may change something has ended. `status` is 200, or that of its AdminError."""
+
+    action: str
+    caller: str  # such as "local:uid=1000"
+    via: str | None  # the node that has forwarded the request
+    request: str  # JSON
+    status: int
+
+
+@attrs.frozen
+class AdminOperation(Generic[_Q]):
+    """A type of request and its handler, which returns the request's type of response, or raises ClusterError."""
+
+    request: type[_Q]
+    handler: Callable[["AdminContext", _Q], Awaitable[Any]]
+
+
+class OperationTable:
+    """An immutable collection of operations. Extend it with `OperationTable([*table, *more])`."""
+
+    def __init__(self, operations: Iterable[AdminOperation[Any]]) -> None:
+        """Raises ValueError if two operations have the same route or the same IAM action."""
+        self._by_route: dict[str, AdminOperation[Any]] = {}
+        actions = set()
+        for operation in operations:
+            route, action = operation.request.route, operation.request.action()
+            if route in self._by_route or action in actions:
+                raise ValueError(f"the admin operation {action} ({route}) is defined twice")
+            self._by_route[route] = operation
+            actions.add(action)
+
+    def __iter__(self) -> Iterator[AdminOperation[Any]]:
+        return iter(self._by_route.values())
+
+    def find(self, route: str) -> AdminOperation[Any]:
+        """Returns the operation with a route such as "GET /drives". Raises AdminError (404) if there is none."""
+        if route not in self._by_route:
+            raise AdminError(404, f"this node has no admin operation {route}")
+        return self._by_route[route]
+
+
+@attrs.frozen
+class AdminContext:
+    """What a handler works with: the node on which it runs, and the caller."""
+
+    node: Node
+    caller: AdminCaller
+
+    def find_node(self, name: str) -> NodeId:
+        """Returns the node that a request names, or this one for an empty name. Raises NotFoundError, ConfigError."""
+        if not name:
+            return self.node.core.me
+        first, *others = find_node(self.node.layout, name)
+        if others:
+            raise ConfigError(f"the machine {name} has several nodes: name one of them")
+        return first.node
+
+    async def forward(self, target: NodeId, request: AdminRequest[_R]) -> _R:
+        """Executes a request on another node on behalf of the caller. A request is forwarded at most once.
+
+        When this returns, this node has normally learned of any change that the request has made to the layout or to
+        the other node's drives.
+
+        Raises:
+            AdminError: The other node has refused the request.
+            UnavailableError: The other node is down, and nothing was changed.
+            OutcomeUnknownError: The connection broke while the other node was executing a change.
+        """
+        core = self.node.core
+        peer, name = core.peers.node(target), name_of(core.layout, target)
+        if self.caller.via:
+            raise UnavailableError(f"the request concerns node {name} after all; try again")
+        if not peer.is_up:
+            raise UnavailableError(
+                f"this operation has to run on node {name}, which is down ({peer.reason}). Start that node, or check "
+                "the network, and try again"
+            )
+        message = rpc.Forward(
+            request.route, msgspec.json.encode(request), self.caller.kind, self.caller.name, core.layout.epoch
+        )  # fmt: skip
+        reply, problem = None, "it did not answer in time"
+        try:
+            with trio.move_on_after(_FORWARD_SECONDS), peer.while_up():
+                async with peer.open_call(message, seconds=_FORWARD_SECONDS) as call:
+                    reply = await peer.receive(call)
+        except CALL_ERRORS as error:
+            problem = str(error)
+        if not isinstance(reply, rpc.Forwarded):
+            failure = f"the request was forwarded to node {name}, but there is no result: {problem}"
+            if request.is_change():
+                raise OutcomeUnknownError(f"{failure}. The change may or may not have been made")
+            raise UnavailableError(failure)
+        if reply.status != 200:
+            raise AdminError(reply.status, f"node {name}: {reply.body.decode(errors='replace')}")
+        if request.is_change():
+            await core.agreement.wait_for(reply.epoch, _LAYOUT_SECONDS)
+            await peer.refresh_drives()
+        return cast("_R", msgspec.json.decode(reply.body, type=request.response_type()))
+
+
+@attrs.frozen
+class AdminService:
+    """Executes the operations of a table on a running node."""
+
+    node: Node
+    operations: OperationTable
+    emit: Emit
+
+    async def execute(self, request: AdminRequest[_R], caller: AdminCaller) -> _R:
+        """Executes a request for a caller who is allowed its action. Raises only AdminError."""
+        with supervise_operation(request, caller, self.emit):
+            handler = self.operations.find(request.route).handler
+            return cast("_R", await handler(AdminContext(self.node, caller), request))
+
+    async def answer_peer(self, peer: NodeId, message: rpc.Forward) -> rpc.Forwarded:
+        """Executes a request that another node has forwarded. That node has authenticated and authorized the caller."""
+        core = self.node.core
+        caller = AdminCaller(message.caller_kind, message.caller_name, name_of(core.layout, peer))
+        try:
+            kind = self.operations.find(message.route).request
+            request = decode_admin_request(kind, message.body)
+            await core.agreement.wait_for(message.epoch, _LAYOUT_SECONDS)
+            if kind.is_forwardable:
+                status, body = 200, msgspec.json.encode(await self.execute(request, caller))
+            else:
+                status, body = 400, f"{kind.action()} cannot be forwarded".encode()
+        except AdminError as error:
+            status, body = error.status, str(error).encode(errors="replace")
+        return rpc.Forwarded(status, body, core.layout.epoch)
+
+
+def decode_admin_request(kind: type[_Q], body_untrusted: bytes) -> _Q:
+    """Decodes and validates a request in JSON. An empty body is an empty object. Raises AdminError (400)."""
+    try:
+        return cast("_Q", msgspec.json.decode(body_untrusted or b"{}", type=kind))
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise AdminError(400, f"the request is invalid: {error}") from error
+
+
+@contextmanager
+def supervise_operation(
+    request: AdminRequest[Any], caller: AdminCaller, emit: Emit
+) -> Iterator[None]:
+    """Translates any error of the block to AdminError, and emits AdminChange if the request is a change."""
+    status = 503  # if the block is cancelled
+    try:
+        yield
+        status = 200
+    except AdminError as error:
+        status = error.status
+        raise
+    except ClusterError as error:
+        status = next((code for kind, code in _STATUSES if isinstance(error, kind)), 409)
+        is_unchanged = isinstance(error, QuorumError) and request.is_change()
+        note = "; nothing was changed" if is_unchanged else ""
+        raise AdminError(status, f"{error}{note}") from error
+    except Exception as error:  # a bug in one operation must not end the node
+        status = 500
+        emit(TaskFailed(task=request.action(), error=error))
+        raise AdminError(status, f"{type(error).__name__}: {error}") from error
+    finally:
+        if request.is_change():
+            fields = msgspec.structs.asdict(request)
+            logged = {name: fields[name] for name in fields if name not in request.unlogged}
+            emit(AdminChange(
+                action=request.action(), caller=f"{caller.kind}:{caller.name}", via=caller.via or None,
+                request=msgspec.json.encode(logged).decode()[:_MAX_LOGGED], status=status,
+            ))  # fmt: skip

@@ -1,0 +1,19 @@
+"""The table of all built-in admin operations."""
+
+from cluster.admin.handlers.buckets import BUCKET_OPERATIONS
+from cluster.admin.handlers.drives import DRIVE_OPERATIONS
+from cluster.admin.handlers.healing import HEALING_OPERATIONS
+from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
+from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
+from cluster.admin.handlers.nodes import NODE_OPERATIONS
+from cluster.admin.handlers.recovery import RECOVERY_OPERATIONS
+from cluster.admin.handlers.status import STATUS_OPERATIONS
+from cluster.admin.service import OperationTable
+
+
+def built_in_operations(policies: PolicyHandlers) -> OperationTable:
+    """Returns the operations that every node has. The caller supplies the policy language, which belongs to S3."""
+    return OperationTable([
+        *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
+        *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *policies.operations(),
+    ])  # fmt: skip
