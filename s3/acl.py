@@ -1,7 +1,9 @@
-"""Access control lists: parses, writes and reads them ("Access control list (ACL) overview", S3 User Guide). Pure.
+"""Parses and writes access control lists ("Access control list (ACL) overview", S3 User Guide). Pure.
 
-A bucket and all its objects belong to one account, whoever writes them, and that has all permissions on them. So a
-list only holds what it gives to others: to everybody, to everybody who signs, or to other accounts.
+A list is a tuple of grants such as "all READ" or "id=sales WRITE". As a request gives it, it names accounts by their
+names, and a canned ACL names "owner" and "bucket-owner". `bind` turns all of these into ids, which are what is stored.
+
+The owner of a bucket or an object has all permissions on it, whether or not its list says so.
 """
 
 import re
@@ -11,23 +13,22 @@ from typing import TypeAlias
 from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Headers
-from s3.xml import element
+from s3.xml import Element, element
 
-Acl: TypeAlias = tuple[
-    str, ...
-]  # each grant is a group or an account and a permission: "all READ", "id=sales READ"
+Acl: TypeAlias = tuple[str, ...]
 
-ENFORCED = "BucketOwnerEnforced"  # the ownership without ACLs
-OWNERSHIPS = frozenset({ENFORCED, "BucketOwnerPreferred", "ObjectWriter"})
+_OWNER, _BUCKET_OWNER, _ACCOUNT = "owner", "bucket-owner", "id="
+PRIVATE: Acl = ("owner FULL_CONTROL",)
+BUCKET_OWNER_FULL_CONTROL: Acl = (*PRIVATE, "bucket-owner FULL_CONTROL")
 CANNED: Mapping[str, Acl] = {
-    "private": (),
-    "public-read": ("all READ",),
-    "public-read-write": ("all READ", "all WRITE"),
-    "authenticated-read": ("signed READ",),
-    "aws-exec-read": (),
-    "bucket-owner-read": (),
-    "bucket-owner-full-control": (),
-    "log-delivery-write": ("log READ_ACP", "log WRITE"),
+    "private": PRIVATE,
+    "public-read": ("all READ", *PRIVATE),
+    "public-read-write": ("all READ", "all WRITE", *PRIVATE),
+    "authenticated-read": ("signed READ", *PRIVATE),
+    "aws-exec-read": PRIVATE,
+    "bucket-owner-read": (*PRIVATE, "bucket-owner READ"),
+    "bucket-owner-full-control": BUCKET_OWNER_FULL_CONTROL,
+    "log-delivery-write": ("log READ_ACP", "log WRITE", *PRIVATE),
 }
 _GROUPS = {
     "http://acs.amazonaws.com/groups/global/AllUsers": "all",
@@ -42,55 +43,73 @@ _GRANT_HEADERS = {
     "WRITE_ACP": b"x-amz-grant-write-acp",
     "FULL_CONTROL": b"x-amz-grant-full-control",
 }
-_ACCOUNT = "id="
 _NAME = re.compile(r"[^\s/]+")
 _MAX_GRANTS = 100  # as in S3
 
 
-def allows(acl: Acl, permission: str, account: str) -> bool:
-    """Whether a list gives a permission to a caller of that account; "": nobody has signed."""
-    grantees = ("all", "signed", _ACCOUNT + account) if account else ("all",)
+def allows(acl: Acl, permission: str, *, is_signed: bool, account_id: str = "") -> bool:
+    """Whether a stored list gives a permission to a group that the caller is in, or to the given account."""
+    grantees = ("all", "signed", _ACCOUNT + account_id) if is_signed else ("all",)
     return any(f"{name} {one}" in acl for name in grantees for one in (permission, "FULL_CONTROL"))
 
 
 def granted_accounts(acl: Acl) -> Sequence[str]:
-    """Lists the accounts that a list gives something."""
+    """Lists the accounts that a list names: by name in a requested list, by id in a stored one."""
     named = {grant.partition(" ")[0] for grant in acl if grant.startswith(_ACCOUNT)}
     return sorted(name.removeprefix(_ACCOUNT) for name in named)
 
 
-def without_groups(acl: Acl) -> Acl:
-    """Returns what is left of a list that must not be public: the grants to accounts."""
-    return tuple(grant for grant in acl if grant.startswith(_ACCOUNT))
+def without_public(acl: Acl) -> Acl:
+    """Leaves out the grants to AllUsers and AuthenticatedUsers."""
+    return tuple(grant for grant in acl if not grant.startswith(("all ", "signed ")))
 
 
 def without_owner(acl: Acl, owner: str) -> Acl:
-    """Leaves out the grants to the owner, which has all permissions already."""
-    return tuple(grant for grant in acl if not grant.startswith(f"{_ACCOUNT}{owner} "))
+    """Leaves out the grants to the owner, whose name or id is given."""
+    return tuple(g for g in acl if not g.startswith((f"{_OWNER} ", f"{_ACCOUNT}{owner} ")))
+
+
+def names_grantees(acl: Acl | None) -> bool:
+    """Whether a requested list names a group or an account, which takes the permission to write ACLs."""
+    return any(not grant.startswith((_OWNER, _BUCKET_OWNER)) for grant in acl or ())
+
+
+def bind(acl: Acl, ids: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> Acl:
+    """Returns a requested list as it is stored. `ids` has the id of each name in `granted_accounts`."""
+    bound = {_ACCOUNT + name: found for name, found in ids.items()}
+    bound |= {_OWNER: owner_id, _BUCKET_OWNER: bucket_owner_id}
+    return tuple(
+        f"{_ACCOUNT}{bound[grantee]} {permission}"
+        if grantee in bound
+        else f"{grantee} {permission}"
+        for grantee, permission in map(str.split, acl)
+        if grantee != _BUCKET_OWNER or bucket_owner_id != owner_id
+    )
 
 
 def canned_name(acl: Acl, owner: str) -> str | None:
     """Returns the name of the canned ACL that gives others than the owner the same as this list, if there is one."""
-    given = without_owner(acl, owner)
-    return next((name for name, grants in CANNED.items() if grants == given), None)
+    given = set(without_owner(acl, owner))
+    return next((name for name in CANNED if set(without_owner(CANNED[name], owner)) == given), None)
 
 
 def grant_headers(acl: Acl) -> dict[str, str]:
-    """Spells a list as x-amz-grant-* headers, with unquoted grantees in sorted order."""
-    grantees: dict[str, list[str]] = {}
-    for grant in acl:
-        name, permission = grant.split(" ")
-        header = _GRANT_HEADERS[permission].decode()
-        grantees.setdefault(header, []).append(f"uri={_URIS[name]}" if name in _URIS else name)
+    """Spells the groups and accounts that a list names as x-amz-grant-* headers, unquoted and in sorted order."""
+    grantees: dict[str, set[str]] = {}
+    for name, permission in map(str.split, acl):
+        if name not in {_OWNER, _BUCKET_OWNER}:
+            header = _GRANT_HEADERS[permission].decode()
+            grantees.setdefault(header, set()).add(f"uri={_URIS[name]}" if name in _URIS else name)
     return {header: ", ".join(sorted(names)) for header, names in grantees.items()}
 
 
 def acl_of_headers(headers: Headers) -> Acl | None:
-    """Parses x-amz-acl or x-amz-grant-*; None: there is neither. Raises S3Error."""
+    """Parses x-amz-acl or x-amz-grant-*, and returns None if there is neither. Raises S3Error."""
     canned = headers.get(b"x-amz-acl")
     given = [(p, headers.get(name) or "") for p, name in _GRANT_HEADERS.items() if name in headers]
     if canned is None:
-        return _acl([g for p, text in given for g in _grants(p, text)]) if given else None
+        grants = [f"{_grantee(one)} {p}" for p, text in given for one in text.split(",")]
+        return _acl(grants) if given else None
     if given:
         raise S3Error(
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
@@ -100,88 +119,74 @@ def acl_of_headers(headers: Headers) -> Acl | None:
     return CANNED[canned]
 
 
-def _grants(permission: str, text: str) -> list[str]:
-    found = []
-    for grantee in text.split(","):
-        kind, _, value = (part.strip(' "') for part in grantee.partition("="))
-        if kind.lower() == "uri":
-            found.append(_to_group(value, permission))
-        else:
-            found += _to_account(kind, value, permission)
-    return found
+def parse_acl(body: bytes) -> tuple[Acl, str | None]:
+    """Parses an AccessControlPolicy into its list, and the owner if it names one. Raises S3Error."""
+    root = parse_document(body, "AccessControlPolicy")
+    lists = root.all("AccessControlList")
+    if len(lists) != 1:
+        raise S3Error("MalformedACLError")
+    owner = next((node.get("ID") or "" for node in root.all("Owner")), None)
+    return _acl([_parse_grant(grant) for grant in lists[0].all("Grant")]), owner
 
 
-def _to_group(uri: str, permission: str) -> str:
-    if uri not in _GROUPS:
-        raise S3Error("InvalidArgument", "Invalid group uri", ArgumentName="uri", ArgumentValue=uri)
-    return f"{_GROUPS[uri]} {permission}"
+def _parse_grant(grant: Element) -> str:
+    grantees, permission = grant.all("Grantee"), grant.get("Permission")
+    if len(grantees) != 1 or permission not in _GRANT_HEADERS:
+        raise S3Error("MalformedACLError")
+    kind = next((k for k in ("URI", "EmailAddress") if grantees[0].get(k) is not None), "ID")
+    return f"{_checked_grantee(kind.lower(), grantees[0].get(kind) or '')} {permission}"
 
 
-def _to_account(kind: str, value: str, permission: str) -> list[str]:
-    if kind.lower() == "emailaddress":
+def _grantee(text: str) -> str:
+    kind, _, value = (part.strip(' "') for part in text.partition("="))
+    return _checked_grantee(kind.lower(), value)
+
+
+def _checked_grantee(kind: str, value: str) -> str:
+    if kind == "emailaddress":
         raise S3Error("UnresolvableGrantByEmailAddress")
-    if kind.lower() != "id" or not _NAME.fullmatch(value):
+    if kind == "uri":
+        if value not in _GROUPS:
+            raise S3Error(
+                "InvalidArgument", "Invalid group uri", ArgumentName="uri", ArgumentValue=value
+            )
+        return _GROUPS[value]
+    if kind != "id" or not _NAME.fullmatch(value):
         raise unknown_account(value)
-    return [f"{_ACCOUNT}{value} {permission}"]
+    return _ACCOUNT + value
 
 
 def unknown_account(name: str) -> S3Error:
-    """Makes the error for a grant to an account that does not exist."""
+    """Returns the error for a grant to an account that does not exist."""
     return S3Error(
         "InvalidArgument", "Invalid id", ArgumentName="CanonicalUser/ID", ArgumentValue=name
     )
 
 
 def _acl(grants: list[str]) -> Acl:
+    """Keeps the grants as they were given, but with those to groups first, as Ceph lists them."""
     if len(grants) > _MAX_GRANTS:
         raise S3Error("MalformedACLError")
-    return tuple(sorted(set(grants)))
+    return tuple(sorted(grants, key=lambda grant: grant.startswith(_ACCOUNT)))
 
 
-def parse_acl(body: bytes, owner: str) -> Acl:
-    """Parses the document of a list. Raises S3Error."""
-    root = parse_document(body, "AccessControlPolicy")
-    found = []
-    for node in root.all("Owner"):
-        if node.get("ID") != owner:
-            raise S3Error("AccessDenied")
-    lists = root.all("AccessControlList")
-    if len(lists) != 1:
-        raise S3Error("MalformedACLError")
-    for grant in lists[0].all("Grant"):
-        grantee, permission = grant.all("Grantee"), grant.get("Permission")
-        if len(grantee) != 1 or permission not in _GRANT_HEADERS:
-            raise S3Error("MalformedACLError")
-        uri = grantee[0].get("URI")
-        if uri is not None:
-            found.append(_to_group(uri, permission))
-        elif grantee[0].get("EmailAddress") is not None:
-            raise S3Error("UnresolvableGrantByEmailAddress")
+def acl_xml(acl: Acl, owner_id: str, names: Mapping[str, str]) -> str:
+    """Writes the content of an AccessControlPolicy. An account appears by its name in `names`, or else by its id."""
+    grants = []
+    for grantee, permission in map(str.split, acl):
+        if grantee in _URIS:
+            kind, content = "Group", element("URI", _URIS[grantee])
         else:
-            found += _to_account("id", grantee[0].get("ID") or "", permission)
-    return _acl(found)
-
-
-def acl_xml(acl: Acl, owner: str) -> str:
-    """Writes the content of the document that parse_acl reads."""
-    grants = [_grant_xml("CanonicalUser", account_xml(owner), "FULL_CONTROL")]
-    for grant in acl:
-        name, permission = grant.split(" ")
-        if name in _URIS:
-            grants.append(_grant_xml("Group", element("URI", _URIS[name]), permission))
-        else:
-            account = account_xml(name.removeprefix(_ACCOUNT))
-            grants.append(_grant_xml("CanonicalUser", account, permission))
-    return f"<Owner>{account_xml(owner)}</Owner><AccessControlList>{''.join(grants)}</AccessControlList>"
+            account_id = grantee.removeprefix(_ACCOUNT)
+            kind, content = "CanonicalUser", account_xml(names.get(account_id, account_id))
+        grants.append(
+            f'<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">{content}</Grantee>'
+            f"{element('Permission', permission)}</Grant>"
+        )
+    owner = account_xml(names.get(owner_id, owner_id))
+    return f"<Owner>{owner}</Owner><AccessControlList>{''.join(grants)}</AccessControlList>"
 
 
 def account_xml(name: str) -> str:
-    """Writes an account as an owner or grantee."""
+    """Writes an account as an owner, an initiator or a grantee."""
     return element("ID", name) + element("DisplayName", name)
-
-
-def _grant_xml(kind: str, who: str, permission: str) -> str:
-    return (
-        f'<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="{kind}">{who}</Grantee>'
-        f"{element('Permission', permission)}</Grant>"
-    )

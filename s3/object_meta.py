@@ -50,10 +50,12 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     checksum_value: str = ""  # base64, with -N if composite; "" in an open upload; may be encrypted
     storage_class: str = ""  # "" is STANDARD
     tags: dict[str, str] = {}
-    acl: Acl = ()
+    acl: Acl | None = None  # None: private
     lock: Lock = Lock()
     encryption: Encryption = Encryption()
     arguments: dict[str, str] = {}  # only in an open upload: the condition keys of its creation
+    owner_id: str = ""  # of the owning account; "": the bucket's
+    initiator: str = ""  # only in an open upload: the name of the account that has created it
 
 
 _PLAIN = ObjectMeta()

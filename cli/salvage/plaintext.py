@@ -73,6 +73,7 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         "headers": meta.headers,
         "metadata": {n: v.decode(errors="surrogateescape") for n, v in meta.user.items()},
         "tags": meta.tags,
+        "owner": meta.owner_id,
         "acl": meta.acl,
         "checksum": meta.checksum_value
         and {"algorithm": meta.checksum, "type": meta.checksum_type, "value": meta.checksum_value},

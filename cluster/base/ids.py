@@ -29,6 +29,11 @@ def principal_id(name: str, unique: bytes) -> str:
     return f"{name}:{unique.hex()}" if unique else name
 
 
+def principal_name(principal: str) -> str:
+    """Returns the name in the id of a user or an account."""
+    return principal.partition(":")[0]
+
+
 def new_data_id(hlc_ms: int, proposer: int, rng: Random) -> DataId:
     """A data id whose first six bytes are the hybrid clock in ms, so that ids sort by time.
 

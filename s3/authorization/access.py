@@ -15,9 +15,10 @@ from cluster.objects.model import Bucket, Object
 from s3.acl import allows
 from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.lookup import BucketLookup
-from s3.buckets.settings import BucketSettings, bucket_statements, settings_of
+from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
+from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
-from s3.object_meta import decode
+from s3.object_meta import ObjectMeta, decode
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.request import Context, Identity, Need
@@ -38,8 +39,10 @@ _BY_BUCKET_ACL = {
 _BY_OBJECT_ACL = {
     "s3:GetObject": "READ", "s3:GetObjectVersion": "READ", "s3:GetObjectAcl": "READ_ACP",
     "s3:GetObjectVersionAcl": "READ_ACP", "s3:PutObjectAcl": "WRITE_ACP", "s3:PutObjectVersionAcl": "WRITE_ACP",
+    "s3:GetObjectAttributes": "READ", "s3:GetObjectVersionAttributes": "READ",
 }  # fmt: skip
 _NO_STATEMENTS = Statements()
+_UNREAD = ObjectMeta()  # until `check_version` has seen a version, it counts as the bucket owner's
 _MISSING = b""  # the attributes of a version that does not exist, which has neither tags nor an ACL
 
 
@@ -214,38 +217,41 @@ class RequestAccess:
         own = identity.grants
         if own.everything and need.action in _ALWAYS_FOR_ROOT:
             return Decision.ALLOW
-        owner, of_bucket, settings = identity.owner, _NO_STATEMENTS, None
+        meta = None if attributes is None else decode(attributes)
+        owner, of_bucket, ownership = (
+            identity.owner,
+            _NO_STATEMENTS,
+            Ownership(identity.owner_id, None),
+        )
+        permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
         if not self._of_account and isinstance(bucket := self._buckets[need.bucket], Bucket):
-            owner, settings = bucket.owner, settings_of(bucket)
-            if settings.policy:
+            owner = bucket.owner
+            # The owner of an object decides on what its ACL can grant, and the bucket's account on everything else.
+            is_of_object = need.existing and permission is not None
+            ownership = ownership_of(bucket, (meta or _UNREAD) if is_of_object else None)
+            if settings_of(bucket).policy:
                 of_bucket = bucket_statements(bucket.name, bucket.attributes)
-        is_foreign = bool(identity.access_key) and owner != identity.owner
+                if ownership.owner_id != bucket_owner_id(bucket):
+                    of_bucket = of_bucket.denials()
+        is_signed = bool(identity.access_key)
+        is_foreign = is_signed and ownership.owner_id != identity.owner_id
         if own.everything and not (is_foreign or own.statements or of_bucket):
             return Decision.ALLOW
-        facts = PermissionFacts(
-            self._facts, need, owner, None if attributes is None else decode(attributes).tags
-        )
+        facts = PermissionFacts(self._facts, need, owner, None if meta is None else meta.tags)
         question = Question(
             need.action, _resource(need, anywhere=anywhere), facts, optimistic, anywhere
         )
-        by_acl = settings is not None and self._is_granted_by_acl(
-            need, settings, attributes, optimistic=optimistic
-        )
-        return evaluate(question, own, of_bucket, is_foreign=is_foreign, by_acl=by_acl)
-
-    def _is_granted_by_acl(
-        self, need: Need, settings: BucketSettings, attributes: bytes | None, *, optimistic: bool
-    ) -> bool:
-        permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
         if permission is None:
-            return False
-        if not need.existing:
-            acl = settings.acl
-        elif attributes is None:
-            return optimistic
+            by_acl = False
+        elif need.existing and meta is None:
+            by_acl = optimistic and isinstance(self._buckets[need.bucket], Bucket)
         else:
-            acl = decode(attributes).acl
-        return bool(acl) and allows(settings.in_force(acl), permission, self._facts.identity.owner)
+            # A grant to the owner's own account gives its users nothing: their policies decide.
+            grantee = identity.owner_id if is_foreign else ""
+            by_acl = allows(
+                ownership.acl or (), permission, is_signed=is_signed, account_id=grantee
+            )
+        return evaluate(question, own, of_bucket, is_foreign=is_foreign, by_acl=by_acl)
 
 
 def _resource(need: Need, *, anywhere: bool) -> str:

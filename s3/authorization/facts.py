@@ -53,6 +53,7 @@ ARGUMENT_KEYS: Mapping[str, frozenset[str]] = {
     "s3:PutObjectVersionAcl": _ACL,
     "s3:PutObjectVersionTagging": _TAGS,
 }
+_MAX_HEADER_LENGTH = 2048
 
 
 class RequestFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,6 +124,14 @@ def _tag(tags: Mapping[str, str] | None, name: str) -> Sequence[str] | None:
     return tuple(values) or None
 
 
+def _header(facts: RequestFacts, name: bytes) -> str | None:
+    """Returns a header. A very long one has no definite value: DeleteObjects would search it once for each key."""
+    value = facts.head.headers.get(name)
+    if value is not None and len(value) > _MAX_HEADER_LENGTH:
+        raise UnknownFactError(name.decode())
+    return value
+
+
 def _arn(facts: RequestFacts) -> str:
     identity = facts.identity
     return f"arn:aws:iam::{identity.owner}:{f'user/{identity.user}' if identity.user else 'root'}"
@@ -160,11 +169,11 @@ _OF_REQUEST: Mapping[str, _Fact] = {
     "aws:epochtime": lambda facts: str(int(facts.now)),
     "aws:principalisawsservice": lambda _: "false",
     "aws:principaltype": _principal_type,
-    "aws:referer": lambda facts: facts.head.headers.get(b"referer"),
+    "aws:referer": lambda facts: _header(facts, b"referer"),
     "aws:requestedregion": lambda facts: facts.region or facts.verified.region or None,
     "aws:securetransport": lambda facts: str(facts.head.scheme == "https").lower(),
     "aws:sourceip": lambda facts: facts.head.remote,
-    "aws:useragent": lambda facts: facts.head.headers.get(b"user-agent"),
+    "aws:useragent": lambda facts: _header(facts, b"user-agent"),
     "aws:viaawsservice": lambda _: "false",
     "s3:tlsversion": lambda facts: facts.head.tls or None,
     "s3:x-amz-content-sha256": _payload,

@@ -7,25 +7,16 @@ import msgspec
 
 from cluster.base.cache import MIB, memoize
 from cluster.objects.model import Bucket
-from s3.acl import (
-    ENFORCED,
-    Acl,
-    granted_accounts,
-    unknown_account,
-    without_groups,
-    without_owner,
-)
+from s3.acl import Acl
 from s3.buckets.cors import CorsRule
 from s3.buckets.encryption import BucketEncryption
 from s3.buckets.lifecycle import LifecycleRule
 from s3.errors import S3Error
-from s3.messages import Headers
 from s3.object_lock import LockDefaults
 from s3.object_meta import ObjectMeta
 from s3.policies.conditions import PolicyError
 from s3.policies.language import PrincipalIds, Statements, parse_policy
 from s3.policies.public import is_public
-from s3.request import Context
 
 
 class PublicBlock(msgspec.Struct, frozen=True, array_like=True):
@@ -42,7 +33,7 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
 
     tags: dict[str, str] = {}
     cors: tuple[CorsRule, ...] = ()
-    acl: Acl = ()
+    acl: Acl | None = None  # None: private
     ownership: str = ""  # "": never set, which means ObjectWriter
     policy: str = ""
     block: PublicBlock = PublicBlock()
@@ -55,24 +46,7 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     location: str = ""  # the LocationConstraint with which the bucket was created
     policy_ids: PrincipalIds = ()
     has_block: bool = False  # `block` was set, perhaps to all false
-
-    def in_force(self, acl: Acl) -> Acl:
-        """Returns what an ACL of the bucket, or of an object in it, gives: nothing where ACLs are turned off."""
-        if self.ownership == ENFORCED:
-            return ()
-        return without_groups(acl) if self.block.ignore_acls else acl
-
-    @property
-    def acl_in_force(self) -> Acl:
-        """What the bucket's own ACL gives."""
-        return self.in_force(self.acl)
-
-    def check_acl(self, acl: Acl) -> None:
-        """Raises S3Error for an ACL that the bucket would ignore."""
-        if acl and self.ownership == ENFORCED:
-            raise S3Error("AccessControlListNotSupported")
-        if self.block.acls and acl != without_groups(acl):
-            raise S3Error("AccessDenied", "The bucket blocks public ACLs.")
+    owner_id: str = ""  # of the bucket's account; "" if that is the same as its name
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -110,31 +84,6 @@ def change_settings(
 ) -> Callable[[bytes], bytes]:
     """Makes the change of a bucket's attributes from a change of its settings."""
     return lambda attributes: encode_settings(change(decode_settings(attributes)))
-
-
-async def check_grantees(context: Context, acl: Acl) -> None:
-    """Raises S3Error where an ACL gives something to an account that does not exist."""
-    for account in granted_accounts(acl):
-        if await context.find_id(account, "") is None:
-            raise unknown_account(account)
-
-
-async def in_bucket(
-    context: Context, meta: ObjectMeta, bucket: Bucket, headers: Headers
-) -> ObjectMeta:
-    """Returns the attributes of a new object as its bucket wants them. Raises S3Error for a refused ACL or lock."""
-    settings = settings_of(bucket)
-    if headers.are_plain and not settings.encryption.algorithm:
-        return meta
-    acl = without_owner(meta.acl, bucket.owner)
-    meta = msgspec.structs.replace(
-        meta, acl=acl, encryption=settings.encryption.choose(meta.encryption, headers)
-    )
-    settings.check_acl(acl)
-    await check_grantees(context, acl)
-    if (meta.lock.mode or meta.lock.hold) and not settings.lock.enabled:
-        raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
-    return meta
 
 
 def protected_by(meta: ObjectMeta, bucket: Bucket, now: float) -> ObjectMeta:

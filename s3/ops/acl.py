@@ -1,14 +1,28 @@
 """Operations on the access control lists of buckets and objects, and on whether a bucket has any."""
 
+from collections.abc import Mapping
+
 from msgspec.structs import replace
 
-from s3.acl import ENFORCED, OWNERSHIPS, Acl, acl_of_headers, acl_xml, parse_acl, without_owner
+from cluster.base.ids import principal_name
+from cluster.objects.model import Bucket
+from s3.acl import Acl, acl_of_headers, acl_xml, bind, granted_accounts, parse_acl, without_owner
 from s3.authorization.arguments import acl_arguments
-from s3.buckets.settings import BucketSettings, check_grantees, settings_of
+from s3.buckets.ownership import (
+    ENFORCED,
+    OWNERSHIPS,
+    Ownership,
+    bucket_owner_id,
+    check_acl,
+    find_grantees,
+    ownership_of,
+    private_acl,
+)
+from s3.buckets.settings import BucketSettings, settings_of
 from s3.documents import parse_document
 from s3.errors import S3Error
 from s3.messages import Response
-from s3.object_meta import decode
+from s3.object_meta import ObjectMeta, decode
 from s3.ops.settings import write_attributes, write_settings
 from s3.request import Context, Parsed, S3Request, find_bucket
 from s3.versions import version_headers
@@ -21,58 +35,82 @@ async def get_bucket_acl(context: Context, request: S3Request) -> Response:
     """GetBucketAcl."""
     bucket = await find_bucket(context, request)
     return xml_response(
-        "AccessControlPolicy", acl_xml(settings_of(bucket).acl_in_force, bucket.owner)
+        "AccessControlPolicy", await _acl_xml(context, bucket, ownership_of(bucket))
     )
 
 
 async def get_object_acl(context: Context, request: S3Request) -> Response:
     """GetObjectAcl."""
     bucket = await find_bucket(context, request)
-    found = await request.access.find_version(request.target)
-    acl = settings_of(bucket).in_force(decode(found.version.attributes).acl)
-    headers = version_headers(bucket, found.version)
-    return xml_response("AccessControlPolicy", acl_xml(acl, bucket.owner), *headers)
+    version = (await request.access.find_version(request.target)).version
+    xml = await _acl_xml(context, bucket, ownership_of(bucket, decode(version.attributes)))
+    return xml_response("AccessControlPolicy", xml, *version_headers(bucket, version))
+
+
+async def _acl_xml(context: Context, bucket: Bucket, ownership: Ownership) -> str:
+    """Writes an ACL. An account that has been removed appears as its id, so that it is not taken for a namesake."""
+    acl = private_acl(ownership.owner_id) if ownership.acl is None else ownership.acl
+    names = {bucket_owner_id(bucket): bucket.owner}
+    for account_id in sorted({ownership.owner_id, *granted_accounts(acl)} - names.keys()):
+        name = principal_name(account_id)
+        if await context.find_id(name, "") == account_id:
+            names[account_id] = name
+    return acl_xml(acl, ownership.owner_id, names)
 
 
 class PutAcl(Parsed, frozen=True):
-    """The arguments of PutBucketAcl and PutObjectAcl."""
+    """The arguments of PutBucketAcl and PutObjectAcl. `owner` is the one that the document names, if any."""
 
     acl: Acl
+    owner: str | None
 
 
-async def parse_put_acl(context: Context, request: S3Request) -> PutAcl:
+async def parse_put_acl(_context: Context, request: S3Request) -> PutAcl:
     """Parses the new list, which is in the headers or else in the body. Raises S3Error."""
-    acl = acl_of_headers(request.headers)
+    acl, owner = acl_of_headers(request.headers), None
     if acl is None:
-        body = await request.body().read_all(_MAX_BODY_BYTES)
-        acl = parse_acl(body, (await find_bucket(context, request)).owner)
+        acl, owner = parse_acl(await request.body().read_all(_MAX_BODY_BYTES))
     elif request.raw_body.length != 0 and await request.body().read_all(_MAX_BODY_BYTES):
         raise S3Error("UnexpectedContent", "An ACL must be either in the headers or in the body.")
     arguments = acl_arguments(acl, request.headers.get(b"x-amz-acl"), request.identity.owner)
-    return PutAcl(acl, needs=[request.target.given(arguments)])
+    return PutAcl(acl, owner, needs=[request.target.given(arguments)])
 
 
 async def put_bucket_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
     """PutBucketAcl."""
-    acl = await _accepted(context, request, parsed.acl)
-    return await write_settings(context, request, lambda settings: replace(settings, acl=acl), 200)
+    owner_id = bucket_owner_id(await find_bucket(context, request))
+    ids = await find_grantees(context, parsed.acl)
+
+    def change(settings: BucketSettings) -> BucketSettings:
+        return replace(settings, acl=_accepted(parsed, ids, settings, owner_id, owner_id))
+
+    return await write_settings(context, request, change, 200)
 
 
 async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
-    """PutObjectAcl."""
-    acl = await _accepted(context, request, parsed.acl)
-    return await write_attributes(
-        context, request, parsed.needs[0], lambda meta: replace(meta, acl=acl)
-    )
-
-
-async def _accepted(context: Context, request: S3Request, acl: Acl) -> Acl:
-    """Returns the list as it is stored. Raises S3Error if the bucket refuses it."""
+    """PutObjectAcl. It never changes the owner."""
     bucket = await find_bucket(context, request)
-    acl = without_owner(acl, bucket.owner)
-    settings_of(bucket).check_acl(acl)
-    await check_grantees(context, acl)
-    return acl
+    ids = await find_grantees(context, parsed.acl)
+
+    def change(meta: ObjectMeta) -> ObjectMeta:
+        owner_id = ownership_of(bucket, meta).owner_id
+        acl = _accepted(parsed, ids, settings_of(bucket), owner_id, bucket_owner_id(bucket))
+        return replace(meta, acl=acl)
+
+    return await write_attributes(context, request, parsed.needs[0], change)
+
+
+def _accepted(
+    parsed: PutAcl, ids: Mapping[str, str], settings: BucketSettings, owner_id: str, of_bucket: str
+) -> Acl | None:
+    """Returns the list as it is stored. Raises S3Error if the bucket refuses it, or if it names another owner."""
+    if settings.ownership == ENFORCED:
+        raise S3Error("AccessControlListNotSupported")
+    if parsed.owner not in {None, owner_id, principal_name(owner_id)}:
+        raise S3Error("AccessDenied")
+    acl = bind(parsed.acl, ids, owner_id, of_bucket)
+    check_acl(settings, acl, of_bucket)
+    return None if acl == private_acl(owner_id) else acl
 
 
 async def get_ownership_controls(context: Context, request: S3Request) -> Response:
@@ -118,8 +156,10 @@ async def delete_ownership_controls(context: Context, request: S3Request) -> Res
 async def _set_ownership(
     context: Context, request: S3Request, ownership: str, status: int
 ) -> Response:
+    owner_id = bucket_owner_id(await find_bucket(context, request))
+
     def change(settings: BucketSettings) -> BucketSettings:
-        if ownership == ENFORCED and settings.acl:
+        if ownership == ENFORCED and without_owner(settings.acl or (), owner_id):
             raise S3Error("InvalidBucketAclWithObjectOwnership")
         return replace(settings, ownership=ownership)
 

@@ -9,9 +9,10 @@ from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Bucket, Versioning
-from s3.acl import ENFORCED, OWNERSHIPS, account_xml, acl_of_headers, without_owner
+from s3.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
 from s3.authorization.arguments import acl_arguments
-from s3.buckets.settings import BucketSettings, check_grantees, encode_settings, settings_of
+from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
+from s3.buckets.settings import BucketSettings, encode_settings, settings_of
 from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
 from s3.messages import Response
@@ -62,6 +63,7 @@ async def list_buckets(context: Context, request: S3Request) -> Response:
         bucket
         for bucket in await context.objects.list_buckets()
         if bucket.owner == owner
+        and bucket_owner_id(bucket) == request.identity.owner_id
         and bucket.name > after
         and bucket.name.startswith(prefix or "")
         and query.get("bucket-region") in {None, "", region(bucket)}
@@ -96,11 +98,12 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
         )
     owner, acl = request.identity.owner, acl_of_headers(request.headers)
     settings = BucketSettings(
-        acl=without_owner(acl or (), owner),
+        acl=acl,
+        owner_id="" if request.identity.owner_id == owner else request.identity.owner_id,
         ownership=ownership,
         lock=LockDefaults(enabled=has_lock),
     )
-    if settings.acl and ownership == ENFORCED:
+    if ownership == ENFORCED and names_grantees(without_owner(acl or (), owner)):
         raise S3Error("InvalidBucketAclWithObjectOwnership")
     if request.raw_body.length != 0:
         body = await request.body().read_all(_MAX_CONFIGURATION_BYTES)
@@ -113,7 +116,7 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
         arguments |= acl_arguments(acl, request.headers.get(b"x-amz-acl"), owner)
     is_needed = {
         "s3:CreateBucket": True,
-        "s3:PutBucketAcl": bool(acl),
+        "s3:PutBucketAcl": names_grantees(acl),
         "s3:PutBucketObjectLockConfiguration": has_lock,
         "s3:PutBucketVersioning": has_lock,
         "s3:PutBucketOwnershipControls": bool(ownership),
@@ -132,11 +135,14 @@ async def create_bucket(context: Context, request: S3Request, parsed: CreateBuck
 
     In S3's first region it succeeds, too, where the caller has that bucket already with the settings that it asks for.
     """
-    settings = parsed.settings
-    await check_grantees(context, settings.acl)
+    settings, owner_id = parsed.settings, request.identity.owner_id
+    if settings.acl is not None:
+        ids = await find_grantees(context, settings.acl)
+        acl = bind(settings.acl, ids, owner_id, owner_id)
+        settings = replace(settings, acl=None if acl == private_acl(owner_id) else acl)
     if not await _create(context, request, settings):
         known = await context.objects.get_bucket(request.bucket)
-        if known.owner != request.identity.owner:
+        if bucket_owner_id(known) != owner_id:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
         if request.region(context) != FIRST_REGION or not _has_settings(known, settings):
             raise S3Error("BucketAlreadyOwnedByYou", BucketName=request.bucket)

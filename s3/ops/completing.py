@@ -13,7 +13,8 @@ from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, Upload
 from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
-from s3.buckets.settings import protected_by
+from s3.buckets.ownership import bucket_owner_id, check_acl
+from s3.buckets.settings import protected_by, settings_of
 from s3.conditions import etags, write_conditions
 from s3.documents import parse_document
 from s3.encrypted_objects import (
@@ -103,7 +104,7 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
     # Without an open upload nothing can be written: the request can only repeat an earlier answer.
     if opened is not None:
         needs.append(request.target.given(opened.arguments | CREATES | condition_arguments(expect)))
-        opened = replace(opened, arguments={})
+        opened = replace(opened, arguments={}, initiator="")
     return CompleteMultipartUpload(upload, expect, listed, opened, needs=needs)
 
 
@@ -116,6 +117,8 @@ async def complete_multipart_upload(
     bucket = await find_bucket(context, request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     opened, cipher = found or ObjectMeta(), NO_CIPHER
+    # The bucket may have begun to refuse this ACL since the upload was created.
+    check_acl(settings_of(bucket), opened.acl, bucket_owner_id(bucket))
     encryption = opened.encryption
     if found is not None:
         check_repeated(found, request.headers)

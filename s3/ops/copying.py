@@ -14,7 +14,7 @@ from cluster.base.errors import DeleteMarkerError, NotFoundError
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
 from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
-from s3.buckets.settings import in_bucket, protected_by
+from s3.buckets.settings import protected_by
 from s3.conditions import check_read, write_conditions
 from s3.encrypted_objects import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.errors import S3Error
@@ -36,7 +36,7 @@ from s3.ops.multipart import (
     default_hasher,
     parse_upload_part,
 )
-from s3.ops.new_objects import PREPARES, parse_new_object
+from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import MAX_PUT_BYTES, read_body
 from s3.ranges import parse_copy_range
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
@@ -219,7 +219,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
 
     bucket = await find_bucket(context, request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
-    meta = await in_bucket(context, meta, bucket, request.headers)
+    meta = await in_bucket(context, request, meta, bucket)
     meta = protected_by(meta, bucket, context.now())
     meta, key = await with_key(context, meta, request.headers)
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(meta)]

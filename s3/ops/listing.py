@@ -8,7 +8,7 @@ from urllib.parse import quote
 import msgspec
 
 from cluster.objects.model import Bucket, Entry, Listing
-from s3.acl import account_xml
+from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error
 from s3.etags import cluster_codec
@@ -136,10 +136,10 @@ def after_key(key: bytes, params: ListParams) -> bytes:
     return key + b"\0"
 
 
-def _contents(entry: Entry, params: ListParams, owner: str) -> str:
+def _contents(entry: Entry, params: ListParams, bucket: Bucket, *, with_owner: bool) -> str:
     version = entry.versions[0]
     meta = decode(version.attributes)
-    checksum = ""
+    owner, checksum = owner_xml(bucket, meta) if with_owner else "", ""
     if meta.checksum_value:
         checksum = f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm><ChecksumType>{meta.checksum_type}</ChecksumType>"
     return (
@@ -149,19 +149,18 @@ def _contents(entry: Entry, params: ListParams, owner: str) -> str:
     )
 
 
-def _entries(listing: Listing, params: ListParams, owner: str) -> str:
-    contents = [_contents(entry, params, owner) for entry in listing.entries if not entry.is_prefix]
+def _entries(listing: Listing, params: ListParams, bucket: Bucket, *, with_owner: bool) -> str:
+    contents = [
+        _contents(entry, params, bucket, with_owner=with_owner)
+        for entry in listing.entries
+        if not entry.is_prefix
+    ]
     prefixes = [
         f"<CommonPrefixes><Prefix>{params.encode(entry.key)}</Prefix></CommonPrefixes>"
         for entry in listing.entries
         if entry.is_prefix
     ]
     return "".join(contents + prefixes)
-
-
-def owner_element(name: str) -> str:
-    """Writes the owner of an entry."""
-    return f"<Owner>{account_xml(name)}</Owner>"
 
 
 async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequest) -> Response:
@@ -180,7 +179,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     xml += element("EncodingType", params.encoding_type) + element(
         "IsTruncated", str(truncated).lower()
     )
-    xml += _entries(listing, params, owner_element(bucket.owner))
+    xml += _entries(listing, params, bucket, with_owner=True)
     return xml_response("ListBucketResult", xml)
 
 
@@ -191,7 +190,6 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     start = decode_continuation(token) if token else after_key(query_bytes(start_after), params)
     bucket = await find_bucket(context, request)
     listing = await _page(context, bucket, params, start)
-    owner = owner_element(bucket.owner) if request.query.get("fetch-owner") == "true" else ""
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
     xml += element("MaxKeys", params.max_keys) + params.element(
         "Delimiter", params.delimiter or None
@@ -203,7 +201,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     xml += element("IsTruncated", str(listing.resume is not None).lower())
     if listing.resume is not None:
         xml += element("NextContinuationToken", encode_continuation(listing.resume))
-    xml += _entries(listing, params, owner)
+    xml += _entries(listing, params, bucket, with_owner=request.query.get("fetch-owner") == "true")
     return xml_response("ListBucketResult", xml)
 
 

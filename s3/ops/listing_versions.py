@@ -1,11 +1,12 @@
 """ListObjectVersions: lists versions and delete markers in order of the keys, the newest of each key first."""
 
-from cluster.objects.model import VersionEntry, VersionListing, VersionPlace
+from cluster.objects.model import Bucket, VersionEntry, VersionListing, VersionPlace
+from s3.buckets.ownership import owner_xml
 from s3.errors import S3Error
 from s3.etags import ETagCodec, codec_to_read
 from s3.messages import Response
 from s3.object_meta import STANDARD, decode, size_of
-from s3.ops.listing import ListParams, ListRequest, after_key, owner_element, query_bytes
+from s3.ops.listing import ListParams, ListRequest, after_key, query_bytes
 from s3.request import Context, S3Request, find_bucket
 from s3.versions import parse_version_id, version_text
 from s3.xml import element, timestamp, xml_response
@@ -44,11 +45,10 @@ async def list_object_versions(
     xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type)
     xml += element("IsTruncated", str(listing.resume is not None).lower())
-    owner = owner_element(request.identity.owner)
     stored = (entry.version.validator for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
     rows = [
-        _row(entry, params, owner, codec) for entry in listing.entries if entry.version is not None
+        _row(entry, params, bucket, codec) for entry in listing.entries if entry.version is not None
     ]
     rows += [
         f"<CommonPrefixes>{params.element('Prefix', entry.key)}</CommonPrefixes>"
@@ -69,17 +69,19 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
     return xml
 
 
-def _row(entry: VersionEntry, params: ListParams, owner: str, codec: ETagCodec) -> str:
+def _row(entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCodec) -> str:
     version = entry.version
     assert version is not None
     xml = (
         f"<Key>{params.encode(entry.key)}</Key><VersionId>{version_text(version.version_id)}</VersionId>"
         f"<IsLatest>{str(entry.is_latest).lower()}</IsLatest><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
     )
+    meta = decode(version.attributes)
+    owner = owner_xml(bucket, meta)
     if version.delete_marker:
         return f"<DeleteMarker>{xml}{owner}</DeleteMarker>"
     etag = codec.for_client(entry.key, version.validator)
-    storage_class = decode(version.attributes).storage_class or STANDARD
+    storage_class = meta.storage_class or STANDARD
     return (
         f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'
         f"<StorageClass>{storage_class}</StorageClass></Version>"

@@ -7,7 +7,6 @@ import msgspec
 
 from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, PutRequest, Seal, Upload, UploadInfo
-from s3.acl import account_xml
 from s3.bodies.checksums import (
     ALGORITHMS,
     DEFAULT_ALGORITHM,
@@ -15,7 +14,7 @@ from s3.bodies.checksums import (
     multipart_type,
     named_algorithm,
 )
-from s3.buckets.settings import in_bucket
+from s3.buckets.ownership import initiator_xml
 from s3.encrypted_objects import digest_cipher, encrypted_part, part_etag, part_size, with_key
 from s3.errors import S3Error
 from s3.messages import Response
@@ -33,7 +32,7 @@ from s3.object_meta import (
 )
 from s3.ops import objects
 from s3.ops.listing import ListParams
-from s3.ops.new_objects import PREPARES, parse_new_object
+from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import quoted
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 from s3.xml import element, timestamp, xml_response
@@ -103,7 +102,8 @@ async def create_multipart_upload(
             "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
         )
     bucket = await find_bucket(context, request)
-    meta = await in_bucket(context, meta, bucket, request.headers)
+    meta = await in_bucket(context, request, meta, bucket)
+    meta = msgspec.structs.replace(meta, initiator=request.identity.owner or "anonymous")
     meta, _ = await with_key(context, meta, request.headers)
     headers += encryption_headers(meta)
     upload = await context.objects.create_upload(bucket, request.key, encode(meta))
@@ -182,13 +182,12 @@ async def list_parts(context: Context, request: S3Request) -> Response:
         bucket, request.key, upload, after=after, limit=max(limit, 1)
     )
     shown = parts[:limit]
-    owner = account_xml(bucket.owner)
     xml = (
         element("Bucket", request.bucket)
         + element("Key", request.key.decode())
         + element("UploadId", upload.hex())
     )
-    xml += f"<Initiator>{owner}</Initiator><Owner>{owner}</Owner>"
+    xml += initiator_xml(bucket, meta)
     xml += element("StorageClass", meta.storage_class or STANDARD) + element(
         "PartNumberMarker", after
     )
@@ -216,7 +215,6 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
     bucket = await find_bucket(context, request)
     rows = await _collect_uploads(context, bucket, params, key_marker, id_marker)
     shown, more = rows[: params.max_keys], len(rows) > params.max_keys > 0
-    owner = account_xml(bucket.owner)
     xml = (
         element("Bucket", request.bucket)
         + params.element("KeyMarker", key_marker)
@@ -239,7 +237,7 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
         else:
             xml += (
                 f"<Upload>{params.element('Key', key)}{element('UploadId', upload.upload_id.hex())}"
-                f"<Initiator>{owner}</Initiator><Owner>{owner}</Owner>"
+                f"{initiator_xml(bucket, upload_meta(upload))}"
                 f"{element('StorageClass', upload_meta(upload).storage_class or STANDARD)}"
                 f"{element('Initiated', timestamp(upload.mtime_ms))}</Upload>"
             )

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from cluster.objects.model import Precondition
-from s3.acl import acl_of_headers
+from cluster.objects.model import Bucket, Precondition
+from s3.acl import acl_of_headers, names_grantees
 from s3.authorization.arguments import (
     acl_arguments,
     condition_arguments,
@@ -17,6 +17,8 @@ from s3.authorization.arguments import (
     tag_arguments,
 )
 from s3.buckets.encryption import wanted_encryption
+from s3.buckets.ownership import with_owner
+from s3.buckets.settings import settings_of
 from s3.errors import S3Error
 from s3.object_lock import lock_of_headers
 from s3.object_meta import STANDARD, ObjectMeta, from_headers
@@ -85,10 +87,20 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
         actions.append("s3:PutObjectLegalHold")
     if acl is not None:
         arguments |= acl_arguments(acl, headers.get(b"x-amz-acl"), request.identity.owner)
-    if acl:
+    if names_grantees(acl):
         actions.append("s3:PutObjectAcl")
     if b"x-amz-storage-class" in headers:
         arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
-    return NewObject(
-        replace(meta, acl=acl or (), lock=lock, encryption=encryption), arguments, actions
-    )
+    return NewObject(replace(meta, acl=acl, lock=lock, encryption=encryption), arguments, actions)
+
+
+async def in_bucket(
+    context: Context, request: S3Request, meta: ObjectMeta, bucket: Bucket
+) -> ObjectMeta:
+    """Applies the bucket's encryption and ownership to a new object. Raises S3Error for a refused ACL or lock."""
+    settings, headers = settings_of(bucket), request.headers
+    if not headers.are_plain or settings.encryption.algorithm:
+        meta = replace(meta, encryption=settings.encryption.choose(meta.encryption, headers))
+    if (meta.lock.mode or meta.lock.hold) and not settings.lock.enabled:
+        raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
+    return await with_owner(context, meta, bucket, request.identity)

@@ -21,7 +21,7 @@ from cluster.objects.model import (
 )
 from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
-from s3.buckets.settings import in_bucket, protected_by, settings_of
+from s3.buckets.settings import protected_by, settings_of
 from s3.conditions import (
     applicable_range,
     check_read,
@@ -53,7 +53,7 @@ from s3.object_meta import (
     tag_headers,
     with_checksum,
 )
-from s3.ops.new_objects import parse_new_object
+from s3.ops.new_objects import in_bucket, parse_new_object
 from s3.ops.object_lock import remove
 from s3.ranges import parse_range
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
@@ -113,7 +113,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         return Seal(validator=sealed.md5.hex(), attributes=encode(stored))
 
     bucket = await find_bucket(context, request)
-    meta = await in_bucket(context, meta, bucket, request.headers)
+    meta = await in_bucket(context, request, meta, bucket)
     meta = protected_by(meta, bucket, context.now())
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)

@@ -128,6 +128,10 @@ class Statements(tuple[Statement, ...]):
         del statements  # the tuple has them
         self._by_action: dict[str, tuple[Statement, ...]] = {}
 
+    def denials(self) -> "Statements":
+        """Returns the statements whose effect is Deny."""
+        return Statements(statement for statement in self if not statement.allow)
+
     def about(self, action: str) -> tuple[Statement, ...]:
         """Returns the statements that are about an action."""
         found = self._by_action.get(action)

@@ -6,7 +6,6 @@ import attrs
 import pytest
 from msgspec.structs import replace
 
-from s3.object_meta import decode
 from s3.policies.language import EVERYTHING, grants_of
 from s3.request import Credential, Identity
 from tests.s3.client import Raw, md5_header
@@ -126,7 +125,7 @@ async def test_a_bucket_lets_another_account_in_whose_users_need_a_policy_too(st
     assert await store.status("rob", "PUT", "/bkt/copy", x_amz_copy_source="own/k") == 403
     assert await store.status("root", "PUT", "/bkt/copy", x_amz_copy_source="own/k") == 403
     listed = (await store.ask("ann", "GET", "/bkt?list-type=2&fetch-owner=true")).body
-    assert listed.count(b"<ID>root</ID>") == 2  # the bucket's account has what others write into it
+    assert (listed.count(b"<ID>root</ID>"), listed.count(b"<ID>sales</ID>")) == (1, 1)
     many = b"<Delete><Object><Key>k</Key></Object></Delete>"
     more = {name.replace("-", "_"): value for name, value in md5_header(many).items()}
     deleted = await store.ask("ann", "POST", "/bkt?delete", many, **more)
@@ -134,7 +133,7 @@ async def test_a_bucket_lets_another_account_in_whose_users_need_a_policy_too(st
     own = policy(allow("*", "GetObject"), allow(SALES, "*", effect="Deny", where="/k"))
     assert await store.status("rob", "PUT", "/bkt?policy", own) == 204
     assert await store.status("ann", "GET", "/bkt/new") == 200
-    assert await store.status("bob", "GET", "/bkt/new") == 403
+    assert await store.status("bob", "GET", "/bkt/k") == 403
     assert await store.status("nobody", "GET", "/bkt/k") == 200
     assert await store.status("ann", "GET", "/bkt/k") == 403
 
@@ -172,11 +171,6 @@ async def test_acls_give_accounts_something(store):
     )
     assert await store.status("rob", "PUT", "/bkt?publicAccessBlock", block) == 200
     assert await store.status("ann", "GET", "/bkt/k") == 200  # an account is not the public
-    assert await store.status("rob", "PUT", "/bkt/k", b"x", x_amz_grant_read="id=root") == 200
-    assert (
-        decode(store.objects.rows[store.objects.buckets["bkt"].bucket_id, b"k"].live.attributes).acl
-        == ()
-    )
 
 
 @pytest.mark.parametrize("target", ["/bkt/k", "/bkt/k?acl", "/bkt?acl", "/new"])
@@ -230,6 +224,19 @@ async def test_a_name_that_is_used_again_inherits_nothing_from_a_policy(store, n
     assert await store.status("ann", "GET", "/bkt/k") == 200
 
 
+async def test_a_very_long_header_satisfies_no_allow_and_every_deny(store):
+    like = {"Condition": {"StringLike": {"aws:Referer": "*a*"}}}
+    for effect, who, statuses in (
+        ("Allow", "nobody", [200, 403, 403]),
+        ("Deny", "rob", [403, 200, 403]),
+    ):
+        await store.ask(
+            "root", "PUT", "/bkt?policy", policy(allow("*", "GetObject", effect=effect, **like))
+        )
+        referers = ("a" * 2048, "b" * 2048, ("a" if effect == "Allow" else "b") * 2049)
+        assert [await store.status(who, "GET", "/bkt/k", referer=r) for r in referers] == statuses
+
+
 async def test_the_user_id_is_not_the_name(store):
     assert (
         await store.status("rob", "PUT", "/bkt?policy", policy(only_if("aws:userid", "ann:1")))
@@ -268,5 +275,7 @@ async def test_the_root_key_pair_takes_back_a_policy_that_locks_an_account_out(s
 
 async def test_a_bucket_that_has_come_to_another_account_is_refused(store):
     assert await store.status("ann", "GET", "/own/k") == 200
-    store.objects.buckets["own"] = replace(store.objects.buckets["own"], owner="root")
+    store.objects.buckets["own"] = replace(
+        store.objects.buckets["own"], owner="root", attributes=b""
+    )
     assert await store.status("ann", "GET", "/own/k") == 403

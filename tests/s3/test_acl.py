@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from s3.acl import CANNED, acl_of_headers, acl_xml, allows, parse_acl, without_owner
+from s3.acl import CANNED, acl_of_headers, acl_xml, allows, bind, parse_acl
 from s3.errors import S3Error
 from s3.messages import Headers
 from s3.policies.language import grants_of
@@ -75,7 +75,7 @@ async def test_a_public_bucket_is_listed_and_written_as_its_acl_says(client):
 
 async def test_acls_are_shown_and_replaced(client):
     shown = await client("GET", "/bkt/public", "acl")
-    assert shown.texts("AccessControlList/Grant/Permission") == ["FULL_CONTROL", "READ"]
+    assert shown.texts("AccessControlList/Grant/Permission") == ["READ", "FULL_CONTROL"]
     assert shown.texts("AccessControlList/Grant/Grantee/URI") == [ALL]
     await client("PUT", "/bkt/private", "acl", body=shown.body)
     assert await status(client, "GET", "/bkt/private") == 200
@@ -123,11 +123,13 @@ async def test_a_bucket_may_turn_acls_off(client):
 @pytest.mark.parametrize("name", CANNED)
 def test_a_list_is_written_as_it_was_read(name):
     acl = acl_of_headers(Headers([(b"x-amz-acl", name.encode())]))
-    body = f"<AccessControlPolicy>{acl_xml(acl, 'root')}</AccessControlPolicy>".encode()
-    assert without_owner(parse_acl(body, "root"), "root") == acl
-    assert allows(acl, "READ", "") == name.startswith("public-read")
-    assert allows(acl, "READ", "sales") == (
-        name.startswith("public-read") or name == "authenticated-read"
+    acl = bind(acl, {}, "root", "sales")
+    body = f"<AccessControlPolicy>{acl_xml(acl, 'root', {})}</AccessControlPolicy>".encode()
+    assert parse_acl(body) == (acl, "root")
+    is_public = name.startswith("public-read")
+    assert allows(acl, "READ", is_signed=False) == is_public
+    assert allows(acl, "READ", is_signed=True, account_id="hr") == (
+        is_public or name == "authenticated-read"
     )
 
 
@@ -136,20 +138,19 @@ def grant(who, permission="READ"):
 
 
 @pytest.mark.parametrize(
-    ("grants", "owner", "code"),
+    ("grants", "code"),
     [
-        (grant("<ID>some body</ID>"), "root", "InvalidArgument"),
-        (grant("<EmailAddress>a@b.c</EmailAddress>"), "root", "UnresolvableGrantByEmailAddress"),
-        (grant("<URI>http://acs.amazonaws.com/groups/global/Friends</URI>"), "root", "InvalidArgument"),
-        (grant("<ID>root</ID>", "LOOK"), "root", "MalformedACLError"),
-        (grant("<ID>sales</ID>") * 101, "root", "MalformedACLError"),
-        (grant("<ID>root</ID>"), "somebody", "AccessDenied"),
+        (grant("<ID>some body</ID>"), "InvalidArgument"),
+        (grant("<EmailAddress>a@b.c</EmailAddress>"), "UnresolvableGrantByEmailAddress"),
+        (grant("<URI>http://acs.amazonaws.com/groups/global/Friends</URI>"), "InvalidArgument"),
+        (grant("<ID>root</ID>", "LOOK"), "MalformedACLError"),
+        (grant("<ID>sales</ID>") * 101, "MalformedACLError"),
     ],
 )  # fmt: skip
-def test_grants_that_are_refused(grants, owner, code):
-    body = f"<AccessControlPolicy><Owner><ID>{owner}</ID></Owner><AccessControlList>{grants}</AccessControlList></AccessControlPolicy>"
+def test_grants_that_are_refused(grants, code):
+    body = f"<AccessControlPolicy><Owner><ID>root</ID></Owner><AccessControlList>{grants}</AccessControlList></AccessControlPolicy>"
     with pytest.raises(S3Error) as caught:
-        parse_acl(body.encode(), "root")
+        parse_acl(body.encode())
     assert caught.value.code == code
 
 

@@ -43,15 +43,16 @@ def test_attributes_of_parts_come_back(checksum: str, value: str) -> None:
 def test_no_attributes_are_the_default_ones() -> None:
     assert decode(b"") == ObjectMeta()
     assert decode_part(b"") == PartMeta()
-    assert len(encode(ObjectMeta())) <= 45
+    assert len(encode(ObjectMeta())) <= 47
 
 
 def test_an_older_record_is_read() -> None:
     plain = ObjectMeta(content_type="a/b", user={"k": b"v"})
     shorter = encode(plain)
-    assert shorter[0] == 0x9C  # an array of twelve; the last six came later
+    assert shorter[0] == 0x9E  # an array of fourteen; the last eight came later
     later = sum(
-        len(msgspec.msgpack.encode(value)) for value in ("", {}, (), Lock(), Encryption(), {})
+        len(msgspec.msgpack.encode(value))
+        for value in ("", {}, None, Lock(), Encryption(), {}, "", "")
     )
     without_last = bytes([0x96]) + shorter[1:-later]
     assert decode(without_last) == plain

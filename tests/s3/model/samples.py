@@ -105,8 +105,8 @@ _OWNER = {"ID": "root", "DisplayName": "root"}
 _ACL = {
     "Owner": _OWNER,
     "Grants": [
-        {"Grantee": {"Type": "CanonicalUser", **_OWNER}, "Permission": "FULL_CONTROL"},
         {"Grantee": {"Type": "Group", "URI": EVERYBODY}, "Permission": "READ"},
+        {"Grantee": {"Type": "CanonicalUser", **_OWNER}, "Permission": "FULL_CONTROL"},
     ],
 }
 

@@ -131,3 +131,10 @@ async def test_whoever_may_not_read_tags_cannot_copy_them(client: Client) -> Non
 
 def test_letters_of_all_languages_are_tags() -> None:
     assert parse_tagging_header("Gr%C3%BC%C3%9Fe=%E4%BD%A0+%E5%A5%BD") == {"Grüße": "你 好"}
+
+
+async def test_tags_come_back_sorted_by_key(client):
+    await client("PUT", "/bkt/k", headers={"x-amz-tagging": "foo=1&bar=2"})
+    await client("PUT", "/bkt", "tagging", body=document(("foo", "1"), ("bar", "2")))
+    for path in ("/bkt/k", "/bkt"):
+        assert list(await tags_of(client, path)) == ["bar", "foo"]
