@@ -147,6 +147,14 @@ class NodeEntry(_Document, frozen=True):
     state: Literal["active", "draining"] = "active"
     machine: str = ""  # nodes of one machine are lost together; empty: a machine of its own
     name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
+    authority: bytes = b""  # SHA-256 of the certificate of the authority that has signed the key
+
+    def pinned_key(self, authority: bytes) -> bytes:
+        """Returns the fingerprint of the only key that this authority may sign for the node; empty: any key.
+
+        A pin keeps out former members, who know the authority's key. They do not know that of a new authority.
+        """
+        return self.fingerprint if authority == self.authority else b""
 
 
 class Pool(_Document, frozen=True):
@@ -202,6 +210,8 @@ class Layout(_Document, frozen=True):
     recovery: Recovery | None = None
     # `system` is whatever survived of the system drives. Any row may be on only one of them, so reads ask all.
     system_forced: bool = False
+    # Part of the key of join tokens. It is drawn anew when a node is removed, which therefore never learns it.
+    token_salt: bytes = b""
 
     @property
     def n(self) -> int:
@@ -361,6 +371,7 @@ def _check_nodes(layout: Layout) -> None:
         _check(len(node.machine) <= _MAX_TEXT, f"the machine of node {node.node}")
         _check(len(node.name) <= _MAX_TEXT, f"the name of node {node.node}")
         _check(len(node.fingerprint) in {0, FINGERPRINT_BYTES}, f"fingerprint of node {node.node}")
+        _check(len(node.authority) in {0, FINGERPRINT_BYTES}, f"authority of node {node.node}")
     if ids:
         for ref in layout.all_drives():
             _check(ref.node in ids, f"drive {ref.drive.hex()} is on an unknown node {ref.node}")

@@ -44,6 +44,10 @@ class AddressBook:
             return EXCLUDED
         return "" if self.is_member(node) else f"node {node} {NOT_A_MEMBER}"
 
+    def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
+        """See NodeEntry.pinned_key. Empty for a node that is not in the layout, which is refused by its name."""
+        return next((e.pinned_key(authority) for e in self.layout().nodes if e.node == node), b"")
+
     def address_of(self, node: NodeId) -> str | None:
         """Returns the address to dial first. Empty: it has no peer port; None: the node is not a member."""
         stored = self._in_layout(node)

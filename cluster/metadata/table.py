@@ -85,6 +85,7 @@ class Table:
         self.members_of: MembersOf = members_under(layout, drives_of)
         self.clock = clock
         self.wall_ms = runtime.wall_ms  # for the dates that people see
+        self.rng = runtime.rng
         self._runtime = runtime
         self._settings = settings if settings is not None else TableSettings()
         self._fetch_layout = fetch_layout

@@ -37,6 +37,7 @@ from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.join.admission import Admission, StartOptions, forget_admission
 from cluster.node.join.entering import enter_cluster
+from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.token_uses import add_uses
@@ -147,10 +148,13 @@ class Node:
         return pair
 
     async def keep_key_shares(self) -> None:
-        """Give drives that are added or replaced a share of the master key. Runs until cancelled."""
+        """Give drives that are added or replaced a share of the master key and a copy of the node's key, until cancelled."""
         while True:
             drives = self.slots.by_id
             await self.keyring.renew_shares()
+            if self.member is not None:
+                roots = self.slots.find_open_roots()
+                await copy_node_key(self.member.identity, roots, self.core.runtime)
             if self.slots.by_id is drives:
                 await self.slots.wait_changed()
 
@@ -242,7 +246,7 @@ async def open_node(
         layout = _find_layout(plan, slots, admission, config.node_name)
         addresses = AddressBook(plan.node, lambda: layout, options.seeds)
         port = await stack.enter_async_context(
-            open_peer_port(config, state, plan.node, addresses, runtime)
+            open_peer_port(config, state, plan.node, addresses, runtime, slots.find_open_roots())
         )
         nursery = await stack.enter_async_context(trio.open_nursery())
         stack.callback(nursery.cancel_scope.cancel)

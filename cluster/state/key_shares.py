@@ -120,7 +120,7 @@ class KeyShares(msgspec.Struct, frozen=True):
     async def candidates(self) -> list[bytes]:
         """Finds what may be the key. The caller has to try."""
         families: dict[tuple[str, int], dict[int, bytes]] = {}
-        for share in await _on_all(self.find_folders(), _read):
+        for share in await on_all_drives(self.find_folders(), _read):
             if share is not None:
                 families.setdefault((share.family, share.least), {})[share.number] = share.share
         return [
@@ -134,7 +134,7 @@ class KeyShares(msgspec.Struct, frozen=True):
         least, folders = max(2, self.least), self.find_folders()
         if len(folders) < least:
             return
-        found = await _on_all(folders, _read)
+        found = await on_all_drives(folders, _read)
         whole = (
             None not in found and len({(s.family, s.least) for s in found if s is not None}) == 1
         )
@@ -146,10 +146,10 @@ class KeyShares(msgspec.Struct, frozen=True):
             folder: _Share(family=family, least=least, number=number, share=share)
             for folder, (number, share) in zip(folders, shares.items(), strict=True)
         }
-        await _on_all(folders, lambda folder: _write(folder, made[folder]))
+        await on_all_drives(folders, lambda folder: _write(folder, made[folder]))
 
 
-async def _on_all(folders: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
+async def on_all_drives(folders: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
     """Works on all folders at once. None: it failed, or took too long."""
     results: list[_T | None] = [None] * len(folders)
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import (
     ClusterError,
@@ -118,13 +119,16 @@ class LayoutAgreement:
     async def propose(self, table: Table, change: Callable[[Layout], Layout]) -> Layout:
         """Changes the layout from the epoch in force to the next, and returns it, durable on this node's drives.
 
-        If another change is chosen first, `change` is applied to the result of that one.
+        If another change is chosen first, `change` is applied to the result of that one. A change that removes a member
+        also revokes all join tokens, because that node may know some, and could make others.
         Raises what `change` raises, LayoutRacedError, and like Table.write_document.
         """
         for _ in range(_TRIES):
             version = await self._read(table)
             base = self.current
             changed = add_to_history(base, change(base), table.wall_ms())
+            if set(base.members) - set(changed.members):
+                changed = replace(changed, token_salt=table.rng.randbytes(16))
             assert changed.epoch == base.epoch + 1
             assert changed.cluster == base.cluster
             if await self._write(table, changed, version):

@@ -83,6 +83,10 @@ class PeerDirectory(Protocol):
         """Returns the reason why the node may not talk to this one; empty: it is a member."""
         ...
 
+    def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
+        """Returns the SHA-256 of the key that the node must have under the authority with this one; empty: any key."""
+        ...
+
     def address_of(self, node: NodeId) -> str | None:
         """Returns the address to dial first, as host:port; None: it is unknown."""
         ...

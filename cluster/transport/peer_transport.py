@@ -270,7 +270,7 @@ async def open_peer_transport(
     Raises:
         ConfigError: The port cannot be opened.
     """
-    keyring = Keyring(credentials, runtime.wall_ms)
+    keyring = Keyring(credentials, runtime.wall_ms, peers)
     with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
         async with trio.open_nursery() as nursery:
             transport = PeerTransport(keyring, nursery, runtime.emit, peers, prefer)

@@ -98,11 +98,15 @@ class Cluster:
 
     authority: Authority = attrs.field(factory=lambda: make_authority(CLUSTER, NOW_MS))
     addresses: dict[NodeId, str] = attrs.field(factory=dict)
+    pins: dict[NodeId, bytes] = attrs.field(factory=dict)
     strangers: set[NodeId] = attrs.field(factory=set)
     runtime: RealRuntime = attrs.field(factory=RealRuntime)
 
     def why_refused(self, node):
         return f"node {node} is not in the layout" if node in self.strangers else ""
+
+    def pinned_key(self, node, authority):
+        return self.pins.get(node, b"")
 
     def address_of(self, node):
         return self.addresses.get(node)

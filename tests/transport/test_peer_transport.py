@@ -11,7 +11,7 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.transport.base import Medium, PeerDownError, RefusedHereError, Traffic
-from cluster.transport.tls.identity import make_authority
+from cluster.transport.tls.identity import key_fingerprint, make_authority
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
 
 STREAMS_IN_TURN = 60
@@ -172,6 +172,23 @@ async def test_a_node_with_a_certificate_of_another_authority_is_refused(prefer)
                 with pytest.raises(PeerDownError, match="certificate"):
                     await caller.open_stream(called)
             assert not one.statuses()
+            assert not two.statuses()
+
+
+@both_ways
+@pytest.mark.parametrize("days", [0, -400])
+@in_time
+async def test_the_authority_s_key_is_not_enough_to_pass_for_a_member(prefer, days):
+    cluster = Cluster()
+    cluster.pins[ONE] = key_fingerprint(issue(cluster.authority, ONE).certificate)
+    forged = issue(cluster.authority, ONE, now_ms=NOW_MS + days * 86_400_000)
+    async with cluster.open(ONE, prefer=prefer, credentials=forged) as one:
+        async with cluster.open(TWO, prefer=prefer) as two:
+            with pytest.raises(PeerDownError):
+                await one.open_stream(TWO)
+            with pytest.raises(RefusedHereError, match="another key than the layout") as caught:
+                await two.open_stream(ONE)
+            assert caught.value.wall_ms is None
             assert not two.statuses()
 
 

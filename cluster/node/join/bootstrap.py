@@ -35,7 +35,7 @@ class Gathering:
     def add(self, applicant: Applicant) -> None:
         """Adds a node. Raises TokenError if other nodes have used the token up, NotYetError if all places are taken."""
         node = applicant.entry.node
-        uses = use_for(applicant.token, node, self.uses, now_ms=0)
+        uses = use_for(applicant.token, applicant.entry.fingerprint, self.uses, now_ms=0)
         if node not in self._others and self.present >= self.wanted:
             raise NotYetError(
                 f"the first {self.wanted} nodes are there: join when the cluster is formed"

@@ -49,6 +49,7 @@ from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import (
     Authority,
+    fingerprint,
     key_fingerprint,
     make_request,
     request_fingerprint,
@@ -69,6 +70,10 @@ class _NoMembers:
 
     def why_refused(self, node: NodeId) -> str:
         return f"node {node} {NOT_A_MEMBER}"
+
+    def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
+        del node, authority
+        return b""
 
     def address_of(self, node: NodeId) -> None:
         """No node has an address."""
@@ -153,6 +158,7 @@ async def found_cluster(
         entry = NodeEntry(
             node=name.node, address=peer_address(config, port), machine=config.machine,
             fingerprint=key_fingerprint(identity.credentials.certificate), name=config.node_name,
+            authority=fingerprint(identity.authority.certificate),
         )  # fmt: skip
         drives = _drive_ids(identity.credentials.key, paths)
         gathering = Gathering(name.cluster, Founder(entry, drives), wanted, config.erasure or None)

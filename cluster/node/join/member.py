@@ -1,8 +1,9 @@
 """Does the duties of a member: lets new nodes in, keeps its entry in the layout true, renews its certificate."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import NamedTuple
 
 import trio
@@ -14,6 +15,7 @@ from cluster.layout.document import SYSTEM, Layout
 from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core
 from cluster.node.join.address import peer_address
+from cluster.node.join.key_copies import copy_node_key, restore_node_key
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_identity import (
     PeerIdentity,
@@ -29,7 +31,7 @@ from cluster.state.directory import StateFolder
 from cluster.topology.changes.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
-from cluster.transport.tls.identity import PeerName, key_fingerprint
+from cluster.transport.tls.identity import PeerName, fingerprint, key_fingerprint
 
 
 class PeerPort(NamedTuple):
@@ -55,7 +57,9 @@ class ClusterMember:
             cluster=self.identity.name.cluster, authority=self.identity.authority, sealing_key=sealing_key
         )  # fmt: skip
         if self.desk is None:
-            self.desk = JoinDesk(secrets, self._runtime, self._admit)
+            self.desk = JoinDesk(
+                secrets, self._runtime, self._admit, lambda: self._core.layout.token_salt
+            )
             self._opened.set()
         self.desk.secrets = secrets
 
@@ -70,21 +74,31 @@ class ClusterMember:
         core, entry = self._core, applicant.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
         if (entry.node, entry.fingerprint) in known:
-            return (
-                core.layout
-            )  # it asks again: the answer was lost, or the cluster was only just formed
+            # It asks again: the answer was lost, or the cluster has only just been formed.
+            return core.layout
         if lost := core.describe_lost_quorum(SYSTEM):
             raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
-        await use_token(core.table, applicant.token, entry.node, self._runtime.wall_ms())
-        return await core.agreement.propose(core.table, partial(add_node, node=entry))
+        await use_token(core.table, applicant.token, entry.fingerprint, self._runtime.wall_ms())
+
+        def add(layout: Layout) -> Layout:
+            assert self.desk is not None
+            # The layout in force here may have missed the removal that has revoked the token.
+            self.desk.check_token(applicant.token, layout.token_salt)
+            return add_node(layout, entry)
+
+        return await core.agreement.propose(core.table, add)
 
     async def keep_entry(self) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""
         await self._opened.wait()
-        address = self._core.addresses.own
-        fingerprint = key_fingerprint(self.identity.credentials.certificate)
-        facts = {"address": address, "fingerprint": fingerprint, "machine": self._config.machine}
-        await keep_own_entry(self._core, name=self._config.node_name, **facts)
+        await keep_own_entry(
+            self._core,
+            name=self._config.node_name,
+            address=self._core.addresses.own,
+            machine=self._config.machine,
+            fingerprint=key_fingerprint(self.identity.credentials.certificate),
+            authority=fingerprint(self.identity.authority.certificate),
+        )
 
     async def renew(self) -> None:
         """Keeps the certificate valid, until cancelled."""
@@ -93,7 +107,12 @@ class ClusterMember:
 
 @asynccontextmanager
 async def open_peer_port(
-    config: Config, state: StateFolder, me: NodeId, book: AddressBook, runtime: Runtime
+    config: Config,
+    state: StateFolder,
+    me: NodeId,
+    book: AddressBook,
+    runtime: Runtime,
+    drive_roots: Sequence[Path],
 ) -> AsyncIterator[PeerPort | None]:
     """Opens the transport to the peers while the block runs. None: the node is alone. Raises ConfigError."""
     layout = book.layout()
@@ -105,7 +124,9 @@ async def open_peer_port(
         yield None
         return
     peer_address(config)  # refuses an address that the layout could not name to other nodes
+    await restore_node_key(state, layout, me, drive_roots, runtime)
     identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
+    await copy_node_key(identity, drive_roots, runtime)
     listen = _listen_address(config, book.address_of(me))
     async with open_peer_transport(
         identity.credentials, runtime, listen, book, config.transport

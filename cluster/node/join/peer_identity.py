@@ -39,7 +39,7 @@ class PeerIdentity(msgspec.Struct, frozen=True):
 
 
 def read_key(state: Path) -> bytes:
-    """Reads the node's private key. A missing or damaged key is replaced, and the node then tells the layout."""
+    """Reads the node's private key. A missing or damaged key is replaced; a member calls `restore_node_key` first."""
     path = state / CERTIFICATE_KEY_FILE
     if path.exists():
         with suppress(IdentityError):

@@ -83,13 +83,19 @@ Admit = Callable[[Applicant], Awaitable[Layout]]
 class JoinDesk:
     """Answers nodes that have no certificate yet. Give `handle` to the transport's serve_joining."""
 
-    def __init__(self, secrets: ClusterSecrets, runtime: Runtime, admit: Admit) -> None:
+    def __init__(
+        self,
+        secrets: ClusterSecrets,
+        runtime: Runtime,
+        admit: Admit,
+        token_salt: Callable[[], bytes] = bytes,
+    ) -> None:
         """`admit` returns a layout that names the applicant.
 
-        It raises NotYetError, JoinError, TokenError, ClusterError.
+        It raises NotYetError, JoinError, TokenError, ClusterError. `token_salt` returns that of the layout in force.
         """
         self.secrets, self.admit = secrets, admit
-        self._runtime = runtime
+        self._runtime, self._token_salt = runtime, token_salt
 
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Makes a token that lets `uses` nodes in within `seconds`."""
@@ -98,7 +104,12 @@ class JoinDesk:
             token_id=self._runtime.rng.randbytes(8), uses=uses,
             expires_ms=self._runtime.wall_ms() + int(seconds * 1000),
         )  # fmt: skip
-        return encode_token(sign_token(token, self.secrets.sealing_key))
+        return encode_token(sign_token(token, self.secrets.sealing_key, self._token_salt()))
+
+    def check_token(self, token: Token, salt: bytes) -> None:
+        """Raises TokenError unless the token is valid under a layout with this salt."""
+        secrets = self.secrets
+        check_token(token, secrets.cluster, secrets.sealing_key, salt, self._runtime.wall_ms())
 
     async def handle(self, channel: JoinChannel) -> None:
         """Answers one request. Raises StreamBrokenError."""
@@ -120,13 +131,13 @@ class JoinDesk:
                 f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
                 "set both by NTP; the node joins when they agree"
             )
-        check_token(token, secrets.cluster, secrets.sealing_key, now_ms)
+        self.check_token(token, self._token_salt())
         key = request_fingerprint(request.signing_request)
         await check_address(request.address, key)
         node = node_of(key)
         entry = NodeEntry(
             node=node, address=request.address, fingerprint=key, machine=request.machine,
-            name=request.name,
+            name=request.name, authority=fingerprint(secrets.authority.certificate),
         )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
         layout = await self.admit(Applicant(entry=entry, drives=drives, token=token))

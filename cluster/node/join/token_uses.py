@@ -4,7 +4,6 @@ from collections.abc import Sequence
 
 import msgspec
 
-from cluster.base.ids import NodeId
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 from cluster.node.join.tokens import Token, TokenUse, merge_uses, use_for
@@ -12,9 +11,9 @@ from cluster.node.join.tokens import Token, TokenUse, merge_uses, use_for
 _USES = msgspec.msgpack.Decoder(tuple[TokenUse, ...])
 
 
-async def use_token(table: Table, token: Token, node: NodeId, now_ms: int) -> None:
-    """Notes that the node uses this token; it may do so again. Raises TokenError, UnavailableError."""
-    await _document(table).update(lambda uses: use_for(token, node, uses, now_ms))
+async def use_token(table: Table, token: Token, key: bytes, now_ms: int) -> None:
+    """Notes that the node with this key uses this token; it may do so again. Raises TokenError, UnavailableError."""
+    await _document(table).update(lambda uses: use_for(token, key, uses, now_ms))
 
 
 async def add_uses(table: Table, more: Sequence[TokenUse]) -> None:

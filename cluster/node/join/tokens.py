@@ -2,8 +2,9 @@
 
     "storectl-" ‖ base64url( version(1) ‖ cluster(16) ‖ authority's fingerprint(32) ‖ id(8) ‖ expires, ms(8) ‖ uses(2) ‖ MAC(16) )
 
-The MAC is made with a key that is derived from the cluster's sealing key: every node can make and check tokens, and
-none has to be stored. What is stored, once a token is used, is by whom (see cluster.node.join.token_uses).
+The MAC's key is derived from the master key and the layout's `token_salt`, so every member can make and check tokens,
+and none has to be stored. The removal of a node changes the salt, which revokes all tokens. What is stored is which keys
+have used a token (see cluster.node.join.token_uses).
 """
 
 import base64
@@ -18,7 +19,7 @@ import msgspec
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from cluster.base.ids import ClusterId, NodeId
+from cluster.base.ids import ClusterId
 
 PREFIX: Final = "storectl-"
 MAX_USES: Final = 1000
@@ -48,15 +49,15 @@ class TokenUse(msgspec.Struct, frozen=True, array_like=True):
 
     token_id: bytes
     expires_ms: int
-    nodes: tuple[int, ...]
+    keys: tuple[bytes, ...]  # their fingerprints: an attacker could match a node id of 32 bits
 
 
-def sign_token(token: Token, sealing_key: bytes) -> Token:
+def sign_token(token: Token, sealing_key: bytes, salt: bytes) -> Token:
     """Adds the MAC to a token."""
     assert len(token.authority) == 32
     assert len(token.token_id) == 8
     assert 1 <= token.uses <= MAX_USES
-    return attrs.evolve(token, mac=_mac(token, sealing_key))
+    return attrs.evolve(token, mac=_mac(token, sealing_key, salt))
 
 
 def encode_token(token: Token) -> str:
@@ -89,32 +90,33 @@ def decode_token(text_untrusted: str) -> Token:
 
 
 def check_token(
-    token_untrusted: Token, cluster: ClusterId, sealing_key: bytes, now_ms: int
+    token_untrusted: Token, cluster: ClusterId, sealing_key: bytes, salt: bytes, now_ms: int
 ) -> None:
     """Raises TokenError unless this cluster has made the token and it has not expired."""
     if token_untrusted.cluster != cluster or not hmac.compare_digest(
-        token_untrusted.mac, _mac(token_untrusted, sealing_key)
+        token_untrusted.mac, _mac(token_untrusted, sealing_key, salt)
     ):
         raise TokenError(
-            "the token was not made by this cluster: make one with `storectl node token` on one of its nodes"
+            "the token was not made by this cluster, or the removal of a node has revoked it: make one with "
+            "`storectl node token` on one of its nodes"
         )
     if now_ms >= token_untrusted.expires_ms:
         raise TokenError("the token has expired: make another with `storectl node token`")
 
 
 def use_for(
-    token: Token, node: NodeId, uses: Sequence[TokenUse], now_ms: int
+    token: Token, key: bytes, uses: Sequence[TokenUse], now_ms: int
 ) -> tuple[TokenUse, ...]:
-    """Notes that a node uses the token; the same node may do so again. Raises TokenError.
+    """Notes that the node with this key fingerprint uses the token; it may do so again. Raises TokenError.
 
     Expired tokens are forgotten.
     """
-    nodes = next((use.nodes for use in uses if use.token_id == token.token_id), ())
-    if node in nodes:
+    keys = next((use.keys for use in uses if use.token_id == token.token_id), ())
+    if key in keys:
         return tuple(uses)
-    if len(nodes) >= token.uses:
+    if len(keys) >= token.uses:
         raise TokenError("the token is used up: make another with `storectl node token`")
-    fresh = TokenUse(token.token_id, token.expires_ms, (node,))
+    fresh = TokenUse(token.token_id, token.expires_ms, (key,))
     return merge_uses([use for use in uses if use.expires_ms > now_ms], [fresh])
 
 
@@ -123,8 +125,8 @@ def merge_uses(some: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[Toke
     merged = {use.token_id: use for use in some}
     for use in more:
         before = merged.get(use.token_id, use)
-        nodes = tuple(dict.fromkeys((*before.nodes, *use.nodes)))
-        merged[use.token_id] = TokenUse(use.token_id, use.expires_ms, nodes)
+        keys = tuple(dict.fromkeys((*before.keys, *use.keys)))
+        merged[use.token_id] = TokenUse(use.token_id, use.expires_ms, keys)
     return tuple(merged.values())
 
 
@@ -134,8 +136,8 @@ def _pack(token: Token) -> bytes:
     )
 
 
-def _mac(token: Token, sealing_key: bytes) -> bytes:
+def _mac(token: Token, sealing_key: bytes, salt: bytes) -> bytes:
     key = HKDF(
-        algorithm=hashes.SHA256(), length=32, salt=token.cluster, info=b"storectl join token"
+        algorithm=hashes.SHA256(), length=32, salt=token.cluster + salt, info=b"storectl join token"
     ).derive(sealing_key)
     return hmac.digest(key, _pack(token), "sha256")[:_MAC_BYTES]

@@ -65,6 +65,8 @@ def _of_a_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield f"has the address {new.address}" if new.address else "has no address any more"
     if new.fingerprint != old.fingerprint:
         yield "has a new key"
+    elif new.authority != old.authority:
+        yield "has a new certificate authority"
     if new.machine != old.machine:
         yield f"is on machine {new.machine}" if new.machine else "is on a machine of its own"
     if new.state != old.state:

@@ -210,7 +210,10 @@ def fingerprint(authority: bytes) -> bytes:
 
 def key_fingerprint(certificate: bytes) -> bytes:
     """Hashes a certificate's public key (PEM) with SHA-256. The layout holds the result. Raises IdentityError."""
-    key = _load_certificate(certificate).public_key()
+    try:
+        key = _load_certificate(certificate).public_key()
+    except (ValueError, UnsupportedAlgorithm) as error:
+        raise IdentityError("the certificate has no valid key") from error
     if not _is_p256(key):
         raise IdentityError("the key is not of the curve P-256")
     return _spki_hash(key)

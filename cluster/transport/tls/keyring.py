@@ -3,8 +3,17 @@
 import ssl
 from collections.abc import Callable
 
+from cluster.transport.base import PeerDirectory
 from cluster.transport.tls.contexts import make_client_context, make_server_context
-from cluster.transport.tls.identity import IdentityError, PeerCredentials, PeerName
+from cluster.transport.tls.identity import (
+    IdentityError,
+    PeerCredentials,
+    PeerName,
+    ValidityError,
+    fingerprint,
+    key_fingerprint,
+    to_pem,
+)
 
 
 class Keyring:
@@ -14,8 +23,10 @@ class Keyring:
     client_context: ssl.SSLContext
     server_context: ssl.SSLContext
 
-    def __init__(self, credentials: PeerCredentials, wall_ms: Callable[[], int]) -> None:
-        self.wall_ms = wall_ms
+    def __init__(
+        self, credentials: PeerCredentials, wall_ms: Callable[[], int], peers: PeerDirectory
+    ) -> None:
+        self.wall_ms, self._peers = wall_ms, peers
         self.replace(credentials)
 
     def replace(self, credentials: PeerCredentials) -> None:
@@ -30,7 +41,23 @@ class Keyring:
         return self.credentials.name
 
     def verify(self, certificate_untrusted: bytes | None) -> PeerName:
-        """Returns the node that a peer's certificate (DER) names. Raises IdentityError."""
+        """Returns the node that a peer's certificate (DER) names, if it has that node's key. Raises IdentityError.
+
+        The signature alone is not enough: a removed node still has the authority's key, and can sign any name.
+        """
         if certificate_untrusted is None:
             raise IdentityError("the peer has no certificate")
-        return self.credentials.verify_peer(certificate_untrusted, self.wall_ms())
+        try:
+            name = self.credentials.verify_peer(certificate_untrusted, self.wall_ms())
+        except ValidityError as error:  # a member is told about the dates, but an impostor is not
+            self._check_key(error.name, certificate_untrusted)
+            raise
+        self._check_key(name, certificate_untrusted)
+        return name
+
+    def _check_key(self, name: PeerName, certificate: bytes) -> None:
+        pinned = self._peers.pinned_key(name.node, fingerprint(self.credentials.issuer))
+        if pinned and key_fingerprint(to_pem(certificate)) != pinned:
+            raise IdentityError(
+                f"the certificate of node {name.node} has another key than the layout"
+            )

@@ -1,0 +1,91 @@
+"""Keeps an encrypted copy of the node's private key on each of its drives, for when its state directory is lost.
+
+Peers accept only the key that the layout names, so a node cannot just make another. The copy is encrypted with a secret
+that is derived from the authority's key: a stolen drive does not reveal it, and a removed node does not have the drive.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from cluster.base.errors import ConfigError, SealedError
+from cluster.base.ids import NodeId
+from cluster.base.runtime import Runtime
+from cluster.drives.local.format import COPIES
+from cluster.layout.document import Layout
+from cluster.node.join.peer_identity import PeerIdentity, read_authority, read_identity
+from cluster.state.directory import (
+    AUTHORITY_FILE,
+    CERTIFICATE_KEY_FILE,
+    StateFolder,
+    derive_members_secret,
+)
+from cluster.state.key_shares import on_all_drives
+from cluster.state.secrets import KeyPair, read_private, seal, unseal, write_private
+from cluster.transport.tls.identity import (
+    IdentityError,
+    PeerName,
+    fingerprint,
+    make_request,
+    request_fingerprint,
+)
+
+KEY_COPY_FILE = "node-key"
+
+
+async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: Runtime) -> None:
+    """Writes the copy to the drives that lack it. A drive that fails or hangs is left out."""
+    secret, key = derive_members_secret(identity.authority.key), identity.credentials.key
+    sealed = seal(KeyPair(access_key=KEY_COPY_FILE, secret_key=key.decode()), secret, runtime.rng)
+
+    def write(root: Path) -> None:
+        is_mounted = (root / COPIES[0]).exists()
+        if is_mounted and _read_copy(secret, root) != key:
+            write_private(root / KEY_COPY_FILE, sealed)
+
+    await on_all_drives(roots, write)
+
+
+async def restore_node_key(
+    state: StateFolder, layout: Layout, me: NodeId, roots: Sequence[Path], runtime: Runtime
+) -> None:
+    """Puts the key that peers expect of this node back into the state directory, if it is missing or wrong there.
+
+    Raises:
+        ConfigError: No drive has a copy, so all peers would refuse the node.
+    """
+    authority = await runtime.offload(partial(read_authority, state.path))
+    identity = await runtime.offload(partial(read_identity, state.path))
+    is_of_another = identity is not None and identity.name != PeerName(layout.cluster, me)
+    entry = next((entry for entry in layout.nodes if entry.node == me), None)
+    if is_of_another or entry is None or authority is None or not authority.is_intact:
+        return  # the start goes on to report what is wrong
+    pinned = entry.pinned_key(fingerprint(authority.certificate))
+    path = state.path / CERTIFICATE_KEY_FILE
+    present = await runtime.offload(lambda: read_private(path) if path.exists() else b"")
+    if not pinned or _has_fingerprint(present, pinned):
+        return
+    secret = derive_members_secret(authority.key)
+    for key in await on_all_drives(roots, partial(_read_copy, secret)):
+        if key is not None and _has_fingerprint(key, pinned):
+            await runtime.offload(partial(write_private, path, key))
+            return
+    if len(layout.nodes) > 1:
+        raise ConfigError(
+            f"the other nodes know this node by a key that is neither in {path} nor on its drives: name its own state "
+            "directory by --state, or mount its other drives. If the key is lost, stop all nodes, remove the file "
+            f"{AUTHORITY_FILE} from each state directory, and see `storectl cluster new-authority --help`"
+        )
+
+
+def _read_copy(secret: bytes, root: Path) -> bytes | None:
+    with suppress(OSError, SealedError):
+        return unseal((root / KEY_COPY_FILE).read_bytes(), secret).secret_key.encode()
+    return None
+
+
+def _has_fingerprint(key: bytes, wanted: bytes) -> bool:
+    with suppress(IdentityError):
+        return request_fingerprint(make_request(key)) == wanted
+    return False

@@ -1,0 +1,104 @@
+"""Real nodes in one process: what a removed node can do with its secrets, and how a member gets its key back."""
+
+import shutil
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+
+from cluster.base.errors import ConfigError
+from cluster.membership.addresses import AddressBook
+from cluster.node.join.admission import Invitation, StartOptions
+from cluster.node.join.key_copies import KEY_COPY_FILE
+from cluster.node.running import open_node
+from cluster.state.backup import create_authority
+from cluster.state.config import Config
+from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateFolder
+from cluster.topology.changes.members import remove_node
+from cluster.transport.base import PeerDownError, RefusedHereError
+from cluster.transport.peer_transport import open_peer_transport
+from cluster.transport.tls.identity import fingerprint
+from tests.cluster.test_clock_ahead import ShiftedRuntime
+from tests.transport.networks import issue
+from tests.transport.test_peer_transport import in_time, wait_until
+
+
+def start(root, name, seed=None, token=None):
+    """Runs a node with one drive. With a seed it joins that node's cluster."""
+    config = Config(
+        drives=(f"{root}/{name}/drive",), state=f"{root}/{name}/state", peer_listen="127.0.0.1:0",
+        min_free_mib=0, min_free_ratio=0,
+    )  # fmt: skip
+    options = StartOptions()
+    if seed is not None:
+        token = token or seed.member.desk.make_token(uses=1, seconds=600)
+        invitation = Invitation(seeds=(seed.member.transport.address,), token=token)
+        options = StartOptions(invitation=invitation)
+    return open_node(config, ShiftedRuntime(), {}, options)
+
+
+@asynccontextmanager
+async def first_node(root):
+    async with start(root, "first") as first:
+        await wait_until(lambda: first.layout.nodes[0].fingerprint)
+        yield first
+
+
+async def fails_to_start(says, opening):
+    with pytest.RaisesGroup(
+        pytest.RaisesExc(ConfigError, match=says), flatten_subgroups=True, allow_unwrapped=True
+    ):
+        async with opening:
+            pass
+
+
+@in_time
+async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_token(tmp_path):
+    async with first_node(tmp_path) as first, start(tmp_path, "stays", first) as stays:
+        core, token = first.core, first.member.desk.make_token(uses=5, seconds=600)
+        async with start(tmp_path, "removed", first, token) as removed:
+            gone = removed.core.me
+            await wait_until(lambda: core.is_up(gone) and stays.core.is_up(gone))
+            await core.agreement.propose(core.table, partial(remove_node, node=gone))
+            await wait_until(lambda: removed.is_removed and not removed.member.transport.statuses())
+        assert removed.layout.token_salt != first.layout.token_salt
+
+        runtime, authority = ShiftedRuntime(), removed.member.identity.authority
+        book = AddressBook(gone, lambda: removed.layout)
+        for name, target in ((gone, first), (stays.core.me, first), (core.me, stays)):
+            forged = issue(authority, name, cluster=core.layout.cluster, now_ms=runtime.wall_ms())
+            async with open_peer_transport(forged, runtime, "", book) as transport:
+                with pytest.raises(PeerDownError) as caught:
+                    await transport.open_stream(target.core.me)
+            assert isinstance(caught.value, RefusedHereError) == (name == gone)
+
+        for stolen in (token, removed.member.desk.make_token(uses=1, seconds=600)):
+            await fails_to_start("revoked", start(tmp_path, "thief", first, stolen))
+        # A seed that has missed the removal accepts the token at first.
+        first.member.desk._token_salt = bytes
+        await fails_to_start("revoked", start(tmp_path, "thief", first, token))
+        async with start(tmp_path, "new", stays):
+            assert len(first.layout.nodes) == 3
+
+
+@in_time
+async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(tmp_path):
+    state, copy = tmp_path / "second/state", tmp_path / "second/drive" / KEY_COPY_FILE
+    async with first_node(tmp_path) as first:
+        async with start(tmp_path, "second", first) as second:
+            key = second.member.identity.credentials.key
+        assert b"PRIVATE KEY" not in copy.read_bytes()
+        (state / CERTIFICATE_KEY_FILE).unlink()
+        async with start(tmp_path, "second") as second:
+            assert second.member.identity.credentials.key == key
+            assert second.core.is_up(first.core.me)
+        (state / CERTIFICATE_KEY_FILE).write_text("damaged")
+        copy.write_text("damaged")
+        await fails_to_start("new-authority", start(tmp_path, "second"))
+    (state / AUTHORITY_FILE).unlink()
+    made = create_authority(StateFolder(state), first.layout.cluster, ShiftedRuntime().wall_ms())
+    shutil.copy(made, tmp_path / "first/state")
+    async with start(tmp_path, "first") as first, start(tmp_path, "second") as second:
+        assert second.member.identity.credentials.key != key
+        authority = fingerprint(second.member.identity.authority.certificate)
+        await wait_until(lambda: all(node.pinned_key(authority) for node in first.layout.nodes))
