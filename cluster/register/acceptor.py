@@ -50,6 +50,9 @@ from cluster.register.records import (
     encode_state,
 )
 
+PROMISED_BYTES = (
+    8 << 20
+)  # of the row keys whose promises are remembered; clients choose their length
 CORRUPT_KEPT = 1024  # corrupt rows whose bound is remembered; for others the present ceiling counts
 _NOTHING: frozenset[BodyId] = frozenset()
 CORRUPT = object()  # what a drive passes as `held` for a row that failed its checksum
@@ -116,6 +119,7 @@ class Acceptor:
         # Promises are lost when the process ends: every ballot up to the ceiling may have been promised before.
         self.boot_floor = floor_at(control.ceiling_ms) if control.ceiling_ms else BALLOT_ZERO
         self._promises: OrderedDict[RowKey, Ballot] = OrderedDict()
+        self._promised_bytes = 0
         self._promise_floor = BALLOT_ZERO  # the highest promise that `_promises` had no room for
         self._corrupt: OrderedDict[RowKey, Ballot] = OrderedDict()  # row -> see corrupt_bound
         self.voting = True  # False: the drive is rebuilding: it accepts states, but gives no votes
@@ -184,16 +188,19 @@ class Acceptor:
 
     def _promise(self, row: RowKey, ballot: Ballot) -> None:
         promises = self._promises
+        if promises.pop(row, None) is None:
+            self._promised_bytes += len(row)
         promises[row] = ballot
-        promises.move_to_end(row)
-        if len(promises) > self.limits.promises_kept:
-            _, forgotten = promises.popitem(last=False)
+        while len(promises) > self.limits.promises_kept or self._promised_bytes > PROMISED_BYTES:
+            oldest, forgotten = promises.popitem(last=False)
+            self._promised_bytes -= len(oldest)
             self._promise_floor = max(self._promise_floor, forgotten)
 
     def forget_promises(self) -> None:
         """Keep only the highest promise, for all rows: that refuses more, and never less."""
         self._promise_floor = max([self._promise_floor, *self._promises.values()])
         self._promises.clear()
+        self._promised_bytes = 0
 
     def accept(
         self, message: Accept, held: Register | object, bodies_held: Collection[BodyId]

@@ -5,7 +5,14 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock, floor_at
 from cluster.base.ids import BucketId, DataId, UploadId
-from cluster.register.acceptor import CORRUPT, Acceptor, Control, GivePromise, WriteRow
+from cluster.register.acceptor import (
+    CORRUPT,
+    PROMISED_BYTES,
+    Acceptor,
+    Control,
+    GivePromise,
+    WriteRow,
+)
 from cluster.register.age_rule import Limits, is_collectable
 from cluster.register.keys import (
     object_key,
@@ -245,6 +252,15 @@ def test_forgotten_promises_are_covered_by_a_floor():
     a.prepare(prepare(B2), BOTTOM)
     a.prepare(prepare(B1, row=object_row(BUCKET, b"other")), BOTTOM)
     assert isinstance(a.accept(accept(B1), BOTTOM, ()), Nack)
+
+
+def test_promises_for_long_keys_are_forgotten_by_their_bytes():
+    a, unknown = acceptor(), prepare(B1, row=object_row(BUCKET, b"unknown"))
+    for number in range(PROMISED_BYTES // 1000):
+        if number == 1000:  # until one is forgotten, no floor refuses a lower ballot
+            assert isinstance(a.prepare(unknown, BOTTOM), GivePromise)
+        a.prepare(prepare(B2, row=object_row(BUCKET, b"%01000d" % number)), BOTTOM)
+    assert isinstance(a.prepare(prepare(B1, row=object_row(BUCKET, b"new")), BOTTOM), Nack)
 
 
 def test_a_duplicate_accept_leaves_the_chosen_flag_alone():

@@ -45,7 +45,10 @@ from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import CHOSEN, Done, Failed, Learn, Reply, ReplyTo
 from cluster.register.records import BOTTOM, BodyId
 
-PURGES_KEPT = 65_536  # purged rows that are remembered; of all older ones only the latest batch
+_PURGED_BUDGET = (
+    16 << 20
+)  # bytes for remembering purged rows; of all older ones only the latest batch is kept
+_PURGE_BYTES = 200  # of one purged row, without its key
 _ROWS_AT_A_TIME = 64
 _ROWS_WALKED = 256
 
@@ -80,6 +83,7 @@ class RowComparison:
         self._searched_for: int | None = None  # `undecided.left_out` when the last search began
         self._next_row = FIRST_ROW  # where the search for undecided rows goes on
         self._purged: OrderedDict[RowKey, int] = OrderedDict()  # and the batch that deleted each
+        self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
 
     def handle(self, request: AntiEntropyRequest, reply: ReplyTo) -> None:
@@ -255,16 +259,19 @@ class RowComparison:
             return
         self._rows.delete(named.row, row)
         self._put_floor()
+        if self._purged.pop(named.row, None) is None:
+            self._purged_bytes += _PURGE_BYTES + len(named.row)
         self._purged[named.row] = self._commits.seq
-        self._purged.move_to_end(named.row)
-        if len(self._purged) > PURGES_KEPT:
-            _, seq = self._purged.popitem(last=False)
+        while self._purged_bytes > _PURGED_BUDGET:
+            oldest, seq = self._purged.popitem(last=False)
+            self._purged_bytes -= _PURGE_BYTES + len(oldest)
             self._last_other_purge = max(self._last_other_purge, seq)
 
     def forget_purges(self) -> None:
         """Remember only the latest batch of all purges."""
         self._last_other_purge = max([self._last_other_purge, *self._purged.values()])
         self._purged.clear()
+        self._purged_bytes = 0
 
     def _put_floor(self) -> None:
         self._commits.batch.ctl["gc_floor"] = self._acceptor.control.gc_floor.pack()
