@@ -23,7 +23,7 @@ NODES = 3
 _WHOLE_SECONDS = 180.0  # until a store that is not whole again counts as broken
 _SETTINGS = {
     "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
-    "STORECTL_DRIVE_TIMEOUT_SECONDS": "12",
+    "STORECTL_DRIVE_TIMEOUT_SECONDS": "12", "STORECTL_NODE_WORKERS": "2",
 }  # fmt: skip
 
 

@@ -1,7 +1,5 @@
 """`storectl chaos`: breaks a store that it makes itself, or one drive or node of a store that the user names."""
 
-import json
-import os
 import random
 import shutil
 import signal
@@ -22,7 +20,6 @@ from cli.output.console import show
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
-from cluster.state.directory import ENDPOINT_FILE
 
 _OWN_STORE = click.option(
     "--i-may-lose-data", is_flag=True, help="The store was not made by `storectl chaos`, and is broken all the same."
@@ -188,7 +185,7 @@ def _node_command(name: str, help_text: str, number: signal.Signals) -> None:
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
         folder = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
-            os.kill(json.loads((folder / ENDPOINT_FILE).read_text())["pid"], number)
+            faults.signal_node(folder, number)
         except (OSError, ValueError) as error:
             fail(f"no node runs at {folder}: {error}", exits.UNREACHABLE)
 
@@ -196,6 +193,20 @@ def _node_command(name: str, help_text: str, number: signal.Signals) -> None:
 _node_command(
     "kill", "Kill the node, as a power cut does. Start it again as always.", signal.SIGKILL
 )
+
+
+@chaos_node.command("kill-gateway")
+@_OWN_STORE
+@STATE
+def chaos_kill_gateway(*, i_may_lose_data: bool, state: Path | None) -> None:
+    """Kill one gateway of the node. Its clients lose their connections, and the node starts a new one."""
+    directory = _find_store(state, i_may_lose_data=i_may_lose_data)
+    try:
+        was_killed = faults.kill_gateway(directory, random.Random())  # noqa: S311 - no secret
+    except (OSError, ValueError) as error:
+        fail(f"no node runs at {directory}: {error}", exits.UNREACHABLE)
+    if not was_killed:
+        fail("this node has no gateways: start it with --workers 2 or more", exits.NOT_FOUND)
 
 
 def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:

@@ -1,17 +1,22 @@
 """Breaks one drive or one node, and mends it again."""
 
+import json
 import os
 import random
 import shutil
+import signal
+from contextlib import suppress
 from pathlib import Path
 
 from cli.client import send_request
+from cli.serve.supervisor import GATEWAY_NAME, find_children
 from cluster.admin.api.faults import (
     DriveFaultKind,
     InjectClockError,
     InjectDriveFault,
     InjectPartition,
 )
+from cluster.state.directory import ENDPOINT_FILE
 
 MARK = "made-by-storectl-chaos"  # a file above a store that may be broken without being asked
 _AWAY = ".killed"  # behind the name of a drive's folder that is away
@@ -52,6 +57,27 @@ def corrupt_drive(folder: Path, rng: random.Random) -> int:
         except OSError:
             continue  # it was collected meanwhile
     return damaged
+
+
+def signal_node(state: Path, number: signal.Signals) -> None:
+    """Sends a signal to all processes of a running node. Raises OSError, ValueError."""
+    node = _find_process(state)
+    for pid in (node, *find_children(node).values()):
+        with suppress(ProcessLookupError):  # it has ended with its parent
+            os.kill(pid, number)
+
+
+def kill_gateway(state: Path, rng: random.Random) -> bool:
+    """Kills one gateway of a running node. False: it has none. Raises OSError, ValueError."""
+    children = find_children(_find_process(state))
+    gateways = [pid for name, pid in sorted(children.items()) if name.startswith(GATEWAY_NAME)]
+    if gateways:
+        os.kill(rng.choice(gateways), signal.SIGKILL)
+    return bool(gateways)
+
+
+def _find_process(state: Path) -> int:
+    return int(json.loads((state / ENDPOINT_FILE).read_text())["pid"])
 
 
 def cut_off(state: Path, *, is_cut_off: bool) -> None:

@@ -65,6 +65,12 @@ def _kill_node(_: ChaosCluster, drive: ChaosDrive) -> None:
     drive.node.start()
 
 
+def _kill_gateways(cluster: ChaosCluster, drive: ChaosDrive) -> None:
+    for _ in range(3):
+        faults.kill_gateway(drive.node.state, cluster.rng)
+        time.sleep(2)
+
+
 def _cut_off_node(_: ChaosCluster, drive: ChaosDrive) -> None:
     faults.cut_off(drive.node.state, is_cut_off=True)
     time.sleep(15)
@@ -127,6 +133,7 @@ SCENARIOS: Mapping[str, Scenario] = {
     ),
     "clock jumps": Scenario("cluster", _jump_clocks),
     "kill node": Scenario("node", _kill_node),
+    "kill gateway": Scenario("node", _kill_gateways),
     "cut off node": Scenario("node", _cut_off_node),
     "rolling restart": Scenario("cluster", restart_all_nodes, is_planned=True),
 }

@@ -42,7 +42,7 @@ from cli.exits import fail
     "--workers",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Processes; later starts know it. Default: one for each core, but one with --peer-listen.",
+    help="Processes that serve clients; it may differ at each start. Default: by the cores and the memory.",
 )
 @STATE
 @click.option("--erasure", metavar="K+M", help="Data and parity shards, for example 4+2.")

@@ -16,6 +16,7 @@ from cluster.state.secrets import write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 DRIVES, CODE = 2, "4+2"  # for three nodes
+_ONE_WORKER = {"STORECTL_NODE_WORKERS": "1"}  # by default each node would take all cores
 _START_SECONDS = 120.0
 _LOOK_SECONDS = 0.1
 
@@ -66,7 +67,7 @@ class LocalNode:
         command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(  # noqa: S603
-                command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=os.environ | self.settings
+                command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**_ONE_WORKER, **os.environ, **self.settings}
             )  # fmt: skip
         (self.folder / "pid").write_text(f"{self.process.pid}\n")
 

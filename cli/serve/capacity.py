@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 _WORKER_BYTES = 2 << 30  # of memory, with which a worker has room for the page cache, too
-_MOST_WORKERS = 16  # unless operators ask for more: each pings all others
+_MOST_WORKERS = 16  # unless operators ask for more: one storage process cannot keep more busy
 _ROOT = Path("/")
 
 
@@ -33,8 +33,8 @@ def usable_cores(root: Path = _ROOT) -> int:
 
 
 def fitting_workers(cores: int, memory: int) -> int:
-    """Computes how many workers suit a machine."""
-    return max(1, min(cores, memory // _WORKER_BYTES, _MOST_WORKERS))
+    """Computes how many workers suit a machine. From three cores on, the storage process gets one for itself."""
+    return max(1, min(cores if cores <= 2 else cores - 1, memory // _WORKER_BYTES, _MOST_WORKERS))
 
 
 def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:

@@ -11,7 +11,7 @@ import trio
 
 LOOK_SECONDS = 15.0
 _IDLE_SHARE = 0.02  # of a core: periodic upkeep takes less, some dozen requests a second take more
-_PEER_SHARE = 0.003  # more for each other worker or node: its pings
+_PEER_SHARE = 0.003  # more for each other process that it talks to: its pings
 _MOST_SHARE = 0.1  # however many they are
 _GROWTH_BYTES = 1 << 20  # since memory was last given back; less is not worth cold caches
 

@@ -30,11 +30,11 @@ class Log:
     """Logs the events of a node. `requests`: none, errors or all. It never blocks and never raises."""
 
     def __init__(
-        self, *, as_json: bool, requests: str, fd: int = _STDERR, worker: int | None = None
+        self, *, as_json: bool, requests: str, fd: int = _STDERR, gateway: int | None = None
     ) -> None:
-        """`worker`: the number of this process, which each line tells; None: the node has no others."""
+        """`gateway`: the number of this process, which each line shows; None: it is the storage process."""
         self._json, self._requests = as_json, requests
-        self._common = {} if worker is None else {"worker": worker}
+        self._common = {} if gateway is None else {"gateway": gateway}
         self._lines = LineWriter(fd, lambda count: self._text("log_lines_lost", {"lines": count}))
 
     def __call__(self, event: object) -> None:
@@ -84,9 +84,9 @@ class Log:
 
 
 @contextmanager
-def open_log(*, as_json: bool, requests: str, worker: int | None = None) -> Iterator[Log]:
+def open_log(*, as_json: bool, requests: str, gateway: int | None = None) -> Iterator[Log]:
     """Opens the log of this process for the time of the block."""
-    log = Log(as_json=as_json, requests=requests, worker=worker)
+    log = Log(as_json=as_json, requests=requests, gateway=gateway)
     # By default Python prints these exceptions itself, and waits for a reader that stalls.
     before = sys.unraisablehook, threading.excepthook
     sys.unraisablehook = threading.excepthook = log.uncaught

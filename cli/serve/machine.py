@@ -141,16 +141,27 @@ def system_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def boot_time_ns() -> int:
+    """Returns when the machine has booted, in nanoseconds since 1970 by the wall clock as it is now."""
+    return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+
+
+def trio_clock_offset() -> float:
+    """Returns the seconds to add to Trio's clock, which starts at random in each process, to get the machine's."""
+    return time.monotonic() - trio.current_time()
+
+
 class Machine:
     """Implements cluster.base.runtime.Runtime with the real clock, randomness and threads."""
 
-    def __init__(self, listener: Callable[[object], None]) -> None:
+    def __init__(self, listener: Callable[[object], None], boot_ns: int | None = None) -> None:
+        """`boot_ns`: the origin of the steady clock; by default `boot_time_ns()` of now."""
         self.rng: random.Random = BufferedRandom()
         self._listener = listener
         self._threads = trio.CapacityLimiter(_THREADS)
         self._io_callers = trio.CapacityLimiter(_THREADS)
         self._io_threads = trio.CapacityLimiter(_MOST_IO_THREADS)
-        self._boot_ns = time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+        self._boot_ns = boot_time_ns() if boot_ns is None else boot_ns
         self.clock_error_ms = 0  # `storectl chaos` adds this to the wall clock
 
     def wall_ms(self) -> int:

@@ -1,6 +1,9 @@
 """`storectl node start`: reads the operator's settings, runs the node, and ends with the exit status of its error."""
 
+import gc
 import os
+import socket
+import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -9,11 +12,20 @@ from typing import Any
 import trio
 
 from cli.exits import exit_on_error
+from cli.serve.gateway import run_gateway
 from cli.serve.log import open_log
-from cli.serve.machine import hold_standard_streams, share_heaps, system_ms
+from cli.serve.machine import (
+    allow_many_files,
+    hold_standard_streams,
+    share_heaps,
+    system_ms,
+    wake_threads_gently,
+)
 from cli.serve.node import serve
 from cli.serve.permissions import check_user, protect_secrets
 from cli.serve.reloading import LiveConfig, defer_sighup
+from cli.serve.shared_state import SharedState, choose_workers
+from cli.serve.supervisor import SupervisorClient, describe_exit, supervise
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
 from cluster.node.join.admission import Invitation, StartOptions
@@ -40,6 +52,7 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
+        shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
         state = find_state_folder(config, drives)
         _wait_for_disks(config, drives)
@@ -49,7 +62,32 @@ def start_node(
         _warn_of_exposed_secrets(config, state, token_file)
         if options.invitation is not None:
             _rejoin_if_wanted(config, state, options.invitation)
-        trio.run(serve, settings, options)
+        os.umask(0o077)  # small objects lie in the index in the clear
+        wake_threads_gently()
+        allow_many_files()
+        if shared.gateways:
+            _run_with_gateways(settings, options, shared)
+        else:
+            trio.run(serve, settings, options, shared)
+
+
+def _run_with_gateways(settings: LiveConfig, options: StartOptions, shared: SharedState) -> None:
+    """Runs the storage process and the gateways as children, and ends with the status of the storage process."""
+
+    def storage(supervisor: SupervisorClient) -> None:
+        with exit_on_error():
+            trio.run(serve, settings, options, shared, supervisor)
+
+    def gateway(number: int, sockets: list[socket.socket]) -> None:
+        with exit_on_error():
+            run_gateway(settings.current, shared, number, sockets)
+
+    gc.freeze()  # so that the children keep sharing the pages of the program
+    status = supervise(storage, gateway)
+    if status < 0:
+        with open_log(as_json=settings.current.log_format == "json", requests="none") as log:
+            log.line("storage_process_ended", reason=describe_exit(status))
+    sys.exit(status if status >= 0 else 128 - status)
 
 
 def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:

@@ -19,12 +19,17 @@ class LayoutDrives:
 
     def __init__(
         self,
-        me: NodeId,
+        me: NodeId | None,
         layout: Callable[[], Layout],
         own: Callable[[], Mapping[DriveId, Drive]],
         peer: Callable[[NodeId], RemoteNode],
+        make_remote: Callable[..., Drive] = RemoteDrive,
     ) -> None:
-        """`own` gives the drives of this node, in a new mapping after each change."""
+        """`own` gives the drives of this node, in a new mapping after each change.
+
+        `me` is None in a gateway, for which all drives are remote. `make_remote` takes the arguments of RemoteDrive.
+        """
+        self._make_remote = make_remote
         self._me, self._layout, self._own, self._peer = me, layout, own, peer
         self._made_for: tuple[Layout, Mapping[DriveId, Drive]] | None = None
         self._lists: dict[int, Sequence[Drive]] = {}
@@ -109,7 +114,9 @@ class LayoutDrives:
 
     def _connect(self, ref: DriveRef, set_id: int, position: int) -> Drive:
         if ref.node != self._me:
-            return RemoteDrive(self._peer(ref.node), ref.drive, set_id=set_id, position=position)
+            return self._make_remote(
+                self._peer(ref.node), ref.drive, set_id=set_id, position=position
+            )
         drive = self._own().get(ref.drive)
         if drive is not None:
             return drive

@@ -52,6 +52,9 @@ class TableSettings:
     round_seconds: float = (
         5.0  # drives that have not answered by then count as silent for this attempt
     )
+    lock_seconds: float = (
+        30.0  # a writer waits so long for the per-key write lock, and then goes on without it
+    )
     hedge_seconds: float = 0.05  # after which a read asks further drives
     reread_seconds: float = 0.02  # before a state that is not known to be chosen is read again
     backoff_seconds: float = 0.005  # before another attempt; it grows with each

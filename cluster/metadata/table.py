@@ -218,7 +218,7 @@ class Table:
             if early is not None:
                 early.close()  # the writer before this one preempts these promises
                 early = None
-            is_ours = await locks.acquire(row, self._settings.round_seconds)
+            is_ours = await locks.acquire(row, self._settings.lock_seconds)
         try:
             operation = self._new_operation(ref, mutation, expect, bodies, op_id)
             return await self._run_operation(ref, operation, early, revise)
@@ -226,8 +226,14 @@ class Table:
             if is_ours:
                 locks.release(row)
 
-    def prepare(self, ref: RegisterRef) -> EarlyPrepare:
-        """Asks for promises before the mutation is known. Pass the result to one `commit`, or close it."""
+    def prepare(self, ref: RegisterRef) -> EarlyPrepare | None:
+        """Asks for promises before the mutation is known. Pass the result to one `commit`, or close it.
+
+        None: another writer of this node is at the register, and would only be preempted.
+        """
+        if not self._locks.try_acquire(ref.row):
+            return None
+        self._locks.release(ref.row)
         members = self.members_of(ref.set_id)
         message = Prepare(
             row=ref.row,

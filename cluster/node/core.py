@@ -1,31 +1,22 @@
-"""Composes the parts of a node over any transport and any drives, for production and for the simulator.
+"""Composes the storage process of a node over any transport and any drives, for production and for the simulator.
 
-From below: the drives of all nodes, registers on them, objects on those. The layout and membership serve all three.
+It is a coordinator that has drives: it also serves them to other processes, keeps them repaired, and speaks for its node.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
 
-import attrs
 import trio
 from msgspec.structs import replace
 
-from cluster.access.credentials import AccessKeyLookup
-from cluster.access.data_keys import DataKeys
-from cluster.access.directory import Directory, tell_peers
-from cluster.access.leases import LeaseSettings
-from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.base.supervision import Background, keep_all_running
+from cluster.base.supervision import keep_all_running, run_together
 from cluster.drives.drive import Drive, DriveState, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
-from cluster.drives.layout_drives import LayoutDrives
-from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
-from cluster.drives.remote.peers import Peers
-from cluster.drives.remote.server import DriveServer, ServingSettings
-from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.drives.remote.node import RemoteNode
+from cluster.drives.remote.server import DriveServer
 from cluster.drives.throttle import UpkeepSwitch
 from cluster.healing.background_settings import UpkeepControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
@@ -33,21 +24,15 @@ from cluster.healing.rebalance.full_sets import FullSets
 from cluster.healing.repair.completion import Completion
 from cluster.healing.repair.shards import ShardRepair
 from cluster.healing.scheduler import Healing
-from cluster.healing.settings import HealingSettings
-from cluster.layout.document import SYSTEM, Layout
-from cluster.layout.names import name_of
+from cluster.layout.document import Layout
 from cluster.membership.addresses import AddressBook
-from cluster.membership.gossip import Gossip
-from cluster.metadata.commit import TableSettings
-from cluster.metadata.table import Table
 from cluster.node.clock_watch import ClockWatch
+from cluster.node.coordinator import Coordinator, CoreSettings
+from cluster.node.gateways.group import GatewayGroup
+from cluster.node.gateways.messages import NodeState
 from cluster.node.maintenance import Maintenance
 from cluster.node.stop_gate import StopGate
-from cluster.objects.settings import ObjectSettings
-from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
-from cluster.state.secrets import Vault
-from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
@@ -55,20 +40,7 @@ from cluster.transport.base import Transport
 STATUS_SECONDS = 5.0  # to wait for the status of a drive
 
 
-@attrs.frozen(kw_only=True)
-class CoreSettings:
-    """The settings of all parts; None: their defaults."""
-
-    table: TableSettings | None = None
-    objects: ObjectSettings | None = None
-    access: LeaseSettings | None = None
-    is_restart: bool = True  # False: the drives are new
-    healing: HealingSettings = attrs.field(factory=HealingSettings)
-    peers: PeerSettings | None = None
-    server: ServingSettings | None = None
-
-
-class Core:
+class Core(Coordinator):
     """The parts of a running node. Call `agreement.open`, then `run`, in a nursery that outlives the core."""
 
     def __init__(
@@ -91,54 +63,24 @@ class Core:
         are not counted.
         """
         settings = settings if settings is not None else CoreSettings()
-        self.me, self.runtime = me, runtime
-        self._own, self._transport, self._emit = own, transport, runtime.emit
-        background = Background(nursery, runtime.emit)
-        self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
-        self.agreement = LayoutAgreement(layout, self._layout_copies, self._tell_layout)
-        self.excluded = (
-            trio.Event()
-        )  # a peer has said that a forced recovery has shut this node out
-        self.addresses = addresses or AddressBook(me, lambda: layout)
-        self.addresses.layout = lambda: self.layout
-        self.gossip = Gossip(self.agreement, self.addresses, self._ping_now, runtime.emit)
-        numbers = count()
-        identity = CallerIdentity(
-            cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
-            start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout, on_rumors=self.gossip.receive,
-            name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
+        super().__init__(
+            me, layout, own=own, transport=transport, runtime=runtime, nursery=nursery, settings=settings,
+            writes=writes, addresses=addresses,
         )  # fmt: skip
-
-        def make_peer(node: NodeId) -> RemoteNode:
-            return RemoteNode(
-                transport, node, me=identity, clock=self.clock, runtime=runtime, numbers=numbers,
-                settings=settings.peers,
-            )  # fmt: skip
-
-        self.peers = Peers(me, lambda: self.layout, make_peer)
+        self._set_usage, self._state_numbers = SetUsage(self.agreement, self.table), count()
+        self.gateways = GatewayGroup(self._describe_node)
         self.clock_watch = ClockWatch(
             me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
         )
-        self.layout_drives = LayoutDrives(me, lambda: self.layout, own, self.peers.node)
-        round_seconds = (settings.table or TableSettings()).round_seconds
-        self.table = Table(
-            drives_of=self.layout_drives.drives_of, layout=lambda: self.layout, clock=self.clock,
-            runtime=runtime, settings=settings.table,
-            fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
-        )  # fmt: skip
-        self.store = ObjectStore(
-            table=self.table, drives_of=self.layout_drives.drives_of, layout=lambda: self.layout,
-            clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
-            writes=writes, use_sets=SetUsage(self.agreement, self.table).use,
-        )  # fmt: skip
         switch = upkeep or UpkeepSwitch()
-        switch.count_requests = lambda: self.store.requests
+        switch.count_requests = lambda: self.store.requests + self.gateways.count_requests()
         self.reference_checks = ReferenceCheckWorker(
             table=self.table, drives_of=self.layout_drives.drives_of, own=own, layout=lambda: self.layout,
             runtime=runtime, settings=settings.healing, throttle=switch.throttle(),
         )  # fmt: skip
-        notify = tell_peers(self.peers.known)
-        self.upkeep = UpkeepControl(self.table, switch, notify, settings.healing.layout_seconds)
+        self.upkeep = UpkeepControl(
+            self.table, switch, self._notify, settings.healing.layout_seconds
+        )
         self.healing = Healing(
             me, self.agreement, self.table, self.layout_drives, self.peers.is_routable, own, runtime.emit,
             settings.healing, switch.throttle(),
@@ -160,17 +102,9 @@ class Core:
             me, self.store, lambda: self.layout, settings.healing, self.upkeep.switch
         )
         self.stop_gate = StopGate(
-            self.store.context, self.peers, self.layout_drives, own, settings.healing
+            self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
         )
         self.maintenance = Maintenance(self.store.context, self.stop_gate)
-        self.vault = Vault()
-        self.credentials = AccessKeyLookup(
-            table=self.table, vault=self.vault, nursery=background, settings=settings.access
-        )
-        self.data_keys = DataKeys(self.table, self.vault, runtime)
-        self.directory = Directory(
-            table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=notify,
-        )  # fmt: skip
         self.server = DriveServer(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
             clock=self.clock, runtime=runtime, is_member=self.addresses.is_member, on_newer=self.gossip.fetch_layout,
@@ -179,11 +113,6 @@ class Core:
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             rumors_for=self.gossip.rumors_for, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
-
-    @property
-    def layout(self) -> Layout:
-        """The layout in force at this node."""
-        return self.agreement.current
 
     async def drive_statuses(self) -> list[DriveStatus]:
         """The status of every drive of the layout, by set and position, then of this node's other drives.
@@ -210,34 +139,38 @@ class Core:
                 nursery.start_soon(ask, *place)
         return [found[drive.drive_id] for _, _, drive in places]
 
-    def is_up(self, node: NodeId) -> bool:
-        """Whether a node is this one, or has answered its last ping."""
-        return node == self.me or self.peers.node(node).is_up
+    def clock_doubt(self) -> str:
+        """See Coordinator."""
+        return self.clock_watch.doubt()
 
-    def describe_lost_quorum(self, *set_ids: int) -> str:
-        """Describe the first of these sets, or of all, that has lost a quorum; empty: all can be read and written."""
-        for set_id in set_ids or (*(one.set_id for one in self.layout.sets), SYSTEM):
-            members = self.table.members_of(set_id)
-            unable, electorate = members.unable(), members.electorate
-            if electorate.cannot_accept(unable):
-                lacking = "read and write" if electorate.read.is_lost(unable) else "write"
-                voting = (electorate.read.members & ~unable).bit_count()
-                name = "the system set" if set_id == SYSTEM else f"set {set_id}"
-                return (
-                    f"{name}: {lacking} quorum lost ({voting} of {len(members.drives)} drives vote)"
-                )
-        return ""
+    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
+        return await self._set_usage.use(set_ids)
 
-    def drop_caches(self) -> None:
-        """Free the memory that only makes requests faster."""
-        self.store.drop_caches()
-        for drive in self._own().values():
-            drive.drop_caches()
+    async def _notify(self, names: Sequence[bytes]) -> None:
+        await run_together(partial(super()._notify, names), partial(self._tell_gateways, names))
 
-    def _invalidate(self, names: Sequence[bytes]) -> None:
-        """Drop what this node remembers of system documents that have changed."""
+    async def _invalidate(self, names: Sequence[bytes]) -> None:
+        """Drops what the processes of this node remember of system documents that another node has changed."""
         self.credentials.invalidate(names)
         self.upkeep.invalidate(names)
+        await self._tell_gateways(names)
+
+    async def _tell_gateways(self, names: Sequence[bytes]) -> None:
+        await self.gateways.sync(names)
+
+    def _describe_node(self, known_epoch: int, invalidated: Sequence[bytes]) -> NodeState:
+        """See cluster.node.gateways.group.DescribeNode."""
+        return NodeState(
+            number=next(self._state_numbers),
+            node=self.me,
+            layout=self.agreement.encoded if known_epoch < self.layout.epoch else b"",
+            master_key=self.vault.key if self.vault.is_open else None,
+            peers_up=tuple(peer.peer for peer in self.peers.known() if peer.is_up),
+            clock_offset_ms=self.clock_watch.own().offset_ms,
+            clock_doubt=self.clock_watch.doubt(),
+            notices=self.store.context.stop_notices.copy_all(trio.current_time()),
+            invalidated=tuple(invalidated),
+        )
 
     async def wait_until_expiry_runs(self) -> None:
         """Waits while background work or garbage collection is paused.
@@ -267,11 +200,9 @@ class Core:
                         if node != self.me:
                             nursery.start_soon(hear, self.peers.node(node))
 
-    def _layout_copies(self) -> list[LayoutCopy]:
-        return [drive.layout for drive in self._own().values() if drive.layout is not None]
-
-    def _tell_layout(self, old: Layout, new: Layout) -> None:
-        self._emit(LayoutAdopted(new.epoch, describe_change(old, new)))
+    def _on_layout(self, old: Layout, new: Layout) -> None:
+        self.gateways.wake()
+        self.runtime.emit(LayoutAdopted(new.epoch, describe_change(old, new)))
 
     async def run(self) -> None:
         """Run the services of all parts until cancelled."""
@@ -290,11 +221,8 @@ class Core:
                 "orders for upkeep": self.upkeep.run,
                 "transport": partial(self._transport.serve, self.server.handle),
             },
-            self._emit,
+            self.runtime.emit,
         )
-
-    def _ping_now(self, peer: NodeId) -> None:
-        self.peers.ping_now(peer)
 
     def _hear_ping(self, peer: NodeId) -> None:
         if not self.is_up(peer):

@@ -11,7 +11,6 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM
 from cluster.node.running import Node
 
-_FAULTS_SHOWN = 4
 _YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # for how long an answer of the stop gate is given again
 _PAUSE_FACTOR = 3
 
@@ -55,17 +54,7 @@ class NodeHealth:
 
     def describe_faults(self) -> str:
         """See Health."""
-        reasons = [peer.reason for peer in self._node.core.peers.known() if not peer.is_up]
-        reasons += [
-            f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"
-            for erasure_set in self._node.layout.sets
-            for position, drive in zip(
-                erasure_set.positions, self._node.table.members_of(erasure_set.set_id).drives, strict=True
-            )
-            if drive.state not in ANSWERING and self._node.core.is_up(position.node)
-        ]  # fmt: skip
-        more = len(reasons) - _FAULTS_SHOWN
-        return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+        return self._node.core.describe_faults()
 
     def _describe_unreadable_set(self) -> str:
         layout = self._node.layout

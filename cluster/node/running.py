@@ -3,6 +3,7 @@
 The composition root of the cluster side.
 """
 
+import mmap
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
@@ -32,7 +33,9 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, REMOVED, Layout, NodeEntry as LayoutNode
 from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
-from cluster.node.core import Core, CoreSettings
+from cluster.metadata.write_locks import ProcessLocks
+from cluster.node.coordinator import CoreSettings
+from cluster.node.core import Core
 from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.join.admission import Admission, StartOptions, forget_admission
@@ -178,6 +181,14 @@ class Node:
             self.waits = waits
             self._emit(waits)
 
+    def describe_refusal(self) -> str:
+        """Returns why all requests get 503, for the log; empty: they are served."""
+        return (
+            ""
+            if self.waits is None
+            else f"the node waits for {self.waits.what}: {self.waits.reason}"
+        )
+
     def describe_absence(self) -> str:
         """One public line about why this node serves nothing, whatever its peers do; empty: it does serve."""
         if self.waits is not None:
@@ -193,6 +204,8 @@ class Node:
     async def ready(self) -> tuple[bool, str]:
         """Whether every set has its write quorum, and one line about what is missing. The line is public."""
         lost = self.describe_absence() or self.core.describe_lost_quorum()
+        if not (lost or self.core.gateways.are_ready):
+            lost = "a gateway of this node does not reach a quorum of drives yet"
         if self.core.maintenance.is_on and not lost:
             return (
                 False,
@@ -217,9 +230,13 @@ async def open_node(
     runtime: Runtime,
     environment: Mapping[str, str],
     options: StartOptions | None = None,
+    *,
+    write_counters: mmap.mmap | None = None,
+    write_locks: ProcessLocks | None = None,
 ) -> AsyncIterator[Node]:
     """Run the node while the block runs. Raises ConfigError for mistakes of the operator, QuorumError at a first start.
 
+    `write_counters` and `write_locks` are shared with the node's gateways, if it has any.
     At a later start the node waits for its sealing key, and for enough drives to read the other keys. `ready` tells
     that it waits.
     """
@@ -237,7 +254,7 @@ async def open_node(
     profile = parse_profile(plan.code)
     codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
-        upkeep, counted = UpkeepSwitch(), WriteCounts(plan.node)
+        upkeep, counted = UpkeepSwitch(), WriteCounts(plan.node, write_counters)
         settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep, counted))
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
@@ -253,8 +270,8 @@ async def open_node(
         core = Core(
             plan.node, layout, own=lambda: slots.by_id, addresses=addresses,
             transport=port.transport if port is not None else NoTransport(),
-            runtime=runtime, nursery=nursery, settings=_core_settings(config, plan), upkeep=upkeep,
-            writes=counted,
+            runtime=runtime, nursery=nursery, settings=core_settings(config, write_locks, is_restart=not plan.is_new),
+            upkeep=upkeep, writes=counted,
         )  # fmt: skip
         await _open_core(core, state)
         nursery.start_soon(core.run)
@@ -331,6 +348,7 @@ class _Start(msgspec.Struct, frozen=True):
         if warning := warn_of_two_machines(node.layout):
             self.runtime.emit(TwoNodeCluster(warning))
         node.waits = None
+        node.core.gateways.wake()
 
     def _record(self) -> None:
         write_node_record(self.node.plan, self.state, self.bootstrap)
@@ -371,10 +389,14 @@ def _drive_settings(
     )
 
 
-def _core_settings(config: Config, plan: Plan) -> CoreSettings:
+def core_settings(
+    config: Config, write_locks: ProcessLocks | None, *, is_restart: bool = True
+) -> CoreSettings:
+    """Derives the settings of the store for one process."""
     ack: AckPolicy = "node" if config.ack == "node" else "shards"
     return CoreSettings(
-        is_restart=not plan.is_new,
+        is_restart=is_restart,
+        write_locks=write_locks,
         objects=ObjectSettings(
             ack=ack,
             buffer_budget=(config.buffer_mib or BUFFERS_MIB) << 20,

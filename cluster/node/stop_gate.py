@@ -19,6 +19,7 @@ from cluster.healing.repair.exposure import find_lagging_drive, has_exposed_body
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
 from cluster.layout.names import node_names
+from cluster.node.gateways.group import GatewayGroup
 from cluster.objects.context import StoreContext
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.topology.stopping import describe_shortfall, drives_on, sets_with
@@ -49,9 +50,10 @@ class StopGate:
         drives: LayoutDrives,
         own: Callable[[], Mapping[DriveId, HostedDrive]],
         settings: HealingSettings,
+        gateways: GatewayGroup,
     ) -> None:
         self._context, self._peers, self._drives = context, peers, drives
-        self._own, self._settings = own, settings
+        self._own, self._settings, self._gateways = own, settings, gateways
 
     async def check(self, nodes: Collection[NodeId], *, spared_ms: int = 0) -> Obstacle | None:
         """Whether these nodes can stop, as far as writes before this call go. Changes nothing; takes up to 25 s.
@@ -80,7 +82,7 @@ class StopGate:
         return outlooks
 
     async def answer(self, sender: NodeId, request: rpc.AnnounceStop) -> rpc.StopOutlook:
-        """Takes note of an announcement, and says how this node sees the cluster."""
+        """Takes note of an announcement, and says how the processes of this node see the cluster."""
         notices, now, intent = self._context.stop_notices, trio.current_time(), request.intent
         nodes = [NodeId(node) for node in request.nodes]
         is_notice = intent in {StopIntent.PREPARE, StopIntent.MAINTAIN}
@@ -88,13 +90,14 @@ class StopGate:
             notices.add(sender, nodes, now, in_maintenance=intent is StopIntent.MAINTAIN)
         elif intent is StopIntent.WITHDRAW:
             notices.drop(sender)
-        return rpc.StopOutlook(
+        own = rpc.StopOutlook(
             leaving=tuple(sorted(notices.leaving(now))),
             down=tuple(sorted(self._drives.find_down())),
             uploads=notices.count_earlier_uploads(sender) if is_notice else 0,
             settle_ms=int(1000 * notices.seconds_to_settle(sender if is_notice else None, now)),
             has_checks=intent is StopIntent.ASK and await self._has_checks(nodes),
         )
+        return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
     def find_shortfall(self, nodes: Collection[NodeId], outlooks: Outlooks) -> Obstacle | None:
         """Whether too few drives would be left, in the view of any node."""

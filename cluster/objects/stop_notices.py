@@ -5,7 +5,7 @@ drives, so a node waits for them before it stops (see cluster.node.maintenance).
 """
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 
 import attrs
 
@@ -25,8 +25,17 @@ class _Notice:
     lapses_at: float = 0.0
 
 
+@attrs.frozen
+class NoticeCopy:
+    """A notice in force, as the storage process of a node passes it on to its gateways."""
+
+    sender: NodeId
+    nodes: tuple[NodeId, ...]
+    in_maintenance: bool
+
+
 class StopNotices:
-    """The notices in force at one node, by sender."""
+    """The notices in force in one process, by sender."""
 
     def __init__(self) -> None:
         self._notices: dict[NodeId, _Notice] = {}
@@ -47,6 +56,21 @@ class StopNotices:
     def drop(self, sender: NodeId) -> None:
         """Forgets the sender's notice, if there is one."""
         self._notices.pop(sender, None)
+
+    def copy_all(self, now: float) -> tuple[NoticeCopy, ...]:
+        """Returns the notices in force."""
+        return tuple(
+            NoticeCopy(sender, tuple(one.nodes), one.in_maintenance)
+            for sender, one in self._notices.items()
+            if now < one.lapses_at
+        )
+
+    def replace_all(self, copies: Sequence[NoticeCopy], now: float) -> None:
+        """Adds or renews these notices, and drops all others."""
+        for sender in self._notices.keys() - {copy.sender for copy in copies}:
+            self.drop(sender)
+        for copy in copies:
+            self.add(copy.sender, copy.nodes, now, in_maintenance=copy.in_maintenance)
 
     def leaving(self, now: float) -> set[NodeId]:
         """The nodes that are about to stop, or in maintenance."""

@@ -17,7 +17,7 @@ import msgspec
 from cluster.base.errors import ConfigError
 
 ENVIRONMENT_PREFIX = "STORECTL_"
-BUFFERS_MIB = 64  # of a worker, unless the operator sets a budget for the node
+BUFFERS_MIB = 64  # of each process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
 # The beginnings of the names of the settings that a running node takes over at SIGHUP.
 _RELOADABLE = (
@@ -67,8 +67,8 @@ class Config:
     workers: int = _setting(
         "node.workers",
         0,
-        "processes of this node; 0: as many as its store has; a new one without peers gets one for each core",
-        most=1024,
+        "processes that serve clients, chosen at each start; 0: by the cores and the memory",
+        most=128,
     )
     transport: Literal["auto", "quic", "tcp"] = _setting(
         "node.transport",
@@ -119,7 +119,7 @@ class Config:
     requests_per_key: float = _setting("s3.requests_per_key", 0.0, "the same for each access key")
     requests_per_bucket: float = _setting("s3.requests_per_bucket", 0.0, "the same for each bucket")
     max_connections: int = _setting(
-        "s3.max_connections", 4096, "open connections of a worker", least=1
+        "s3.max_connections", 4096, "open connections of the node", least=1
     )
     max_connections_per_address: int = _setting(
         "s3.max_connections_per_address", 2048, "the same, of one address", least=1
@@ -159,7 +159,7 @@ class Config:
     buffer_mib: int = _setting(
         "memory.buffer_mib",
         0,
-        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} per worker",
+        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} per process",
     )
     row_cache_mib: int = _setting(
         "memory.row_cache_mib", 8, "cached records of each drive; 0: none"

@@ -168,6 +168,11 @@ class Vault:
         return True
 
     @property
+    def is_open(self) -> bool:
+        """Whether the key is known."""
+        return self._key is not None
+
+    @property
     def key(self) -> bytes:
         """The sealing key."""
         if self._key is None:

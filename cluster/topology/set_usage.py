@@ -27,15 +27,11 @@ class SetUsage:
 
     async def use(self, set_ids: Sequence[int]) -> tuple[int, ...]:
         """See UseSets. Only the first use of a set changes the layout, or waits at all."""
-        if self._has_unused(set_ids) and self._changing is not None:
+        if has_unused_sets(self._agreement.current, set_ids) and self._changing is not None:
             await self._changing.wait()  # it is probably about the same sets
-        if self._has_unused(set_ids):
+        if has_unused_sets(self._agreement.current, set_ids):
             await self._mark(set_ids)
         return _used(self._agreement.current, set_ids)
-
-    def _has_unused(self, set_ids: Sequence[int]) -> bool:
-        sets = map(self._agreement.current.find_set, set_ids)
-        return any(one is not None and not one.is_used for one in sets)
 
     async def _mark(self, set_ids: Sequence[int]) -> None:
         self._changing = ended = trio.Event()
@@ -46,6 +42,11 @@ class SetUsage:
             raise UnavailableError(f"new sets cannot be taken into use now: {error}") from error
         finally:
             ended.set()
+
+
+def has_unused_sets(layout: Layout, set_ids: Sequence[int]) -> bool:
+    """Whether one of these sets is in the layout, and has not been taken into use yet."""
+    return any(one is not None and not one.is_used for one in map(layout.find_set, set_ids))
 
 
 async def find_used_sets(layout: Callable[[], Layout], set_ids: Sequence[int]) -> tuple[int, ...]:

@@ -28,8 +28,10 @@ _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 class Dialler:
     """Makes connections to peers. Their background tasks run in the given nursery."""
 
-    def __init__(self, keyring: Keyring, background: Background, prefer: Preference) -> None:
-        self._keyring, self._background = keyring, background
+    def __init__(
+        self, keyring: Keyring, background: Background, prefer: Preference, gateway: int = 0
+    ) -> None:
+        self._keyring, self._background, self._gateway = keyring, background, gateway
         self._network: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._network.append((Medium.QUIC, self._dial_quic))
@@ -40,7 +42,7 @@ class Dialler:
         self, peer: NodeId, traffic: Traffic, address: str, on_stream: OnStream
     ) -> tuple[MuxLink, Medium]:
         """Connects to the peer, and exchanges the greeting. Raises PeerDownError."""
-        hello = Hello(self._keyring.name, peer, traffic)
+        hello = Hello(self._keyring.name, peer, traffic, self._gateway)
         ways = list(self._network)
         if traffic is Traffic.SHARDS:
             ways.reverse()  # TCP needs far less CPU for bulk data (ADR 17)

@@ -1,6 +1,6 @@
 """Exchanges the first messages of a connection: who calls which node for what, and whether the caller is welcome.
 
-    hello     "STCL" ‖ version(1) ‖ traffic(1) ‖ cluster(16) ‖ caller(4) ‖ called(4)
+    hello     "STCL" ‖ version(1) ‖ traffic(1) ‖ cluster(16) ‖ caller(4) ‖ called(4) ‖ gateway(8)
     answer    wall clock in ms(8) ‖ length(1) ‖ why the caller is refused, UTF-8; empty: it is welcome
 
 The answer also tells the caller that its certificate was accepted, which TLS 1.3 does not. Where the dates of a
@@ -18,7 +18,7 @@ from cluster.transport.base import PeerDownError, Traffic
 from cluster.transport.tls.identity import PeerName
 
 _VERSION: Final = 1
-_HELLO = struct.Struct(">4sBB16sII")
+_HELLO = struct.Struct(">4sBB16sIIQ")
 _ANSWER = struct.Struct(">qB")
 _MAGIC = b"STCL"
 _TRAFFIC = {Traffic.CALLS: 1, Traffic.SHARDS: 2}
@@ -36,12 +36,21 @@ class Hello(msgspec.Struct, frozen=True):
     caller: PeerName
     called: NodeId
     traffic: Traffic
+    gateway: int = (
+        0  # a random number for each start of a gateway; 0: the caller is a storage process
+    )
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
         name = self.caller
         return _HELLO.pack(
-            _MAGIC, _VERSION, _TRAFFIC[self.traffic], name.cluster, name.node, self.called
+            _MAGIC,
+            _VERSION,
+            _TRAFFIC[self.traffic],
+            name.cluster,
+            name.node,
+            self.called,
+            self.gateway,
         )
 
 
@@ -54,7 +63,7 @@ class HelloAnswer(msgspec.Struct, frozen=True):
 
 def unpack_hello(data_untrusted: bytes) -> Hello:
     """Decodes a Hello. Raises GreetingError."""
-    magic, version, traffic, cluster, caller, called = _HELLO.unpack(data_untrusted)
+    magic, version, traffic, cluster, caller, called, gateway = _HELLO.unpack(data_untrusted)
     if magic != _MAGIC:
         raise GreetingError("this is not storectl's protocol between nodes")
     if version != _VERSION:
@@ -64,7 +73,9 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
         )
     if traffic not in _TRAFFICS:
         raise GreetingError(f"traffic of an unknown kind {traffic}")
-    return Hello(PeerName(ClusterId(cluster), NodeId(caller)), NodeId(called), _TRAFFICS[traffic])
+    return Hello(
+        PeerName(ClusterId(cluster), NodeId(caller)), NodeId(called), _TRAFFICS[traffic], gateway
+    )
 
 
 async def say_hello(stream: Stream, hello: Hello) -> HelloAnswer:

@@ -21,6 +21,7 @@ _KEEPALIVE_SECONDS = 1.5  # of silence before a connection is pinged
 _IDLE_SECONDS = 5.0  # of silence before it is closed
 _REDUNDANT_SWEEPS = 2  # that a second connection stays open, in case the peer still uses it
 Key = tuple[NodeId, Traffic]
+_ProcessKey = tuple[NodeId, Traffic, int]  # with the number of a gateway, or 0
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
@@ -43,7 +44,13 @@ class LinkEntry:
     medium: Medium
     address: str
     dialler: NodeId
+    gateway: int = 0  # at the other end: see Hello
     unused_sweeps: int = 0  # since it was last needed
+
+    @property
+    def key(self) -> _ProcessKey:
+        """The process at the other end, and the kind of traffic. Connections with one key replace each other."""
+        return self.peer, self.traffic, self.gateway
 
     @property
     def status(self) -> LinkStatus:
@@ -57,13 +64,13 @@ class Links:
     """The connections that are up.
 
     Two nodes may dial each other at once. Both then use the connection that the node with the lower id has dialled, and
-    close the other one after its last stream.
+    close the other one after its last stream. A connection from a gateway carries only the calls of that gateway.
     """
 
     def __init__(self, me: NodeId, is_member: Callable[[NodeId], bool]) -> None:
         self._me, self._is_member = me, is_member
         self._swept_at = self._awake_since = -math.inf
-        self._entries: dict[Key, list[LinkEntry]] = {}
+        self._entries: dict[_ProcessKey, list[LinkEntry]] = {}
 
     def __iter__(self) -> Iterator[LinkEntry]:
         """Goes through all connections, including those that are ending."""
@@ -71,20 +78,20 @@ class Links:
 
     def add(self, entry: LinkEntry) -> None:
         """Adds a connection that is up. Of two from one node the later counts, because that node may have restarted."""
-        entries = self._entries.setdefault((entry.peer, entry.traffic), [])
+        entries = self._entries.setdefault(entry.key, [])
         entries.insert(0, entry)
         entries.sort(key=lambda one: one.dialler)
 
     def remove(self, entry: LinkEntry) -> None:
         """Removes a connection that has ended."""
-        entries = self._entries[entry.peer, entry.traffic]
+        entries = self._entries[entry.key]
         entries.remove(entry)
         if not entries:
-            del self._entries[entry.peer, entry.traffic]
+            del self._entries[entry.key]
 
     def find(self, key: Key) -> MuxLink | None:
-        """Finds the connection for a new stream. None: one must be dialled."""
-        for entry in self._entries.get(key, ()):
+        """Finds the connection for a new stream to a storage process. None: one must be dialled."""
+        for entry in self._entries.get((*key, 0), ()):
             if entry.link.is_up:
                 return entry.link
         return None
@@ -92,7 +99,7 @@ class Links:
     def close_silent(self, peer: NodeId, since: float) -> None:
         """See Transport.disconnect_silent."""
         for entry in self:
-            if entry.peer == peer and entry.link.heard_at < since:
+            if entry.peer == peer and not entry.gateway and entry.link.heard_at < since:
                 entry.link.close(f"node {peer} is silent")
 
     def sweep(self, now: float) -> None:

@@ -61,14 +61,16 @@ class PeerTransport:
         emit: Emit,
         peers: PeerDirectory,
         prefer: Preference,
+        gateway: int = 0,
     ) -> None:
+        """`gateway`: see Hello."""
         self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
         self._links = Links(keyring.name.node, lambda node: not peers.why_refused(node))
         self._searching = set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
-        self._dialler = Dialler(keyring, self._background, prefer)
+        self._dialler = Dialler(keyring, self._background, prefer, gateway)
         self._acceptor = PeerAcceptor(
             keyring,
             self._background,
@@ -78,7 +80,7 @@ class PeerTransport:
         )
         self._quic: list[QuicListener] = []
         self.address = ""  # where this node listens, with the real port; empty: it only dials
-        self._is_closed = self._is_cut_off = False
+        self._is_closed = self.is_cut_off = False
 
     # -- see Transport
 
@@ -108,14 +110,19 @@ class PeerTransport:
     # -- for the node
 
     def statuses(self) -> Sequence[LinkStatus]:
-        """Describes all connections."""
-        return [entry.status for entry in self._links]
+        """Describes the connections to the storage processes of other nodes."""
+        return [entry.status for entry in self._links if not entry.gateway]
 
     def cut_off(self, *, is_cut_off: bool) -> None:
         """Behaves as if the network lost everything from and to all peers, until this is called with False."""
-        self._is_cut_off = is_cut_off
+        self.is_cut_off = is_cut_off
         for entry in self._links:
             entry.link.is_cut |= is_cut_off
+
+    @property
+    def credentials(self) -> PeerCredentials:
+        """The credentials for new connections."""
+        return self._keyring.credentials
 
     def replace_credentials(self, credentials: PeerCredentials) -> None:
         """Replaces the credentials for new connections. Connections that are up stay."""
@@ -178,7 +185,7 @@ class PeerTransport:
             raise PeerDownError(f"node {peer} is not in the layout")
         if not address:
             raise PeerDownError("it has no address")
-        if self._is_cut_off:
+        if self.is_cut_off:
             await trio.sleep(DIAL_SECONDS)
             raise PeerDownError("no answer")
         link, medium = await self._dialler.dial(peer, traffic, address, self._streams_of(peer))
@@ -188,13 +195,17 @@ class PeerTransport:
         self, link: MuxLink, hello: Hello, medium: Medium, address: str
     ) -> None:
         peer = hello.caller.node
-        await self._keep(LinkEntry(link, peer, hello.traffic, medium, address, dialler=peer))
+        await self._keep(
+            LinkEntry(
+                link, peer, hello.traffic, medium, address, dialler=peer, gateway=hello.gateway
+            )
+        )
 
     async def _keep(self, entry: LinkEntry) -> None:
-        entry.link.is_cut = self._is_cut_off
+        entry.link.is_cut = self.is_cut_off
         self._links.add(entry)
         dial = self._dials.get((entry.peer, entry.traffic))
-        if dial is not None:
+        if dial is not None and not entry.gateway:
             dial.finish(entry.link)
         try:
             await entry.link.run()
@@ -257,6 +268,8 @@ async def open_peer_transport(
     listen: str,
     peers: PeerDirectory,
     prefer: Preference = "auto",
+    *,
+    is_gateway: bool = False,
 ) -> AsyncIterator[PeerTransport]:
     """Opens a node's transport while the block runs.
 
@@ -266,6 +279,7 @@ async def open_peer_transport(
         listen: The peer port for UDP and TCP, as host:port; port 0 takes a free one. Empty: the transport only dials.
         peers: Asked again and again, since addresses change. A removed node is disconnected within a second.
         prefer: "auto" dials QUIC for calls and TCP for shards; the other values dial that medium alone.
+        is_gateway: Whether this process is a gateway of its node. Other nodes then never call it.
 
     Raises:
         ConfigError: The port cannot be opened.
@@ -273,7 +287,8 @@ async def open_peer_transport(
     keyring = Keyring(credentials, runtime.wall_ms, peers)
     with closing(await open_sockets(listen) if listen else NetworkSockets([], [])) as sockets:
         async with trio.open_nursery() as nursery:
-            transport = PeerTransport(keyring, nursery, runtime.emit, peers, prefer)
+            gateway = runtime.rng.getrandbits(64) | 1 if is_gateway else 0
+            transport = PeerTransport(keyring, nursery, runtime.emit, peers, prefer, gateway)
             transport.start(sockets, runtime.rng)
             try:
                 yield transport

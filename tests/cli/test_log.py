@@ -193,14 +193,14 @@ def test_lines_of_several_workers_do_not_mix():
     assert sorted(b"".join(pieces).decode().splitlines(keepends=True)) == sorted(lines * 100)
 
 
-def test_each_line_of_a_worker_tells_its_number():
+def test_each_line_of_a_gateway_tells_its_number():
     source, sink = os.pipe()
     for as_json in (True, False):
-        log = Log(as_json=as_json, requests="all", fd=sink, worker=3)
+        log = Log(as_json=as_json, requests="all", fd=sink, gateway=3)
         log.line("something")
         log.close()
     os.close(sink)
     with os.fdopen(source, encoding="utf-8") as file:
         first, second = file
-    assert json.loads(first)["worker"] == 3
-    assert "worker=3" in second
+    assert json.loads(first)["gateway"] == 3
+    assert "gateway=3" in second

@@ -105,7 +105,7 @@ def wait_for(condition):
         time.sleep(0.02)
 
 
-@pytest.mark.parametrize("workers", [1])
+@pytest.mark.parametrize("workers", [1, 2])
 def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, workers):
     file = tmp_path / "storectl.toml"
 
@@ -142,6 +142,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
         node.process.send_signal(signal.SIGHUP)
         node.wait_logged('"needs_restart": "s3.region"')
         wait_for(lambda: node.log.read_text().count("CertificateRead") == workers)
+        assert connect() == (new, [403, 503, 503])
         assert [connect() for _ in range(2 * workers)] == [(new, [503] * 3)] * 2 * workers
 
         file.write_text("[s3]\nmisspelt = 1")
@@ -151,7 +152,7 @@ def test_sighup_reloads_the_certificate_and_the_reloadable_settings(tmp_path, wo
         assert node.stop() == 0
 
 
-@pytest.mark.parametrize("workers", [1])
+@pytest.mark.parametrize("workers", [1, 2])
 def test_systemd_hears_of_the_start_when_the_node_is_ready(tmp_path, workers):
     name = f"storectl-test-{secrets.token_hex(8)}"
     settings = NO_RESERVE | {"NOTIFY_SOCKET": f"@{name}"}

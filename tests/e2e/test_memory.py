@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NodeProcess, running_node
-from tests.e2e.test_workers import client_of, until
+from tests.e2e.test_gateways import client_of, until
 
 pytestmark = pytest.mark.e2e
 

@@ -37,7 +37,10 @@ def make_plan(rng: Random) -> Plan:
         limits=LIMITS,
         grace_ms=3_000,
         table=TableSettings(
-            round_seconds=1.0, op_ttl_ms=LIMITS.op_ttl_ms, ring_kept=rng.choice([2, 8, 64])
+            round_seconds=1.0,
+            lock_seconds=1.0,
+            op_ttl_ms=LIMITS.op_ttl_ms,
+            ring_kept=rng.choice([2, 8, 64]),
         ),
         objects=ObjectSettings(
             straggler_max_seconds=0.2, stage_seconds=3.0, straggler_feed_seconds=1.0

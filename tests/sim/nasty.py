@@ -15,7 +15,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import BLOCK_BYTES, CHUNK_BYTES
 from cluster.metadata import scan
 from cluster.metadata.commit import TableSettings
-from cluster.node.core import CoreSettings
+from cluster.node.coordinator import CoreSettings
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import MAX_PUT_MS, OP_TTL_MS, Limits
 from tests.drives.memory import drive as memory_drive, index
@@ -93,7 +93,8 @@ class Nasty:
         core = CoreSettings(
             healing=healing,
             table=TableSettings(
-                round_seconds=turn("round", round_seconds, 0.1),
+                round_seconds=(round_limit := turn("round", round_seconds, 0.1)),
+                lock_seconds=round_limit,
                 hedge_seconds=turn("hedge", hedge_seconds, 0.0, 1.0),
                 reread_seconds=turn("reread", 0.02, 0.0),
                 straggler_seconds=turn("straggler", 1.0, 0.0),

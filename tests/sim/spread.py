@@ -14,7 +14,8 @@ from cluster.erasure.profile import Profile
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Code, ErasureSet, Layout, NodeEntry, Position
 from cluster.metadata.commit import TableSettings
-from cluster.node.core import Core, CoreSettings
+from cluster.node.coordinator import CoreSettings
+from cluster.node.core import Core
 from cluster.objects.settings import ObjectSettings
 from cluster.register.age_rule import Limits
 from cluster.transport.base import PeerDownError, Traffic

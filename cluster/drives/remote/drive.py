@@ -17,6 +17,7 @@ from cluster.drives.drive import (
     DriveFullError,
     DriveState,
     DriveStatus,
+    LocalShard,
     Stage,
 )
 from cluster.drives.remote import messages as rpc
@@ -97,8 +98,10 @@ class RemoteDrive:
         request = rpc.ReadDigests(self._drive_id, rpc.pack_shard(header), stripes)
         return (await self._ask(request, rpc.Digests)).digests
 
-    def find_local(self, header: ShardHeader) -> None:
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
         """See Drive."""
+        del header
+        return None
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""

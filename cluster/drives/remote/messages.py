@@ -188,6 +188,9 @@ class Ping(Wire, frozen=True, tag=8):
     """Check that the node answers, and send it the highest watermarks that its drives have told. Answered by Pong."""
 
     watermarks: Watermarks
+    is_from_gateway: bool = (
+        False  # then it does not show that the storage process of its node is up
+    )
 
 
 class InvalidateDocuments(Wire, frozen=True, tag=9):

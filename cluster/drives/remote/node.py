@@ -61,6 +61,7 @@ class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
     node: NodeId
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
+    is_gateway: bool = False  # False: the node's storage process
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
@@ -217,7 +218,7 @@ class RemoteNode:
     async def refresh_drives(self) -> None:
         """Learn the peer's drives now instead of at the next ping. Without an answer, the last ones stay."""
         with suppress(*CALL_ERRORS), self.while_up():
-            reply = await self.ask(rpc.Ping(self._watermarks))
+            reply = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
             if isinstance(reply, rpc.Pong):
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
 
@@ -334,7 +335,7 @@ class RemoteNode:
     async def _ping(self) -> None:
         asked_at, asked_ms = trio.current_time(), self._runtime.steady_ms()
         try:
-            pong = await self.ask(rpc.Ping(self._watermarks))
+            pong = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
             if not isinstance(pong, rpc.Pong):
                 raise WireError(f"{type(pong).__name__} is no answer to a ping")
         except PeerDownError:

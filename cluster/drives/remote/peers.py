@@ -14,10 +14,11 @@ class Peers:
 
     def __init__(
         self,
-        me: NodeId,
+        me: NodeId | None,
         layout: Callable[[], Layout],
         make: Callable[[NodeId], RemoteNode],
     ) -> None:
+        """`me`: the node that needs no client; None in a gateway, which calls its own node, too."""
         self._me, self._layout, self._make = me, layout, make
         self._nodes: dict[NodeId, RemoteNode] = {}
         self._scopes: dict[NodeId, trio.CancelScope] = {}
@@ -60,7 +61,7 @@ class Peers:
         self._scopes.clear()
         async with trio.open_nursery() as nursery:
             while True:
-                wanted = set(self._layout().members) - {self._me}
+                wanted = {node for node in self._layout().members if node != self._me}
                 for node in wanted - self._scopes.keys():
                     self._scopes[node] = trio.CancelScope()
                     nursery.start_soon(self._run_client, self.node(node), self._scopes[node])

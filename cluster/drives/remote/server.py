@@ -85,7 +85,7 @@ class DriveServer:
         rumors_for: Callable[[int], Rumors] = lambda _: Rumors(),
         on_stop: OnStop | None = None,
         settings: ServingSettings | None = None,
-        invalidate: Callable[[Sequence[bytes]], None] = lambda _names: None,
+        invalidate: Callable[[Sequence[bytes]], Awaitable[None]] | None = None,
     ) -> None:
         """`on_newer` gets each peer that has a newer layout, `on_ping` each one that pings this node.
 
@@ -130,13 +130,16 @@ class DriveServer:
         if isinstance(request, rpc.Submit):
             await self._serve_registers(peer, caller, request)
             return
-        self._under_way += 1
+        is_counted = (
+            peer != self._node
+        )  # the limit of client connections bounds the calls of this node's gateways
+        self._under_way += is_counted
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000) as scope:
                 await self._serve(peer, caller, request, message.header.epoch)
                 await call.close()
         finally:
-            self._under_way -= 1
+            self._under_way -= is_counted
         if scope.cancelled_caught:
             await call.cancel("the caller's deadline has passed")
 
@@ -182,7 +185,7 @@ class DriveServer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
         if not self._guards.setdefault(peer, ReplayGuard()).is_new(header.start, header.number):
             return CallRefused(Refusal.REPEATED, "this call came before")
-        is_limited = not isinstance(message.request, (rpc.Submit, rpc.Ping))
+        is_limited = peer != self._node and not isinstance(message.request, (rpc.Submit, rpc.Ping))
         if is_limited and self._under_way >= self._settings.max_calls:
             return CallRefused(Refusal.OVERLOADED, f"{self._under_way} calls are under way")
         if header.epoch > self._epoch():
@@ -200,7 +203,8 @@ class DriveServer:
     ) -> None:
         if isinstance(request, rpc.Ping):
             await caller.reply(self._answer_ping(request, epoch), last=True)
-            self._on_ping(peer)
+            if not request.is_from_gateway:
+                self._on_ping(peer)
         elif isinstance(request, rpc.AnnounceStop):
             if self._on_stop is None:
                 raise WireError("this node takes no announcements")
@@ -208,7 +212,8 @@ class DriveServer:
         elif isinstance(request, rpc.Forward):
             await caller.reply(await self.on_forward(peer, request), last=True)
         elif isinstance(request, rpc.InvalidateDocuments):
-            self.invalidate(request.names)
+            if self.invalidate is not None:
+                await self.invalidate(request.names)
             await caller.reply(rpc.Invalidated(), last=True)
         else:
             drive = self._drives().get(DriveId(request.drive))

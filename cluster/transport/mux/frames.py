@@ -64,8 +64,9 @@ class _Flow:
 class Mux:
     """One side of the connection. The driver takes queued frames by `take`, and gives `receive` the bytes that came."""
 
-    def __init__(self, *, dialled: bool) -> None:
-        """`dialled` says that this side has opened the connection."""
+    def __init__(self, *, dialled: bool, max_streams: int = MAX_STREAMS) -> None:
+        """`dialled` says that this side has opened the connection. Both sides need the same `max_streams`."""
+        self._max_streams = max_streams
         self.queued = 0  # bytes
         self._queue: list[bytes | memoryview] = []
         self._next = 1 if dialled else 2
@@ -88,7 +89,7 @@ class Mux:
     @property
     def may_open(self) -> bool:
         """Whether the peer accepts one more stream."""
-        return self._ours < MAX_STREAMS and not self._next >> 32
+        return self._ours < self._max_streams and not self._next >> 32
 
     def open(self) -> int:
         """Opens a stream, and returns its number."""
@@ -232,8 +233,8 @@ class Mux:
     def _accept(self, stream: int) -> None:
         if self._is_ours(stream) or stream <= self._highest:
             raise MuxError(f"stream {stream} is not the peer's to open")
-        if self._theirs >= MAX_STREAMS:
-            raise MuxError(f"more than {MAX_STREAMS} streams at once")
+        if self._theirs >= self._max_streams:
+            raise MuxError(f"more than {self._max_streams} streams at once")
         self._theirs += 1
         self._highest = stream
         self._flows[stream] = _Flow(STREAM_WINDOW, STREAM_WINDOW)

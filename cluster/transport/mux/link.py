@@ -5,7 +5,7 @@ from collections.abc import Callable
 import trio
 
 from cluster.transport.base import PeerDownError
-from cluster.transport.mux.frames import Frame, Kind, Mux, MuxError
+from cluster.transport.mux.frames import MAX_STREAMS, Frame, Kind, Mux, MuxError
 from cluster.transport.mux.pipe import Pipe
 from cluster.transport.mux.stream import PeerStream, Waiter
 
@@ -28,10 +28,12 @@ OnStream = Callable[[PeerStream], None]
 class MuxLink:
     """An authenticated connection that carries streams in both directions. `run` must be running."""
 
-    def __init__(self, pipe: Pipe, on_stream: OnStream, *, dialled: bool) -> None:
+    def __init__(
+        self, pipe: Pipe, on_stream: OnStream, *, dialled: bool, max_streams: int = MAX_STREAMS
+    ) -> None:
         """`on_stream` gets each stream that the peer opens."""
         self._pipe, self._on_stream = pipe, on_stream
-        self._mux = Mux(dialled=dialled)
+        self._mux = Mux(dialled=dialled, max_streams=max_streams)
         self._streams: dict[int, PeerStream] = {}
         self._starved: dict[int, PeerStream] = {}  # their senders wait for room
         self._wanted = Waiter()  # the task that sends

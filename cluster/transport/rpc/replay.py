@@ -10,7 +10,7 @@ from collections import OrderedDict
 import attrs
 
 WINDOW = 4096  # calls that may overtake one another
-MAX_STARTS = 8  # process starts of one peer that are remembered
+MAX_STARTS = 256  # processes of one node that are remembered: its storage process and its gateways
 
 
 @attrs.define

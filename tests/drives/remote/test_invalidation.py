@@ -1,5 +1,7 @@
 """A node tells its peers which system documents have changed: the bytes of the message, its bounds, its arrival."""
 
+from functools import partial
+
 import msgspec
 import pytest
 import trio
@@ -33,10 +35,14 @@ def test_what_is_out_of_bounds_is_refused(names):
         rpc.REQUESTS.decode(msgspec.msgpack.encode([header, [9, names]]))
 
 
+async def note(told, names):
+    told.extend(names)
+
+
 @between_two_nodes()
 async def test_a_peer_that_is_told_forgets(pair):
     told = []
-    pair.server.invalidate = told.extend
+    pair.server.invalidate = partial(note, told)
     await tell_peers(lambda: [pair.node])([b"access/user/ann"])
     assert told == [b"access/user/ann"]
 
@@ -44,7 +50,7 @@ async def test_a_peer_that_is_told_forgets(pair):
 @between_two_nodes()
 async def test_a_peer_that_refuses_or_is_away_is_no_error(pair):
     told = []
-    pair.server.invalidate = told.extend
+    pair.server.invalidate = partial(note, told)
     pair.peer.members.discard(HERE)
     with pytest.raises(RefusedError):
         await pair.node.invalidate_documents([b"n"])

@@ -1,0 +1,145 @@
+"""Composes the S3 front end of one process: the HTTP server, and the S3 gateway over that process's view of the store."""
+
+import functools
+import random
+from collections.abc import Callable
+from pathlib import Path
+
+from cli.serve.log import Log
+from cli.serve.machine import (
+    Machine,
+    files_for_clients,
+    trio_clock_offset,
+)
+from cli.serve.shared_state import SharedState
+from cluster.access.resolve import Holder
+from cluster.node.coordinator import Coordinator
+from cluster.state.config import Config
+from s3.errors import S3Error
+from s3.gateway import Gateway, GatewaySettings
+from s3.health import Health
+from s3.http.proxies import TrustedProxies
+from s3.http.server import HttpServer, ServerSettings
+from s3.http.tls import Certificate
+from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
+from s3.rate_limits import RateLimit, RateLimits
+from s3.request import Context, Credential, Identity
+
+
+class FrontEnd:
+    """Serves S3 clients, in a gateway or in the storage process."""
+
+    def __init__(
+        self,
+        config: Config,
+        core: Coordinator,
+        *,
+        health: Health,
+        refusal: Callable[[], str],
+        certificate: Certificate | None,
+        machine: Machine,
+        log: Log,
+        shared: SharedState,
+        number: int = 0,
+    ) -> None:
+        """`refusal` tells why all requests get 503, if they do. `number`: of this process, see SharedState."""
+        self._certificate, self._log, self._shared = certificate, log, shared
+        own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
+        self._most_connections = files_for_clients(own_drives)
+        self._gateway = Gateway(
+            Context(
+                objects=core.store,
+                region=config.region,
+                now=machine.now,
+                clock_doubt=core.clock_doubt,
+                offload=machine.offload,
+                data_keys=core.data_keys,
+                find_id=core.directory.find_id,
+            ),
+            settings=self._gateway_settings(config),
+            credentials=_NodeCredentials(core, refusal),
+            health=health,
+            rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
+            emit=machine.emit,
+        )
+        self._server = HttpServer(
+            self._gateway, self._server_settings(config), emit=machine.emit, certificate=certificate,
+            counts=shared.connections.for_process(number),
+        )  # fmt: skip
+        self.serve, self.stop = self._server.serve, self._server.stop
+
+    async def configure(self, config: Config) -> None:
+        """Takes over the reloadable settings, and reads the certificate again."""
+        self._gateway.configure(self._gateway_settings(config))
+        self._server.configure(self._server_settings(config))
+        if self._certificate is not None:
+            await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
+
+    def _server_settings(self, config: Config) -> ServerSettings:
+        most = self._most_connections
+        if most < config.max_connections:
+            reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
+            self._log.line("few_connections", most=most, reason=reason)
+        return ServerSettings(
+            max_connections=min(config.max_connections, most),
+            max_connections_per_address=config.max_connections_per_address,
+            head_seconds=config.head_seconds,
+            idle_seconds=config.idle_seconds,
+            upload_pause_seconds=config.upload_pause_seconds,
+            download_pause_seconds=config.download_pause_seconds,
+            stop_seconds=config.stop_seconds,
+            proxies=TrustedProxies(config.trusted_proxies),
+        )
+
+    def _gateway_settings(self, config: Config) -> GatewaySettings:
+        shared, offset = self._shared, trio_clock_offset()
+        return GatewaySettings(
+            region=config.region,
+            signature_v2=config.signature_v2,
+            base_domains=config.domains,
+            limits=RateLimits(
+                address=RateLimit(config.requests_per_address, shared.address_rates, offset),
+                access_key=RateLimit(config.requests_per_key, shared.key_rates, offset),
+                bucket=RateLimit(config.requests_per_bucket, shared.bucket_rates, offset),
+            ),
+        )
+
+
+def load_certificate(config: Config, machine: Machine) -> Certificate | None:
+    """Reads the TLS certificate of the S3 port; None: it speaks plain HTTP. Raises ConfigError."""
+    if not config.tls_certificate:
+        return None
+    return Certificate(
+        Path(config.tls_certificate), Path(config.tls_key), machine.emit, machine.now
+    )
+
+
+class _NodeCredentials:
+    """s3.request.Credentials of a node."""
+
+    def __init__(self, core: Coordinator, refusal: Callable[[], str]) -> None:
+        self._core, self._refusal = core, refusal
+
+    async def find(self, access_key: str) -> Credential | None:
+        """See Credentials."""
+        if reason := self._refusal():
+            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),), reason=reason)
+        holder = await self._core.credentials.find(access_key)
+        return None if holder is None else _credential(access_key, holder)
+
+
+@functools.lru_cache(maxsize=1024)
+def _credential(access_key: str, holder: Holder) -> Credential:
+    identity = Identity(
+        access_key=access_key, owner=holder.account, grants=_grants(holder), user=holder.user,
+        owner_id=holder.account_id, user_id=holder.user_id,
+    )  # fmt: skip
+    return Credential(identity=identity, secret=holder.secret)
+
+
+def _grants(holder: Holder) -> Grants:
+    if not holder.user:
+        return EVERYTHING
+    if holder.lacks_policy:
+        return DENIED
+    return grants_of((*holder.documents, *(BUILT_IN[name] for name in holder.built_in)))

@@ -1,0 +1,223 @@
+"""Runs a gateway: a process without state that serves S3 clients beside the storage process of its node (ADR 24)."""
+
+import signal
+import socket
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AsyncExitStack
+
+import msgspec
+import trio
+from msgspec.structs import replace
+
+from cli.serve.front_end import FrontEnd, load_certificate
+from cli.serve.idle_memory import free_memory_when_idle
+from cli.serve.log import Log, open_log
+from cli.serve.machine import Machine, calm_collector
+from cli.serve.shared_state import SharedState
+from cluster.base.supervision import keep_all_running
+from cluster.membership.monitor import PeerChanged
+from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
+from cluster.node.gateways.core import AskStorage, GatewayCore
+from cluster.node.gateways.messages import (
+    CheckHealth,
+    GatewayReport,
+    GatewayRequest,
+    GatewayUpdate,
+    HealthCheckName,
+    StorageReply,
+)
+from cluster.node.running import core_settings
+from cluster.objects.write_counts import WriteCounts
+from cluster.state.config import Config
+from cluster.transport.base import TransportError
+from cluster.transport.peer_transport import PeerTransport, open_peer_transport
+from cluster.transport.tls.identity import PeerCredentials
+
+_PEERS_SECONDS = 1.0  # for the other nodes to answer before the first client is accepted
+_LAST_MESSAGES_SECONDS = 0.05  # for messages that nobody waits for to leave, such as LEARN
+_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # for the storage process to answer
+_UPDATES = msgspec.msgpack.Decoder(GatewayUpdate)
+_REPLIES = msgspec.msgpack.Decoder(StorageReply)
+_CONFIG = msgspec.msgpack.Decoder(Config)
+
+
+def run_gateway(
+    config: Config, shared: SharedState, number: int, sockets: list[socket.socket]
+) -> None:
+    """Runs a gateway until its node stops, its storage process lets it go, or it gets SIGTERM.
+
+    Args:
+        config: The settings from the start of the node. The storage process sends those that are in force.
+        shared: What the processes of the node share.
+        number: Of this gateway, from 1.
+        sockets: Those of the GatewayChannel, and then the listeners of the S3 port.
+
+    Raises:
+        ConfigError: The TLS certificate cannot be read.
+    """
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the storage process, too
+    with open_log(
+        as_json=config.log_format == "json", requests=config.log_requests, gateway=number
+    ) as log:
+        trio.run(lambda: _Gateway(shared, number, sockets, log).run())
+
+
+class _Gateway:
+    """The running gateway."""
+
+    def __init__(
+        self, shared: SharedState, number: int, sockets: Sequence[socket.socket], log: Log
+    ) -> None:
+        self._shared, self._number, self._log = shared, number, log
+        self._machine = Machine(self._emit, shared.boot_ns)
+        self._channel = GatewayChannel(sockets[:SOCKETS_PER_GATEWAY], is_gateway=True)
+        self._listeners = [
+            trio.SocketListener(trio.socket.from_stdlib_socket(sock))
+            for sock in sockets[SOCKETS_PER_GATEWAY:]
+        ]
+        self._has_update, self._is_serving = trio.Event(), trio.Event()
+        self._update: GatewayUpdate  # the latest that was applied, once `_has_update` is set
+        self._core: GatewayCore  # these exist once `_is_serving` is set
+        self._front_end: FrontEnd
+        self._network: PeerTransport | None = None
+
+    async def run(self) -> None:
+        """See run_gateway."""
+        async with trio.open_nursery() as nursery:
+
+            async def follow_storage() -> None:
+                await self._channel.run(_UPDATES, self._answer, self._emit)
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(follow_storage)
+            await self._has_update.wait()
+            await self._serve()
+            nursery.cancel_scope.cancel()
+
+    async def _serve(self) -> None:
+        state, process, shared = self._update.node, self._update.process, self._shared
+        config, transport = (
+            _CONFIG.decode(process.config),
+            GatewayTransport(state.node, self._channel),
+        )
+        self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+        self._machine.clock_error_ms = process.clock_error_ms
+        async with AsyncExitStack() as stack:
+            signals = stack.enter_context(trio.open_signal_receiver(signal.SIGTERM))
+            nursery = await stack.enter_async_context(trio.open_nursery())
+            stack.callback(nursery.cancel_scope.cancel)
+            core = self._core = GatewayCore(
+                state, ask_storage=self._ask, transport=transport, runtime=self._machine, nursery=nursery,
+                settings=core_settings(shared.for_process(config), shared.write_locks),
+                writes=WriteCounts(state.node, shared.write_counters),
+            )  # fmt: skip
+            if process.credentials is not None:
+                credentials = _peer_credentials(*process.credentials)
+                transport.network = self._network = await stack.enter_async_context(
+                    open_peer_transport(
+                        credentials,
+                        self._machine,
+                        "",
+                        core.addresses,
+                        config.transport,
+                        is_gateway=True,
+                    )
+                )
+            await self._apply(self._update)
+            services = {
+                "store": core.run,
+                "idle memory": lambda: free_memory_when_idle(
+                    core.drop_caches, lambda: len(core.layout.nodes)
+                ),
+            }
+            nursery.start_soon(keep_all_running, services, self._emit)
+            self._front_end = FrontEnd(
+                config, core, health=_NodeHealthAtStorage(self._ask, core), refusal=lambda: self._update.process.refusal,
+                certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
+                shared=shared, number=self._number,
+            )  # fmt: skip
+            calm_collector()
+            await core.wait_for_peers(_PEERS_SECONDS)
+            nursery.start_soon(self._stop_at, signals)
+            async with trio.open_nursery() as clients:
+                await clients.start(self._front_end.serve, self._listeners)
+                self._is_serving.set()
+            await trio.sleep(_LAST_MESSAGES_SECONDS)
+
+    async def _stop_at(self, signals: AsyncIterator[int]) -> None:
+        await anext(signals)
+        self._front_end.stop()
+
+    async def _answer(self, update: GatewayUpdate) -> GatewayReport:
+        """Applies an update. The first answer tells the storage process that this gateway accepts clients."""
+        if not self._has_update.is_set():
+            self._update = update
+            self._has_update.set()
+        await self._is_serving.wait()
+        reloads = self._update.process.reloads
+        report = await self._apply(update)
+        if update.process.is_stopping:
+            self._front_end.stop()
+        if update.process.reloads > reloads:
+            config = _CONFIG.decode(update.process.config)
+            self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+            await self._front_end.configure(config)
+        return replace(report, is_ready=False) if update.process.refusal else report
+
+    async def _apply(self, update: GatewayUpdate) -> GatewayReport:
+        if update.node.number >= self._update.node.number:
+            before, process, self._update = self._update.process, update.process, update
+            self._machine.clock_error_ms = process.clock_error_ms
+            self._core.drive_paths = process.drive_paths
+            if self._network is not None and process.credentials is not None:
+                self._network.cut_off(is_cut_off=process.is_cut_off)
+                if process.credentials != before.credentials:
+                    self._network.replace_credentials(_peer_credentials(*process.credentials))
+        return await self._core.apply(update.node)
+
+    async def _ask(self, request: GatewayRequest) -> StorageReply:
+        try:
+            return await self._channel.ask(request, _REPLIES)
+        except TransportError:
+            return StorageReply(ok=False, reason="the storage process of this node does not answer")
+
+    def _emit(self, event: object) -> None:
+        if not isinstance(event, PeerChanged):  # the storage process logs these for the whole node
+            self._log(event)
+
+
+def _peer_credentials(
+    certificate: bytes, key: bytes, authorities: tuple[bytes, ...]
+) -> PeerCredentials:
+    return PeerCredentials(certificate=certificate, key=key, authorities=authorities)
+
+
+class _NodeHealthAtStorage:
+    """Implements s3.health.Health by asking the storage process."""
+
+    def __init__(self, ask: AskStorage, core: GatewayCore) -> None:
+        self._ask, self.describe_faults = ask, core.describe_faults
+
+    async def ready(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._check("ready")
+
+    async def can_write(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._check("can_write")
+
+    async def can_read(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._check("can_read")
+
+    async def can_stop(self) -> tuple[bool, str]:
+        """See Health."""
+        return await self._check("can_stop", _STOP_CHECK_SECONDS)
+
+    async def _check(
+        self, name: HealthCheckName, seconds: float = _HEALTH_SECONDS
+    ) -> tuple[bool, str]:
+        with trio.move_on_after(seconds):
+            reply = await self._ask(CheckHealth(name))
+            return reply.ok, reply.reason
+        return False, "the storage process of this node does not answer"

@@ -1,0 +1,189 @@
+"""Keeps the gateways of a node running, and serves their calls. It runs in the storage process."""
+
+import os
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack
+from functools import partial
+
+import msgspec
+import trio
+
+from cli.serve.machine import Machine
+from cli.serve.shared_state import SharedState
+from cli.serve.supervisor import SupervisorClient
+from cluster.base.errors import UnavailableError
+from cluster.base.supervision import keep_running
+from cluster.drives.drive import ANSWERING
+from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
+from cluster.node.gateways.messages import (
+    CheckHealth,
+    GatewayReport,
+    GatewayRequest,
+    GatewayUpdate,
+    NodeState,
+    ProcessState,
+    StorageReply,
+)
+from cluster.node.health import NodeHealth
+from cluster.node.running import Node
+from cluster.state.config import Config
+
+_RETRY_SECONDS = 1.0  # before the next start of a gateway that has ended before it answered
+_EXIT_SECONDS = 3.0  # for a gateway to end after the time for its requests is over
+_REQUESTS = msgspec.msgpack.Decoder(GatewayRequest)
+_REPORTS = msgspec.msgpack.Decoder(GatewayReport)
+
+
+class GatewayReplaced(msgspec.Struct, frozen=True):
+    """Event: a gateway has ended or hangs, and a new one is started. Its clients have to connect again."""
+
+    gateway: int
+    reason: str
+
+
+class GatewayPool:
+    """The gateways of a running node, from 1 to `shared.gateways`."""
+
+    def __init__(
+        self,
+        node: Node,
+        health: NodeHealth,
+        config: Config,
+        machine: Machine,
+        shared: SharedState,
+        supervisor: SupervisorClient,
+    ) -> None:
+        self._node, self._health, self._machine = node, health, machine
+        self._shared, self._supervisor = shared, supervisor
+        self._config, self._encoded_config, self._reloads = (
+            config,
+            msgspec.msgpack.encode(config),
+            0,
+        )
+        self._listeners: list[trio.socket.SocketType] = []
+        self._serving = trio.CancelScope()
+        self._is_stopping = False
+
+    async def serve(
+        self,
+        listeners: Sequence[trio.SocketListener],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Runs the gateways on the S3 port until `stop`, and until they have answered their requests.
+
+        It counts as started when each gateway accepts clients. It closes the listeners at `stop`.
+        """
+        self._listeners = [listener.socket for listener in listeners]
+        async with trio.open_nursery() as reports:
+            reports.start_soon(self._log_exits)
+            with self._serving:
+                async with trio.open_nursery() as nursery:
+                    started = [trio.Event() for _ in range(self._shared.gateways)]
+                    for number, event in enumerate(started, 1):
+                        keep = partial(self._keep_gateway, number, event)
+                        nursery.start_soon(
+                            partial(keep_running, keep, task="a gateway", emit=self._machine.emit)
+                        )
+                    for event in started:
+                        await event.wait()
+                    task_status.started()
+            reports.cancel_scope.cancel()
+
+    async def configure(self, config: Config) -> None:
+        """Has all gateways take over the reloadable settings, and read the TLS certificate again."""
+        self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
+        self._reloads += 1
+        await self._node.core.gateways.sync()
+
+    def stop(self) -> None:
+        """Has all gateways stop accepting clients, and end when they have answered the requests in flight."""
+        self._is_stopping = True
+        self._serving.deadline = trio.current_time() + self._config.stop_seconds + _EXIT_SECONDS
+        self._node.core.gateways.wake()
+        for listener in self._listeners:
+            listener.close()
+
+    async def _log_exits(self) -> None:
+        while True:
+            number, reason = await self._supervisor.wait_for_exit()
+            if not self._is_stopping:
+                self._machine.emit(GatewayReplaced(number, reason))
+
+    async def _keep_gateway(self, number: int, started: trio.Event) -> None:
+        while not self._is_stopping:
+            if not await self._run_gateway(number, started) and not self._is_stopping:
+                await trio.sleep(_RETRY_SECONDS)
+        started.set()
+
+    async def _run_gateway(self, number: int, started: trio.Event) -> bool:
+        """Starts a gateway, and serves it until it ends or hangs. Returns whether it has ever answered."""
+        core, has_answered = self._node.core, False
+        channel = await self._start_gateway(number)
+
+        async def send(state: NodeState) -> GatewayReport:
+            nonlocal has_answered
+            report = await channel.ask(GatewayUpdate(state, self._describe_process()), _REPORTS)
+            has_answered = True
+            started.set()
+            return report
+
+        async def watch() -> None:
+            await core.gateways.follow(send)
+            self._machine.emit(GatewayReplaced(number, "it does not answer"))
+            nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch)
+            await channel.run(
+                _REQUESTS, self._answer, self._machine.emit, partial(core.server.handle, core.me)
+            )
+            nursery.cancel_scope.cancel()
+        self._shared.connections.for_process(number).clear()
+        return has_answered
+
+    async def _start_gateway(self, number: int) -> GatewayChannel:
+        """Raises OSError if this process is out of file descriptors."""
+        with ExitStack() as stack:
+            pairs = [
+                [stack.enter_context(end) for end in socket.socketpair()]
+                for _ in range(SOCKETS_PER_GATEWAY)
+            ]
+            await self._supervisor.start_gateway(
+                number, [*(theirs for _, theirs in pairs), *self._listeners]
+            )
+            return GatewayChannel([ours.dup() for ours, _ in pairs], is_gateway=False)
+
+    def _describe_process(self) -> ProcessState:
+        node = self._node
+        transport = None if node.member is None else node.member.transport
+        proof = None if transport is None else transport.credentials
+        open_drives = {drive.drive_id for drive in node.drives if drive.state in ANSWERING}
+        return ProcessState(
+            config=self._encoded_config,
+            reloads=self._reloads,
+            refusal=node.describe_refusal(),
+            is_stopping=self._is_stopping,
+            credentials=None
+            if proof is None
+            else (proof.certificate, proof.key, proof.authorities),
+            drive_paths={
+                slot.member.drive: os.fsencode(slot.path)
+                for slot in node.plan.slots
+                if slot.member.drive in open_drives
+            },
+            clock_error_ms=self._machine.clock_error_ms,
+            is_cut_off=transport is not None and transport.is_cut_off,
+        )
+
+    async def _answer(self, request: GatewayRequest) -> StorageReply:
+        if isinstance(request, CheckHealth):
+            return StorageReply(*await getattr(self._health, request.name)())
+        core = self._node.core
+        try:
+            await core.store.context.use_sets(request.set_ids)
+        except UnavailableError as error:
+            return StorageReply(ok=False, reason=str(error))
+        await core.gateways.sync()  # with the new layout
+        return StorageReply(ok=True)

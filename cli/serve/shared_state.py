@@ -1,0 +1,68 @@
+"""Decides how many processes a node has, and makes the memory that they share (ADR 24)."""
+
+import mmap
+
+import attrs
+
+from cli.serve.capacity import fitting_workers, memory_bytes, usable_cores
+from cli.serve.machine import boot_time_ns
+from cluster.base.errors import ConfigError
+from cluster.metadata.write_locks import ProcessLocks
+from cluster.objects.write_counts import COUNTER_BYTES
+from cluster.state.config import MIN_BUFFERS_MIB, Config
+from s3.http.connection_counts import ConnectionCounts
+from s3.rate_limits import RateTable
+
+# With at most so many workers the storage process is one of them. With more it has enough to do for the gateways.
+_FEW_WORKERS = 2
+_WORKER_BYTES = 256 << 20  # of memory, under load
+
+
+class SharedState:
+    """What all processes of a node inherit. The storage process has the number 0, its gateways count from 1."""
+
+    def __init__(self, workers: int) -> None:
+        """`workers`: the number of processes that serve clients."""
+        self.workers = workers
+        self.gateways = _count_gateways(workers)
+        self.storage_serves = self.gateways < workers
+        # One steady clock for all: a gateway that starts while the date is wrong must not carry it into ballots.
+        self.boot_ns = boot_time_ns()
+        self.write_counters = mmap.mmap(-1, COUNTER_BYTES)
+        self.write_locks = ProcessLocks() if self.gateways else None
+        self.connections = ConnectionCounts(1 + self.gateways)
+        self.address_rates, self.key_rates, self.bucket_rates = (RateTable() for _ in range(3))
+
+    def for_process(self, config: Config) -> Config:
+        """Returns the settings of one process, which gets an equal share of the node's buffers."""
+        return attrs.evolve(config, buffer_mib=config.buffer_mib // (1 + self.gateways))
+
+
+def choose_workers(config: Config) -> int:
+    """Returns `node.workers`, or by default what suits the cores, the memory and `memory.buffer_mib`.
+
+    Raises ConfigError for a number that needs more memory than the node may use.
+    """
+
+    def buffers_for(workers: int) -> int:
+        return (1 + _count_gateways(workers)) * MIN_BUFFERS_MIB
+
+    memory, workers, budget = memory_bytes(), config.workers, config.buffer_mib
+    if not workers:
+        workers = fitting_workers(usable_cores(), memory)
+        while 0 < budget < buffers_for(workers):
+            workers -= 1
+    elif workers > 1 and workers * _WORKER_BYTES > memory:
+        raise ConfigError(
+            f"node.workers: {workers} workers need {workers * _WORKER_BYTES >> 20} MiB of memory, and this node may "
+            f"use {memory >> 20} MiB"
+        )
+    elif 0 < budget < buffers_for(workers):
+        raise ConfigError(
+            f"memory.buffer_mib: {workers} workers need at least {buffers_for(workers)} MiB, not {budget}"
+        )
+    return workers
+
+
+def _count_gateways(workers: int) -> int:
+    return workers - 1 if workers <= _FEW_WORKERS else workers

@@ -1,0 +1,185 @@
+"""The parent process of a node with gateways. It forks the storage process, and a gateway whenever that asks for one.
+
+A process with threads and an event loop cannot fork safely, and loading the program anew takes a second. So the process
+that the operator has started runs nothing else: it forks in milliseconds, and all its children run the same code even
+if the package is upgraded meanwhile. It passes signals on to the storage process, and ends with it. When it is killed,
+the kernel kills its children.
+"""
+
+import ctypes
+import os
+import selectors
+import signal
+import socket
+import struct
+import traceback
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from cli.serve.reloading import defer_sighup
+
+STORAGE_NAME, GATEWAY_NAME = (
+    "storectl-store",
+    "storectl-gw",
+)  # as top and ps show them; at most 15 bytes
+_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
+_PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
+_MAX_SOCKETS = 253  # in one message: SCM_MAX_FD of Linux
+_START = struct.Struct("H")  # the number of a gateway; its sockets come along
+_EXIT = struct.Struct("Hh")  # the number of a gateway, and its exit status or its negated signal
+
+
+class SupervisorClient:
+    """The connection of the storage process to its parent."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._sock, self._sending = sock, trio.Lock()
+
+    async def start_gateway(
+        self, number: int, sockets: Sequence[socket.socket | trio.socket.SocketType]
+    ) -> None:
+        """Has a gateway forked that gets copies of these sockets. A former one of this number is killed.
+
+        Raises OSError.
+        """
+        async with self._sending:
+            await trio.lowlevel.wait_writable(self._sock)
+            socket.send_fds(self._sock, [_START.pack(number)], [sock.fileno() for sock in sockets])
+
+    async def wait_for_exit(self) -> tuple[int, str]:
+        """Waits until a gateway ends by itself or is killed by a third party. Returns its number, and how it ended."""
+        await trio.lowlevel.wait_readable(self._sock)
+        number, status = _EXIT.unpack(self._sock.recv(_EXIT.size))
+        return number, describe_exit(status)
+
+
+def find_children(node: int) -> dict[str, int]:
+    """Finds the storage process and the gateways of the node with this process id, by name. Raises OSError."""
+    found = {}
+    for pid in Path(f"/proc/{node}/task/{node}/children").read_text().split():
+        with suppress(OSError):  # it has just ended
+            found[Path(f"/proc/{pid}/comm").read_text().strip()] = int(pid)
+    return found
+
+
+def describe_exit(status: int) -> str:
+    """Describes a result of os.waitstatus_to_exitcode."""
+    return f"signal {-status}" if status < 0 else f"exit status {status}"
+
+
+def supervise(
+    run_storage: Callable[[SupervisorClient], None],
+    run_gateway: Callable[[int, list[socket.socket]], None],
+) -> int:
+    """Runs a node until its storage process and all its gateways have ended.
+
+    Args:
+        run_storage: Runs in the storage process.
+        run_gateway: Runs in each gateway, with its number and the sockets that the storage process has sent.
+
+    Returns:
+        The exit status of the storage process, or the negated number of the signal that has killed it.
+    """
+    signals, (ours, theirs) = _catch_signals(), socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        storage = _fork(STORAGE_NAME, partial(run_storage, SupervisorClient(theirs)))
+    gateways: dict[int, int] = {}  # process ids, by number
+    with selectors.PollSelector() as selector:
+        for source in (signals, ours):
+            selector.register(source, selectors.EVENT_READ)
+        while True:
+            for key, _ in selector.select():
+                if key.fileobj is ours:
+                    if not _start_gateway(ours, gateways, run_gateway):
+                        selector.unregister(ours)
+                elif (number := os.read(signals, 1)[0]) != signal.SIGCHLD:
+                    os.kill(storage, number)
+                elif (status := _reap(storage, gateways, ours)) is not None:
+                    for pid in gateways.values():
+                        os.kill(pid, signal.SIGKILL)
+                        os.waitpid(pid, 0)
+                    return status
+
+
+def _start_gateway(
+    requests: socket.socket,
+    gateways: dict[int, int],
+    run: Callable[[int, list[socket.socket]], None],
+) -> bool:
+    """Serves one request of the storage process. False: it has closed the connection."""
+    try:
+        message, fds, _, _ = socket.recv_fds(requests, _START.size, _MAX_SOCKETS)
+    except ConnectionError:
+        return False
+    if not message:
+        return False
+    (number,), sockets = _START.unpack(message), [socket.socket(fileno=fd) for fd in fds]
+    if number in gateways:
+        os.kill(gateways.pop(number), signal.SIGKILL)
+    with suppress(
+        OSError
+    ):  # out of memory or processes: the storage process sees the sockets close, and asks again
+        gateways[number] = _fork(f"{GATEWAY_NAME}{number}", partial(run, number, sockets))
+    for sock in sockets:
+        sock.close()
+    return True
+
+
+def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int | None:
+    """Collects the children that have ended. Returns the status of the storage process if it is one of them."""
+    while (ended := os.waitpid(-1, os.WNOHANG))[0]:
+        pid, status = ended[0], os.waitstatus_to_exitcode(ended[1])
+        if pid == storage:
+            return status
+        for number in [number for number, known in gateways.items() if known == pid]:
+            del gateways[number]
+            with suppress(OSError):  # only the log would have shown it
+                reports.send(_EXIT.pack(number, status), socket.MSG_DONTWAIT)
+    return None
+
+
+def _catch_signals() -> int:
+    """Returns a pipe that gives the number of each signal, whichever thread has received it."""
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    for number in _SIGNALS:
+        signal.signal(number, lambda *_: None)
+    return reader
+
+
+def _fork(name: str, work: Callable[[], None]) -> int:
+    """Runs `work` in a new process, which dies with this one. Returns its id. Raises OSError."""
+    parent = os.getpid()
+    signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)  # until the child has its own handlers
+    try:
+        pid = os.fork()
+        if not pid:
+            os._exit(_run_child(name, work, parent))
+    finally:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
+    return pid
+
+
+def _run_child(name: str, work: Callable[[], None], parent: int) -> int:
+    try:
+        libc = ctypes.CDLL(None)
+        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        libc.prctl(_PR_SET_NAME, name.encode())
+        signal.set_wakeup_fd(-1)
+        for number in _SIGNALS:
+            signal.signal(number, signal.SIG_DFL)
+        defer_sighup()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS - {signal.SIGHUP})
+        if os.getppid() == parent:
+            work()
+    except SystemExit as end:
+        return end.code if isinstance(end.code, int) else 1
+    except BaseException:  # noqa: BLE001 - the child must never return into the parent's loop
+        traceback.print_exc()
+        return 1
+    return 0

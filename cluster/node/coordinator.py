@@ -1,0 +1,209 @@
+"""Composes what a process needs to coordinate requests: the drives of all nodes, registers on them, objects on those.
+
+The storage process of a node (cluster.node.core) and its gateways (cluster.node.gateways) build on this.
+"""
+
+import abc
+from collections.abc import Callable, Mapping, Sequence
+from itertools import count
+
+import attrs
+import trio
+
+from cluster.access.credentials import AccessKeyLookup
+from cluster.access.data_keys import DataKeys
+from cluster.access.directory import Directory, tell_peers
+from cluster.access.leases import LeaseSettings
+from cluster.base.clock import HybridClock
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import Background
+from cluster.drives.drive import ANSWERING
+from cluster.drives.hosted_drive import HostedDrive
+from cluster.drives.layout_drives import LayoutDrives
+from cluster.drives.remote.drive import RemoteDrive
+from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
+from cluster.drives.remote.peers import Peers
+from cluster.drives.remote.server import ServingSettings
+from cluster.drives.rows.layout_copy import LayoutCopy
+from cluster.healing.settings import HealingSettings
+from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.names import name_of
+from cluster.membership.addresses import AddressBook
+from cluster.membership.gossip import Gossip
+from cluster.metadata.commit import TableSettings
+from cluster.metadata.table import Table
+from cluster.metadata.write_locks import ProcessLocks
+from cluster.objects.settings import ObjectSettings
+from cluster.objects.store import ObjectStore
+from cluster.objects.write_counts import WriteCounts
+from cluster.state.secrets import Vault
+from cluster.topology.agreement import LayoutAgreement
+from cluster.transport.base import Transport
+
+_FAULTS_SHOWN = 4
+
+
+@attrs.frozen(kw_only=True)
+class CoreSettings:
+    """The settings of all parts; None: their defaults."""
+
+    table: TableSettings | None = None
+    objects: ObjectSettings | None = None
+    access: LeaseSettings | None = None
+    is_restart: bool = True  # False: the drives are new
+    healing: HealingSettings = attrs.field(factory=HealingSettings)
+    peers: PeerSettings | None = None
+    server: ServingSettings | None = None
+    write_locks: ProcessLocks | None = None  # None: the node has no other processes
+
+
+class Coordinator(abc.ABC):
+    """The parts of a process that serve requests. Each process is a proposer of its own, with a random id."""
+
+    def __init__(
+        self,
+        me: NodeId,
+        layout: Layout,
+        *,
+        own: Callable[[], Mapping[DriveId, HostedDrive]] | None,
+        transport: Transport,
+        runtime: Runtime,
+        nursery: trio.Nursery,
+        settings: CoreSettings,
+        writes: WriteCounts | None,
+        addresses: AddressBook | None = None,
+    ) -> None:
+        """Composes the parts.
+
+        Args:
+            me: The node to which this process belongs.
+            layout: The newest one that is known at the start.
+            own: Returns the node's drives, in a new mapping after each change. None in a gateway, which calls its own
+                node as it calls the others.
+            transport: Reaches the storage processes.
+            runtime: The clocks, randomness and threads.
+            nursery: For work that outlives its request.
+            settings: Of all parts.
+            writes: Counts the writes to all drives of the node. None: they are not counted.
+            addresses: Those that the transport dials. From now on they follow the layout in force.
+        """
+        self.me, self.runtime = me, runtime
+        self._transport, self._settings = transport, settings
+        host, no_drives = None if own is None else me, dict[DriveId, HostedDrive]()
+        self._own = own or (lambda: no_drives)
+        background = Background(nursery, runtime.emit)
+        self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
+        self.agreement = LayoutAgreement(layout, self._layout_copies, self._on_layout)
+        self.excluded = (
+            trio.Event()
+        )  # a peer has said that a forced recovery has shut this node out
+        self.addresses = addresses or AddressBook(me, lambda: layout)
+        self.addresses.layout = lambda: self.layout
+        self.gossip = Gossip(self.agreement, self.addresses, self._ping_now, runtime.emit)
+        self._call_numbers = count()
+        self._identity = CallerIdentity(
+            cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
+            start=runtime.rng.getrandbits(63), on_newer=self.gossip.fetch_layout,
+            on_rumors=self.gossip.receive, is_gateway=own is None,
+            name_of=lambda node: name_of(self.layout, node), on_excluded=self.excluded.set,
+        )  # fmt: skip
+        self.peers = Peers(host, lambda: self.layout, self._make_peer)
+        self.layout_drives = LayoutDrives(
+            host, lambda: self.layout, self._own, self.peers.node, self._make_drive
+        )
+        round_seconds = (settings.table or TableSettings()).round_seconds
+        self.table = Table(
+            drives_of=self.layout_drives.drives_of, layout=lambda: self.layout, clock=self.clock,
+            runtime=runtime, settings=settings.table, locks=settings.write_locks,
+            fetch_layout=lambda epoch: self.agreement.wait_for(epoch, round_seconds),
+        )  # fmt: skip
+        self.store = ObjectStore(
+            table=self.table, drives_of=self.layout_drives.drives_of, layout=lambda: self.layout,
+            clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
+            writes=writes, use_sets=self._use_sets,
+        )  # fmt: skip
+        self.vault = Vault()
+        self.credentials = AccessKeyLookup(
+            table=self.table, vault=self.vault, nursery=background, settings=settings.access
+        )
+        self.data_keys = DataKeys(self.table, self.vault, runtime)
+        self.directory = Directory(
+            table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=self._notify,
+        )  # fmt: skip
+
+    @property
+    def layout(self) -> Layout:
+        """The layout in force in this process."""
+        return self.agreement.current
+
+    @abc.abstractmethod
+    def clock_doubt(self) -> str:
+        """Returns why nothing may expire by this node's wall clock, and what to do; empty: the clock is trusted."""
+
+    def is_up(self, node: NodeId) -> bool:
+        """Whether a node is this one, or has answered its last ping."""
+        return node == self.me or self.peers.node(node).is_up
+
+    def describe_lost_quorum(self, *set_ids: int) -> str:
+        """Describe the first of these sets, or of all, that has lost a quorum; empty: all can be read and written."""
+        for set_id in set_ids or (*(one.set_id for one in self.layout.sets), SYSTEM):
+            members = self.table.members_of(set_id)
+            unable, electorate = members.unable(), members.electorate
+            if electorate.cannot_accept(unable):
+                lacking = "read and write" if electorate.read.is_lost(unable) else "write"
+                voting = (electorate.read.members & ~unable).bit_count()
+                name = "the system set" if set_id == SYSTEM else f"set {set_id}"
+                return (
+                    f"{name}: {lacking} quorum lost ({voting} of {len(members.drives)} drives vote)"
+                )
+        return ""
+
+    def describe_faults(self) -> str:
+        """Describes the first few nodes and drives that this process cannot use; empty: there are none."""
+        reasons = [peer.reason for peer in self.peers.known() if not peer.is_up]
+        reasons += [
+            f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"
+            for erasure_set in self.layout.sets
+            for position, drive in zip(
+                erasure_set.positions, self.table.members_of(erasure_set.set_id).drives, strict=True
+            )
+            if drive.state not in ANSWERING and self.is_up(position.node)
+        ]  # fmt: skip
+        more = len(reasons) - _FAULTS_SHOWN
+        return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+
+    def drop_caches(self) -> None:
+        """Frees the memory that only makes requests faster."""
+        self.store.drop_caches()
+        for drive in self._own().values():
+            drive.drop_caches()
+
+    @abc.abstractmethod
+    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
+        """See cluster.topology.set_usage.UseSets."""
+
+    def _on_layout(self, old: Layout, new: Layout) -> None:
+        """Is called when another layout has come into force."""
+        del old, new
+
+    def _ping_now(self, peer: NodeId) -> None:
+        self.peers.ping_now(peer)
+
+    async def _notify(self, names: Sequence[bytes]) -> None:
+        """Tells all other processes of the cluster that these system documents have changed."""
+        await tell_peers(self.peers.known)(names)
+
+    def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
+        return RemoteNode(
+            self._transport, node, me=self._identity, clock=self.clock, runtime=self.runtime,
+            numbers=self._call_numbers, settings=settings or self._settings.peers,
+        )  # fmt: skip
+
+    def _make_drive(
+        self, node: RemoteNode, drive_id: DriveId, *, set_id: int, position: int
+    ) -> RemoteDrive:
+        return RemoteDrive(node, drive_id, set_id=set_id, position=position)
+
+    def _layout_copies(self) -> list[LayoutCopy]:
+        return [drive.layout for drive in self._own().values() if drive.layout is not None]

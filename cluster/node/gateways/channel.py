@@ -1,0 +1,137 @@
+"""Connects a gateway with the storage process of its node, over three pairs of unix sockets.
+
+Two carry the same calls and shards as the connections between nodes do, and the third carries control messages. The
+sockets have no names and are inherited, so there is no greeting and nobody else can connect. They are never reopened:
+when one breaks, the gateway ends and is replaced.
+"""
+
+import socket
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, TypeVar
+
+import msgspec
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.supervision import Background, Emit
+from cluster.transport.base import (
+    CallStream,
+    PeerDownError,
+    StreamHandler,
+    Traffic,
+    Transport,
+    TransportError,
+)
+from cluster.transport.mux.link import MuxLink
+from cluster.transport.mux.pipe import SocketPipe
+from cluster.transport.rpc.calls import Call
+
+SOCKETS_PER_GATEWAY = 3
+# A slow upload holds a stream for each drive. The limit of client connections bounds these, so the link need not.
+_MAX_STREAMS = 1 << 20
+
+_T = TypeVar("_T")
+_Serve = Callable[[CallStream], Awaitable[None]]
+
+
+class GatewayChannel:
+    """One end of the connections. `run` must be running."""
+
+    def __init__(self, sockets: Sequence[socket.socket], *, is_gateway: bool) -> None:
+        """`sockets`: this end of each of the SOCKETS_PER_GATEWAY pairs. The channel closes them."""
+        self._background: Background  # since `run`
+        self._serve_control: _Serve
+        self._serve_drives: _Serve = trio.aclose_forcefully
+        self._control, calls, shards = self._links = [
+            MuxLink(
+                SocketPipe(trio.SocketStream(trio.socket.from_stdlib_socket(sock))),
+                partial(self._take_stream, is_control=index == 0),
+                dialled=is_gateway,
+                max_streams=_MAX_STREAMS,
+            )
+            for index, sock in enumerate(sockets)
+        ]
+        self._for_traffic = {Traffic.CALLS: calls, Traffic.SHARDS: shards}
+
+    async def run(
+        self,
+        requests: msgspec.msgpack.Decoder[_T],
+        answer: Callable[[_T], Awaitable[object]],
+        emit: Emit,
+        serve_drives: _Serve = trio.aclose_forcefully,
+    ) -> None:
+        """Serves the other process until it has ended or closed the channel.
+
+        Args:
+            requests: Decodes its control requests.
+            answer: Makes the reply to one of them.
+            emit: Gets the errors of `answer` and `serve_drives`, which end only their call.
+            serve_drives: Serves a call to the drives; a gateway has none.
+        """
+
+        async def run_link(link: MuxLink) -> None:
+            await link.run()
+            nursery.cancel_scope.cancel()
+
+        async def serve_control(stream: CallStream) -> None:
+            call = Call(stream)
+            try:
+                with suppress(TransportError):  # the caller no longer waits
+                    reply = await answer(requests.decode(await call.receive_message()))
+                    await call.send_message(msgspec.msgpack.encode(reply), last=True)
+                    await call.close()
+            finally:
+                await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+        async with trio.open_nursery() as nursery:
+            self._background = Background(nursery, emit)
+            self._serve_control, self._serve_drives = serve_control, serve_drives
+            for link in self._links:
+                nursery.start_soon(run_link, link)
+
+    def _take_stream(self, stream: CallStream, *, is_control: bool) -> None:
+        self._background.start_soon(self._serve, stream, is_control)
+
+    async def _serve(self, stream: CallStream, is_control: bool) -> None:
+        await (self._serve_control if is_control else self._serve_drives)(stream)
+
+    async def ask(self, request: Any, replies: msgspec.msgpack.Decoder[_T]) -> _T:
+        """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
+        call = Call(await self._control.open_stream())
+        try:
+            await call.send_message(msgspec.msgpack.encode(request), last=True)
+            return replies.decode(await call.receive_message())
+        finally:
+            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+
+    async def open_stream(self, traffic: Traffic) -> CallStream:
+        """Opens a stream to the drives of the storage process. Raises PeerDownError."""
+        return await self._for_traffic[traffic].open_stream()
+
+
+class GatewayTransport:
+    """Implements Transport for a gateway: its own node is reached over the channel, the others over the network."""
+
+    def __init__(self, me: NodeId, channel: GatewayChannel) -> None:
+        self._me, self._channel = me, channel
+        self.network: Transport | None = None  # None: the node has no peer port
+
+    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+        """See Transport."""
+        if peer == self._me:
+            return await self._channel.open_stream(traffic)
+        if self.network is None:
+            raise PeerDownError("this node has no peer port")
+        return await self.network.open_stream(peer, traffic)
+
+    def disconnect_silent(self, peer: NodeId, since: float) -> None:
+        """See Transport. The channel stays, because it cannot be opened again."""
+        if self.network is not None:
+            self.network.disconnect_silent(peer, since)
+
+    async def serve(self, handler: StreamHandler) -> None:
+        """See Transport. Nobody calls a gateway."""
+        del handler
+        await trio.sleep_forever()

@@ -1,0 +1,172 @@
+"""The store as a gateway sees it, for production and for the simulator.
+
+A gateway coordinates requests as any node does, but has no drives and takes no calls. It pings all storage processes,
+its own included, and so knows the state of all drives at first hand. Everything that only its node can know or decide
+comes from its own storage process (cluster.node.gateways.group).
+"""
+
+import math
+import os
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import attrs
+import trio
+
+from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.errors import UnavailableError
+from cluster.base.ids import DriveId, NodeId
+from cluster.base.runtime import Runtime
+from cluster.base.supervision import keep_all_running
+from cluster.drives.drive import ANSWERING, LocalShard
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.local_shard import LocalShardFile
+from cluster.drives.remote.drive import RemoteDrive
+from cluster.drives.remote.node import PeerSettings, RemoteNode
+from cluster.drives.running import RunningCalls
+from cluster.erasure.shard_format import ShardHeader
+from cluster.layout.document import decode_layout
+from cluster.node.coordinator import Coordinator, CoreSettings
+from cluster.node.gateways.messages import (
+    GatewayReport,
+    GatewayRequest,
+    MarkSetsUsed,
+    NodeState,
+    StorageReply,
+)
+from cluster.objects.write_counts import WriteCounts
+from cluster.topology.set_usage import find_used_sets, has_unused_sets
+from cluster.transport.base import Transport
+
+# The end of the storage process closes the sockets at once, so its silence only tells that the machine is busy.
+_OWN_PING_TIMEOUT_SECONDS = 10.0
+
+AskStorage = Callable[[GatewayRequest], Awaitable[StorageReply]]
+
+
+class GatewayCore(Coordinator):
+    """The parts of a gateway. Start `run`, and pass each state to `apply`, beginning with the first."""
+
+    def __init__(
+        self,
+        first: NodeState,
+        *,
+        ask_storage: AskStorage,
+        transport: Transport,
+        runtime: Runtime,
+        nursery: trio.Nursery,
+        settings: CoreSettings,
+        writes: WriteCounts | None = None,
+    ) -> None:
+        """`runtime` must have the steady clock of the storage process. See Coordinator for the other arguments."""
+        super().__init__(
+            first.node, decode_layout(first.layout), own=None, transport=transport, runtime=runtime,
+            nursery=nursery, settings=settings, writes=writes,
+        )  # fmt: skip
+        self.drive_paths: Mapping[
+            DriveId, bytes
+        ] = {}  # of the drives whose shard files it may read
+        self._state, self._ask_storage = first, ask_storage
+        self._files, self._file_calls = FileOps(), RunningCalls()
+
+    async def run(self) -> None:
+        """Runs the services of all parts until cancelled."""
+        peers = partial(self.peers.run, self.agreement.wait_changed)
+        await keep_all_running(
+            {"table": self.table.run, "peers": peers, "gossip": self.gossip.run}, self.runtime.emit
+        )
+
+    async def wait_for_peers(self, seconds: float) -> None:
+        """Waits until the storage process answers, and for at most `seconds` until the nodes do that are up.
+
+        Their answers also raise the hybrid clock, from which data ids are drawn, to that of the cluster.
+        """
+        with trio.move_on_after(seconds):
+            for node in (self.me, *self._state.peers_up):
+                await self.peers.node(node).wait_up()
+
+    async def apply(self, state: NodeState) -> GatewayReport:
+        """Takes over the state of the storage process. From now on no request goes by an earlier one."""
+        if state.invalidated:
+            self.credentials.invalidate(state.invalidated)
+        notices = self.store.context.stop_notices
+        if state.number >= self._state.number:
+            self._state = state
+            notices.replace_all(state.notices, trio.current_time())
+            if state.master_key is not None:
+                self.vault.open(state.master_key)
+        if state.layout:
+            await self.agreement.adopt(state.layout)
+        for peer in self.peers.known():
+            if not peer.is_up and peer.peer in self._state.peers_up:
+                peer.monitor.ping_now()
+        now, senders = trio.current_time(), [notice.sender for notice in self._state.notices]
+        return GatewayReport(
+            epoch=self.layout.epoch,
+            is_ready=not self.describe_lost_quorum(),
+            requests=self.store.requests,
+            down=tuple(self.layout_drives.find_down()),
+            uploads={sender: notices.count_earlier_uploads(sender) for sender in senders},
+            settle_seconds={sender: notices.seconds_to_settle(sender, now) for sender in senders},
+            all_settle_seconds=notices.seconds_to_settle(None, now),
+        )
+
+    def clock_doubt(self) -> str:
+        """See Coordinator. The verdict of the storage process holds only as long as the clock has not jumped since."""
+        offset_ms = self.runtime.wall_ms() - self.runtime.steady_ms()
+        if abs(offset_ms - self._state.clock_offset_ms) > MAX_SKEW_MS:
+            return "the clock of this node has just jumped, so it ends no retention period"
+        return self._state.clock_doubt
+
+    async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
+        """Leaves the change to the storage process: a layout must be on the node's drives before it is used."""
+        if has_unused_sets(self.layout, set_ids):
+            reply = await self._ask_storage(MarkSetsUsed(tuple(set_ids)))
+            if not reply.ok or has_unused_sets(self.layout, set_ids):
+                raise UnavailableError(
+                    reply.reason or "the new layout has not reached this gateway yet"
+                )
+        return await find_used_sets(lambda: self.layout, set_ids)
+
+    def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
+        if node == self.me:
+            usual = self._settings.peers or PeerSettings()
+            settings = attrs.evolve(usual, ping_timeout_seconds=_OWN_PING_TIMEOUT_SECONDS)
+        return super()._make_peer(node, settings)
+
+    def _make_drive(
+        self, node: RemoteNode, drive_id: DriveId, *, set_id: int, position: int
+    ) -> RemoteDrive:
+        if node.peer != self.me:
+            return super()._make_drive(node, drive_id, set_id=set_id, position=position)
+        drive = _OwnNodeDrive(node, drive_id, set_id=set_id, position=position)
+        drive.open_shard = partial(self._open_shard, drive_id)
+        return drive
+
+    def _open_shard(self, drive: DriveId, header: ShardHeader) -> LocalShard | None:
+        path = self.drive_paths.get(drive)
+        if path is None:
+            return None
+        return LocalShardFile(
+            Path(os.fsdecode(path)), self.layout.cluster, header, self._files, self._file_calls
+        )
+
+
+class _OwnNodeDrive(RemoteDrive):
+    """A drive of the gateway's own node. It is the nearest, and its shard files are read directly.
+
+    That needs no coordination, because a shard file never changes and every block is verified. After any error the
+    reader asks the storage process, which records the damage.
+    """
+
+    open_shard: Callable[[ShardHeader], LocalShard | None]
+
+    @property
+    def cost(self) -> float:
+        """See Drive."""
+        return 0.0 if self._node.is_up else math.inf
+
+    def find_local(self, header: ShardHeader) -> LocalShard | None:
+        """See Drive."""
+        return self.open_shard(header) if self.state in ANSWERING else None

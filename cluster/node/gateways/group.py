@@ -1,0 +1,116 @@
+"""Keeps the gateways of a node up to date, and collects their reports. It runs in the storage process.
+
+Other nodes know nothing of gateways. What they tell this node, such as a revocation or the notice of a stop, the storage
+process passes on to every gateway before it answers.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+
+import attrs
+import trio
+from msgspec.structs import replace
+
+from cluster.base.ids import NodeId
+from cluster.drives.remote.messages import StopOutlook
+from cluster.node.gateways.messages import GatewayReport, NodeState
+from cluster.transport.base import TransportError
+
+HEARTBEAT_SECONDS = 0.5
+_SYNC_SECONDS = (
+    2.0  # the lease of access keys: by then a gateway that has not answered reads them again anyway
+)
+_HEARTBEAT_TIMEOUT_SECONDS = 4.0
+# Counted, not timed: after the whole machine has stood still, only one heartbeat is late.
+_MISSED_HEARTBEATS = 3
+
+SendState = Callable[[NodeState], Awaitable[GatewayReport]]  # raises TransportError
+# Makes the state for a gateway that has the layout of this epoch, with these invalidated documents.
+DescribeNode = Callable[[int, Sequence[bytes]], NodeState]
+
+
+@attrs.define(eq=False)
+class _Gateway:
+    send: SendState
+    report: GatewayReport | None = None  # the latest
+
+
+class GatewayGroup:
+    """The running gateways of a node. Without any, all methods return at once."""
+
+    def __init__(self, describe: DescribeNode) -> None:
+        self._describe = describe
+        self._gateways: list[_Gateway] = []
+        self._woken = trio.Event()
+
+    async def follow(self, send: SendState) -> None:
+        """Sends heartbeats to one gateway. Returns when it no longer answers."""
+        gateway, missed = _Gateway(send), 0
+        self._gateways.append(gateway)
+        try:
+            while missed < _MISSED_HEARTBEATS:
+                woken, missed = self._woken, missed + 1
+                with trio.move_on_after(_HEARTBEAT_TIMEOUT_SECONDS):
+                    if await self._update(gateway) is not None:
+                        missed = 0
+                with trio.move_on_after(HEARTBEAT_SECONDS):
+                    await woken.wait()
+        finally:
+            self._gateways.remove(gateway)
+
+    def wake(self) -> None:
+        """Sends the next heartbeats now, because the state has changed."""
+        woken, self._woken = self._woken, trio.Event()
+        woken.set()
+
+    def count_requests(self) -> int:
+        """Returns the client requests of the running gateways, by their latest reports."""
+        return sum(one.report.requests for one in self._gateways if one.report is not None)
+
+    @property
+    def are_ready(self) -> bool:
+        """Whether no gateway that serves clients lacks a quorum or the master key, by their latest reports."""
+        return all(one.report is None or one.report.is_ready for one in self._gateways)
+
+    async def sync(self, invalidated: Sequence[bytes] = ()) -> list[GatewayReport | None]:
+        """Updates all gateways, and waits up to 2 s for their reports. None stands for one that has not answered."""
+        gateways = list(self._gateways)
+        reports: list[GatewayReport | None] = [None] * len(gateways)
+
+        async def update(index: int) -> None:
+            reports[index] = await self._update(gateways[index], invalidated)
+
+        if gateways:
+            with trio.move_on_after(_SYNC_SECONDS):
+                async with trio.open_nursery() as nursery:
+                    for index in range(len(gateways)):
+                        nursery.start_soon(update, index)
+        return reports
+
+    async def add_outlooks(self, own: StopOutlook, sender: NodeId | None) -> StopOutlook:
+        """Passes the stop notices on to the gateways, and adds their view to that of the storage process.
+
+        `sender`: the node whose notice is being answered; None: it has only asked. A gateway that does not answer
+        counts as an upload in flight.
+        """
+        down, uploads, settle = set(own.down), own.uploads, own.settle_ms / 1000
+        for report in await self.sync():
+            if report is None:
+                uploads += sender is not None
+                continue
+            down.update(report.down)
+            if sender is None:
+                settle = max(settle, report.all_settle_seconds)
+            else:
+                uploads += report.uploads.get(sender, 0)
+                settle = max(settle, report.settle_seconds.get(sender, 0.0))
+        return replace(own, down=tuple(sorted(down)), uploads=uploads, settle_ms=int(1000 * settle))
+
+    async def _update(
+        self, gateway: _Gateway, invalidated: Sequence[bytes] = ()
+    ) -> GatewayReport | None:
+        epoch = 0 if gateway.report is None else gateway.report.epoch
+        with suppress(TransportError):
+            gateway.report = await gateway.send(self._describe(epoch, invalidated))
+            return gateway.report
+        return None

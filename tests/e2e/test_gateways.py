@@ -1,0 +1,300 @@
+"""A node with gateways looks like any other: one port, one status, one log, one stop, and the same limits."""
+
+import contextlib
+import json
+import os
+import signal
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from cli import exits
+from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
+from tests.e2e.client import Client
+from tests.e2e.cluster import running_cluster
+from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
+
+pytestmark = pytest.mark.e2e
+
+KEYS = ["key-1", "key-2"]
+LARGE = os.urandom(300_000)
+PATIENCE = 120.0  # seconds, on a busy machine
+
+
+def gateways_of(node: NodeProcess) -> list[int]:
+    children = find_children(node.process.pid)
+    return [pid for name, pid in children.items() if name.startswith(GATEWAY_NAME)]
+
+
+def count_clients(pid: int) -> int:
+    """Counts the TCP connections that a process has."""
+    table = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    connected, count = {f"socket:[{fields[9]}]" for fields in table if fields[3] == "01"}, 0
+    for fd in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
+            count += fd.readlink().name in connected
+    return count
+
+
+def has_ended(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].startswith("Z")
+    except OSError:
+        return True
+
+
+def done(node: NodeProcess, *command: str) -> str:
+    answer = node.storectl(*command)
+    assert answer.returncode == 0, answer.stderr
+    return answer.stdout
+
+
+@contextlib.contextmanager
+def clients_of_all(node: NodeProcess, keys=None):
+    """Connected clients, so many that each gateway has one."""
+    gateways = gateways_of(node)
+    before, clients = list(map(count_clients, gateways)), []
+    with contextlib.ExitStack() as stack:
+        while any(count_clients(pid) <= count for pid, count in zip(gateways, before, strict=True)):
+            assert len(clients) < 100
+            client = Client(node.endpoint, *(keys or (node.access_key, node.secret_key)))
+            clients.append(stack.enter_context(contextlib.closing(client)))
+            assert client.ask("GET", "/-/live")[0] == 200
+        yield clients
+
+
+def statuses(clients, *request) -> set[int]:
+    return {client.ask(*request)[0] for client in clients}
+
+
+@contextlib.contextmanager
+def client_of(node: NodeProcess):
+    client = Client(node.endpoint, node.access_key, node.secret_key)
+    try:
+        yield client
+    finally:
+        client.close()
+
+
+def fill(node: NodeProcess, bucket: str) -> None:
+    with client_of(node) as client:
+        assert client.ask("PUT", f"/{bucket}")[0] == 200
+        for key in KEYS:
+            assert client.ask("PUT", f"/{bucket}/{key}", key.encode() * 10)[0] == 200
+            assert client.ask("PUT", f"/{bucket}/large-{key}", LARGE)[0] == 200
+
+
+def check(node: NodeProcess, bucket: str) -> None:
+    with client_of(node) as client:
+        for key in KEYS:
+            assert client.ask("GET", f"/{bucket}/{key}")[2] == key.encode() * 10
+            assert client.ask("GET", f"/{bucket}/large-{key}")[2] == LARGE
+        listed = client.ask("GET", f"/{bucket}", query="list-type=2&prefix=key-")[2]
+        assert listed.count(b"<Key>") == len(KEYS)
+
+
+def until(condition) -> None:
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """A node of three gateways, whose storage process serves no client."""
+    with running_node(
+        tmp_path_factory.mktemp("node"), drives=3, arguments=("--workers=3",)
+    ) as node:
+        fill(node, "some")
+        yield node
+        assert " bug " not in node.log.read_text()
+
+
+def test_one_store_starts_with_one_eight_and_two_workers(tmp_path):
+    with running_node(tmp_path, drives=3) as node:
+        assert not find_children(node.process.pid)
+        fill(node, "some")
+        files = sorted(tmp_path.glob("drive*/**/meta.db"))
+        for workers, gateways in ((8, 8), (2, 1)):
+            assert node.stop() == 0
+            node.arguments = (f"--workers={workers}",)
+            node.start()
+            assert len(gateways_of(node)) == gateways
+            check(node, "some")
+            if workers == 8:
+                write_one_key_from_24_clients(node)
+        assert len(json.loads(done(node, "node", "list", "--json"))) == 1
+        assert sorted(tmp_path.glob("drive*/**/meta.db")) == files
+        assert node.log.read_text().count("listening") == 1
+
+
+def write_one_key_from_24_clients(node):
+    def write(number):
+        body = bytes([number]) * (10 if number % 2 else 20_000)  # inline, or in shards
+        with client_of(node) as client:
+            return [client.ask("PUT", "/some/hot", body)[0] for _ in range(4)]
+
+    with clients_of_all(node) as clients, ThreadPoolExecutor(24) as pool:
+        assert statuses(clients, "GET", "/some/hot") == {404}
+        assert list(pool.map(write, range(24))) == [[200] * 4] * 24
+        assert len({client.ask("GET", "/some/hot")[2] for client in clients}) == 1
+
+
+def test_every_gateway_reads_the_last_write_at_once(node):
+    with clients_of_all(node) as clients:
+        for number, writer in enumerate(clients):
+            assert writer.ask("PUT", "/some/cached", b"%d" % number)[0] == 200
+            for _ in range(3):
+                assert {one.ask("GET", "/some/cached")[2] for one in clients} == {b"%d" % number}
+
+
+def test_a_revocation_and_a_quota_reach_every_gateway_before_the_command_ends(node):
+    done(node, "user", "add", "ann", "--policy", "readwrite")
+    pair = json.loads(done(node, "key", "create", "ann", "--json"))
+    with clients_of_all(node, (pair["access_key"], pair["secret_key"])) as clients:
+        assert clients[0].ask("PUT", "/small")[0] == 200
+        assert statuses(clients, "PUT", "/small/key", bytes(2000)) == {200}
+        done(node, "bucket", "quota", "small", "--bytes", "1K")
+        assert statuses(clients, "PUT", "/small/more", bytes(2000)) == {403}
+        assert statuses(clients, "GET", "/small/key") == {200}
+        done(node, "key", "remove", pair["access_key"])
+        assert statuses(clients, "GET", "/small/key") == {403}
+
+
+def test_every_gateway_tells_of_maintenance(node):
+    with clients_of_all(node) as clients:
+        for wanted, status in ((["on", "--force"], 503), (["off"], 200)):
+            done(node, "node", "maintenance", *wanted)
+            assert statuses(clients, "GET", "/-/ready") == {status}
+
+
+def test_a_gateway_takes_a_new_set_into_use(node):
+    for number in (4, 5, 6):
+        node.drive(number).mkdir()
+    done(node, "drive", "add", *(str(node.drive(number)) for number in (4, 5, 6)), "--yes")
+    node.storectl("layout", "apply")  # unless the set has formed by itself
+    until(lambda: len(node.status()["sets"]) == 2)
+    with client_of(node) as client:
+        assert client.ask("PUT", "/wide")[0] == 200
+        assert {client.ask("PUT", f"/wide/{number}", LARGE)[0] for number in range(24)} == {200}
+    assert list(node.drive(4).glob("shards/*/*"))
+
+
+def test_a_gateway_that_is_killed_is_replaced_and_no_key_is_away_meanwhile(node):
+    before = set(gateways_of(node))
+    done(node, "chaos", "node", "kill-gateway", "--i-may-lose-data")
+    check(node, "some")
+    until(lambda: len(now := set(gateways_of(node))) == 3 and len(now - before) == 1)
+    node.wait_logged("signal 9")
+    with clients_of_all(node) as clients:
+        assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
+
+
+def test_a_gateway_that_hangs_keeps_no_new_client_waiting(node):
+    hung = gateways_of(node)[0]
+    os.kill(hung, signal.SIGSTOP)
+    try:
+        for _ in range(4):
+            check(node, "some")
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(hung, signal.SIGCONT)
+
+
+@pytest.mark.long
+def test_a_gateway_that_hangs_is_replaced(node):
+    hung = gateways_of(node)[0]
+    os.kill(hung, signal.SIGSTOP)
+    until(lambda: has_ended(hung) and len(gateways_of(node)) == 3)
+
+
+@pytest.mark.parametrize("setting", ["MAX_CONNECTIONS", "MAX_CONNECTIONS_PER_ADDRESS"])
+def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
+    node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
+    node.settings = NO_RESERVE | {f"STORECTL_S3_{setting}": "4", "STORECTL_S3_HEAD_SECONDS": "120"}
+    node.start()
+    with contextlib.ExitStack() as stack:
+        stack.callback(node.kill)
+        for _ in range(12):
+            client = stack.enter_context(
+                socket.create_connection((node.host, urlsplit(node.endpoint).port))
+            )
+            client.sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
+        node.wait_logged("ConnectionsRefused")
+        until(lambda: 0 < sum(map(count_clients, gateways_of(node))) <= 4)
+
+
+@pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])
+def test_gateways_end_with_their_node(tmp_path, end):
+    with (
+        running_node(tmp_path, drives=1, arguments=("--workers=3",)) as node,
+        client_of(node) as client,
+    ):
+        children = find_children(node.process.pid)
+        assert client.ask("PUT", "/some")[0] == 200
+        if end == "stop":
+            upload = client.begin("PUT", "/some/slow", LARGE, 1000)
+            with client_of(node) as other:  # by its answer, the head above has been read
+                assert other.ask("GET", "/some")[0] == 200
+            node.process.send_signal(signal.SIGTERM)
+            until(lambda: len(gateways_of(node)) == 1)
+            with contextlib.closing(upload):
+                upload.send(LARGE[1000:])
+                assert upload.getresponse().status == 200
+            assert node.stop() == 0
+        elif end == "kill":
+            node.kill()
+        else:
+            os.kill(children[STORAGE_NAME], signal.SIGKILL)
+            assert node.process.wait(PATIENCE) == 128 + signal.SIGKILL
+        until(lambda: all(map(has_ended, children.values())))
+
+
+def test_gateways_serve_a_cluster_through_the_loss_and_the_return_of_a_node(tmp_path):
+    with running_cluster(tmp_path, drives=1, erasure="2+1", workers=2) as cluster:
+        first, second, third = cluster.nodes
+        fill(first, "some")
+        done(first, "user", "add", "ann", "--policy", "readwrite")
+        pair = json.loads(done(first, "key", "create", "ann", "--json"))
+        with clients_of_all(second, (pair["access_key"], pair["secret_key"])) as clients:
+            assert statuses(clients, "PUT", "/some/large", LARGE) == {200}
+            done(first, "key", "remove", pair["access_key"])
+            assert statuses(clients, "GET", "/some/large") == {403}
+        until(lambda: first.storectl("node", "ok-to-stop").returncode == 0)
+        with clients_of_all(second) as clients:
+            first.kill()
+            assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
+            first.start()
+            check(first, "some")
+            third.kill()
+            until(lambda: statuses(clients, "GET", f"/some/large-{KEYS[1]}") == {200})
+
+
+@pytest.mark.parametrize(
+    ("settings", "says"),
+    [
+        ({"STORECTL_MEMORY_BUFFER_MIB": "48"}, "at least 64 MiB"),
+        ({"STORECTL_NODE_ERASURE": "5+2"}, "7"),
+    ],
+)
+def test_a_mistake_ends_the_start_with_one_message(tmp_path, settings, says):
+    node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key", ("--workers=3",), settings)
+    node.start(wait=False)
+    assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
+    assert says in node.log.read_text()
+    assert node.log.read_text().count("storectl:") == 1
+
+
+@pytest.mark.parametrize("directory", ["state", "drive2"])
+def test_a_store_whose_workers_had_drives_of_their_own_is_refused(tmp_path, directory):
+    node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key")
+    (tmp_path / directory / "worker1").mkdir(parents=True)
+    node.start(wait=False)
+    assert node.process.wait(timeout=PATIENCE) == exits.CONFIG
+    assert "made with several workers" in node.log.read_text()
+    assert not list(tmp_path.glob("drive*/format.json"))
