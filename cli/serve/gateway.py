@@ -145,8 +145,8 @@ class _Gateway:
             await trio.sleep(_LAST_MESSAGES_SECONDS)
 
     async def _stop_at(self, signals: AsyncIterator[int]) -> None:
-        await anext(signals)
-        self._front_end.stop()
+        async for _ in signals:
+            self._front_end.stop()
 
     async def _answer(self, update: GatewayUpdate) -> GatewayReport:
         """Applies an update. The first answer tells the storage process that this gateway accepts clients."""

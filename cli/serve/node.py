@@ -126,6 +126,8 @@ class _Running:
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
         """Stops the node at the first signal, after it has answered the requests in flight."""
         async for number in signals:
+            if self._is_stopping.is_set():
+                continue  # Ctrl-C and systemd reach this process twice: directly, and through its parent
             self._log.line("stopping", signal=signal.Signals(number).name)
             self._stage = "stopping"
             self._systemd.report_stopping()
@@ -137,7 +139,6 @@ class _Running:
             self._is_stopping.set()
             if self._node is None:
                 self._starting.cancel()
-            return
 
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""

@@ -243,10 +243,12 @@ def test_gateways_end_with_their_node(tmp_path, end):
                 assert other.ask("GET", "/some")[0] == 200
             node.process.send_signal(signal.SIGTERM)
             until(lambda: len(gateways_of(node)) == 1)
+            for pid in find_children(node.process.pid).values():
+                os.kill(pid, signal.SIGTERM)  # as systemd does
             with contextlib.closing(upload):
                 upload.send(LARGE[1000:])
                 assert upload.getresponse().status == 200
-            assert node.stop() == 0
+            assert node.process.wait(PATIENCE) == 0
         elif end == "kill":
             node.kill()
         else:

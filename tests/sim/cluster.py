@@ -240,9 +240,13 @@ class ClusterWorld(World):
         """Whom a client asks next."""
         return self.rng.choice(self.nodes)
 
+    def coordinator_of(self, node: NodeId):
+        """The process of that node that takes a client."""
+        return self.processes[node]
+
     async def through(self, node: NodeId, name: str) -> None:
         """One turn; when the node dies under it, the outcome of what it does is unknown."""
-        process, done = self.processes[node], trio.Event()
+        process, done = self.coordinator_of(node), trio.Event()
         if process.died.is_set():
             return
 
@@ -361,10 +365,10 @@ class ClusterWorld(World):
                 self.start(node)
 
 
-async def scenario(rng, trace, *, mutate=None, checks_space=False):
+async def scenario(rng, trace, *, mutate=None, checks_space=False, make_world=ClusterWorld):
     """One seed: clients through every node and faults together, then calm, then the checks."""
     async with trio.open_nursery() as nursery:
-        world = ClusterWorld(rng, nursery, trace, mutate)
+        world = make_world(rng, nursery, trace, mutate)
         world.checks_space = checks_space or rng.random() < SPACE_SHARE
         # What only a repair can bring back would be missed.
         world.harms_drives = not world.checks_space

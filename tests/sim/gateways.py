@@ -1,0 +1,153 @@
+"""The cluster of tests.sim.cluster with two gateways on each node, so that nine coordinators compete.
+
+There are no write locks between the processes of a node here: safety must not depend on them.
+"""
+
+from random import Random
+
+import attrs
+import trio
+
+from cluster.base.errors import UnavailableError
+from cluster.node.gateways.core import GatewayCore
+from cluster.node.gateways.messages import StorageReply
+from cluster.transport.base import PeerDownError, Traffic
+from tests.sim.cluster import ClusterWorld, Process, ProcessTransport, scenario
+
+GATEWAYS = 2  # of each node
+
+
+class GatewayLife:
+    """One life of a gateway. What it does after its death has no effect."""
+
+    def __init__(self, storage: Process) -> None:
+        self.storage, self.world, self.node = storage, storage.world, storage.node
+        self.died, self.is_serving, self.scope = trio.Event(), trio.Event(), trio.CancelScope()
+        self.is_hung = False  # it takes no control messages
+        self.streams = []
+        self.core = None
+
+    @property
+    def store(self):
+        return self.core.store
+
+    async def run(self) -> None:
+        with self.scope:
+            await self.storage.core.gateways.follow(self._receive)
+            self.die()
+
+    async def _receive(self, state):
+        world = self.world
+        await trio.sleep(world.rng.choice([0, 0.001, 0.02]))  # so that messages overtake each other
+        if self.is_hung or self.died.is_set():
+            await trio.sleep_forever()
+        if self.core is None:
+            self.core = GatewayCore(
+                state, ask_storage=self._ask, transport=GatewayNetwork(self), nursery=world._nursery,
+                runtime=SharedClocks(self.storage.runtime, Random(world.rng.getrandbits(64))),
+                settings=world.settings,
+            )  # fmt: skip
+            world._nursery.start_soon(self._serve)
+        return await self.core.apply(state)
+
+    async def _serve(self) -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.core.run)
+            await self.core.wait_for_peers(1.0)
+            self.is_serving.set()
+            await self.died.wait()
+            nursery.cancel_scope.cancel()
+        await self.core.table.run()  # requests of this life still have to be told that time is up
+
+    async def _ask(self, request):
+        try:
+            await self.storage.store.context.use_sets(request.set_ids)
+        except UnavailableError as error:
+            return StorageReply(ok=False, reason=str(error))
+        await self.storage.core.gateways.sync()
+        return StorageReply(ok=True)
+
+    def die(self) -> None:
+        self.died.set()
+        self.scope.cancel()
+        for stream in self.streams:
+            stream.reset()
+
+
+@attrs.frozen
+class SharedClocks:
+    """The runtime of the storage process, with other random numbers."""
+
+    machine: object
+    rng: Random
+
+    def __getattr__(self, name):
+        return getattr(self.machine, name)
+
+
+class GatewayNetwork(ProcessTransport):
+    """The streams of a gateway end with it, while those of its node stay."""
+
+    async def open_stream(self, peer, traffic=Traffic.CALLS):
+        life, stream = self._process, await super().open_stream(peer, traffic)
+        if life.died.is_set():
+            stream.reset()
+            raise PeerDownError("we are dead")
+        life.streams = [*(one for one in life.streams if not one._closed), stream]
+        return stream
+
+
+class GatewayWorld(ClusterWorld):
+    """Clients go through any process of a node. Gateways die with their node, and on their own."""
+
+    def __init__(self, *arguments) -> None:
+        self.gateways: dict[tuple[int, int], GatewayLife] = {}
+        super().__init__(*arguments)
+
+    def start(self, node) -> None:
+        super().start(node)
+        self._nursery.start_soon(self._end_with, self.processes[node])
+        for number in range(GATEWAYS):
+            self.start_gateway(node, number)
+
+    def start_gateway(self, node, number) -> GatewayLife:
+        life = self.gateways[node, number] = GatewayLife(self.processes[node])
+        self._nursery.start_soon(life.run)
+        return life
+
+    async def _end_with(self, storage: Process) -> None:
+        await storage.died.wait()
+        for life in self.gateways.values():
+            if life.storage is storage:
+                life.die()
+
+    async def settle(self) -> None:
+        await super().settle()
+        for life in list(self.gateways.values()):
+            await life.is_serving.wait()
+
+    def coordinator_of(self, node):
+        serving = [
+            life
+            for life in self.gateways.values()
+            if life.node == node and life.is_serving.is_set()
+        ]
+        chosen = self.rng.choice([self.processes[node], *serving])
+        self.trace.say("through", "gateway" if chosen in serving else "storage")
+        return chosen
+
+    async def chaos(self):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(super().chaos)
+            while True:
+                await trio.sleep(self.rng.uniform(0.05, 3))
+                node, number = self.rng.choice(sorted(self.gateways))
+                if not self.processes[node].died.is_set():
+                    self.trace.say("fault", "gateway", node)
+                    self.gateways[node, number].die()
+                    self.start_gateway(node, number)
+
+
+async def gateway_scenario(rng, trace):
+    """One seed of tests.sim.cluster.scenario in this world."""
+    return await scenario(rng, trace, make_world=GatewayWorld)

@@ -1,0 +1,102 @@
+"""Nodes with several coordinators keep every promise, and a node speaks for its gateways."""
+
+from functools import partial
+from random import Random
+
+import pytest
+import trio
+
+from cluster.base.clock import MAX_SKEW_MS
+from tests.sim.cluster import NODES
+from tests.sim.content import put_request
+from tests.sim.gateways import GatewayWorld, gateway_scenario
+from tests.sim.quiet import QuietWorld, quiet_world
+from tests.sim.run import simulate
+from tests.sim.seeds import sweep
+
+pytestmark = pytest.mark.sim
+FIRST, SECOND, THIRD = NODES
+
+
+class QuietGatewayWorld(GatewayWorld, QuietWorld):
+    """Gateways without faults."""
+
+
+def in_quiet_world(work):
+    async def main(rng, trace):
+        async with quiet_world(
+            rng, trace, delay=0.001, commit=0.001, make_world=QuietGatewayWorld
+        ) as found:
+            with trio.fail_after(120):
+                await work(*found)
+
+    simulate(main, seed=1)
+
+
+@pytest.mark.slow
+def test_seeds(request):
+    sweep(gateway_scenario, range(max(2, request.config.getoption("--seeds") // 50)), "gateways")
+
+
+def test_maintenance_waits_for_an_upload_in_a_gateway_of_another_node():
+    async def work(world, bucket):
+        gateway, maintenance = world.gateways[SECOND, 0], world.processes[FIRST].core.maintenance
+        notices = gateway.store.context.stop_notices
+        ticket = notices.begin_upload()
+        assert "still in flight (1)" in (await maintenance.enter()).reason
+        notices.end_upload(ticket, trio.current_time(), lacks_shards=False)
+        gateway.is_hung = True  # then nobody knows what it does
+        assert "still in flight (1)" in (await maintenance.enter()).reason
+        gateway.is_hung = False
+        assert await maintenance.enter() is None
+
+        # Also a gateway that starts later leaves out the drives of that node, until the maintenance ends.
+        gateway.die()
+        gateway = world.start_gateway(SECOND, 0)
+        await gateway.is_serving.wait()
+        put = partial(gateway.store.put, bucket, b"key")
+        assert (await put(put_request((1, 20_000), Random(1)))).parts[0].staged.bit_count() == 4
+        await maintenance.leave()
+        assert (await put(put_request((2, 20_000), Random(1)))).parts[0].k == 4
+
+    in_quiet_world(work)
+
+
+def test_a_revocation_holds_in_every_gateway_of_the_cluster_when_it_is_acknowledged():
+    async def work(world, _):
+        for process in world.processes.values():
+            process.core.vault.open(bytes(32))
+        directory = world.processes[FIRST].core.directory
+        await directory.add_user("ann")
+        key = (await directory.create_key("ann")).access_key
+        lookups = [life.core.credentials for life in world.gateways.values()]
+        assert all([await one.find(key) for one in lookups])
+        await directory.remove_key(key)
+        assert not any([await one.find(key) for one in lookups])
+
+    in_quiet_world(work)
+
+
+def test_a_gateway_doubts_a_clock_from_the_moment_of_its_jump():
+    async def work(world, _):
+        storage, gateway = world.processes[THIRD], world.gateways[THIRD, 1].core
+        assert not gateway.clock_doubt()
+        storage.runtime.jumped_ms = 100 * MAX_SKEW_MS
+        assert gateway.clock_doubt()
+        await trio.sleep(5)
+        assert gateway.clock_doubt() == storage.core.clock_doubt() != ""
+        storage.runtime.jumped_ms = 0
+        await trio.sleep(5)
+        assert not gateway.clock_doubt()
+
+    in_quiet_world(work)
+
+
+def test_a_gateway_that_hangs_is_given_up():
+    async def work(world, _):
+        world.gateways[FIRST, 0].is_hung = True
+        with trio.fail_after(15):
+            await world.gateways[FIRST, 0].died.wait()
+        assert not world.gateways[FIRST, 1].died.is_set()
+
+    in_quiet_world(work)
