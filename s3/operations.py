@@ -26,6 +26,7 @@ from s3.ops import (
     listing,
     listing_versions,
     multipart,
+    object_attributes,
     object_lock,
     objects,
     tagging,
@@ -65,8 +66,8 @@ class S3Operation(Generic[_ParsedT]):
         action: The IAM action that the caller needs on the target.
         version_action: The action that is needed instead when the request names a version. Empty if the operation
             takes no version.
-        checks_each: The action is not about the target, but about each resource in it that the request touches. The
-            parser or the handler has to ask `request.access` about each of them.
+        admits: For an operation that checks each bucket or key itself, by asking `request.access`. A caller is
+            admitted who could be allowed one of these actions somewhere in the target.
         parse: Makes the typed request, with all permissions that it needs and the values of their condition keys. It
             runs only for callers who could be allowed, and must not change anything. Without a parser, the action on
             the target is the only permission, and has no condition keys of its own.
@@ -83,7 +84,7 @@ class S3Operation(Generic[_ParsedT]):
     when: Callable[[QueryString, Headers], bool] | None = attrs.field(default=None, kw_only=True)
     action: str = attrs.field(kw_only=True)
     version_action: str = attrs.field(default="", kw_only=True)
-    checks_each: bool = attrs.field(default=False, kw_only=True)
+    admits: Sequence[str] = attrs.field(default=(), kw_only=True)
     parse: Callable[[Context, S3Request], Awaitable[_ParsedT]] | None = attrs.field(
         default=None, kw_only=True
     )
@@ -92,9 +93,7 @@ class S3Operation(Generic[_ParsedT]):
 
     def target_of(self, route: Route) -> Need:
         """Returns the permission that this record names for a request. Raises S3Error for a malformed version id."""
-        version_id = (
-            asked_version(route.query) if self.version_action and route.key is not None else None
-        )
+        version_id = asked_version(route.query) if self.version_action else None
         action = self.action if version_id is None else self.version_action
         return Need(
             action, route.bucket or "", route.key, version_id, self.action in _ABOUT_EXISTING
@@ -103,12 +102,11 @@ class S3Operation(Generic[_ParsedT]):
     async def authorize(
         self, context: Context, request: S3Request, access: RequestAccess
     ) -> Callable[[], Awaitable[Response]]:
-        """Parses and authorizes a request, and returns its handler, ready to be called. Raises S3Error, ClusterError."""
+        """Parses and authorizes a request, and returns the call of its handler. Raises S3Error, ClusterError."""
         target = request.target
-        if self.checks_each:
-            actions = filter(None, (self.action, self.version_action))
+        if self.admits:
             await access.require_possible(
-                [Need(one, target.bucket) for one in actions], anywhere=True
+                [Need(one, target.bucket) for one in self.admits], anywhere=True
             )
         elif self.parse is None:
             await access.require([target])
@@ -142,10 +140,12 @@ _DELETE_OBJECT = (
     | ETAG_CONDITIONS
     | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size"}
 )
+# A caller who may upload can send bodies anyway. As in AWS, it is told for each key that it may not delete it.
+_MAY_SEND_KEYS = ("s3:DeleteObject", "s3:DeleteObjectVersion", "s3:PutObject")
 
 S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("ListBuckets", "GET", SERVICE,
-                action="s3:ListAllMyBuckets", checks_each=True, run=buckets.list_buckets),
+                action="s3:ListAllMyBuckets", admits=["s3:ListAllMyBuckets"], run=buckets.list_buckets),
     S3Operation("ListObjects", "GET", BUCKET,
                 action="s3:ListBucket", parse=listing.parse_list, run=listing.list_objects_v1),
     S3Operation("ListObjectsV2", "GET", BUCKET, when=_is_list_v2,
@@ -163,7 +163,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("ListMultipartUploads", "GET", BUCKET, query="uploads",
                 action="s3:ListBucketMultipartUploads", run=multipart.list_multipart_uploads),
     S3Operation("DeleteObjects", "POST", BUCKET, query="delete",
-                action="s3:DeleteObject", version_action="s3:DeleteObjectVersion", checks_each=True,
+                action="s3:DeleteObject", admits=_MAY_SEND_KEYS,
                 parse=delete_many.parse_delete_objects, run=delete_many.delete_objects,
                 accepts=NEW_OBJECT | BODY_CHECKSUMS),
     S3Operation("GetBucketVersioning", "GET", BUCKET, query="versioning",
@@ -287,7 +287,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 action="s3:ListMultipartUploadParts", run=multipart.list_parts),
     S3Operation("GetObjectAttributes", "GET", OBJECT, query="attributes",
                 action="s3:GetObjectAttributes", version_action="s3:GetObjectVersionAttributes",
-                parse=objects.parse_get_attributes, run=objects.get_object_attributes),
+                parse=object_attributes.parse_get_attributes, run=object_attributes.get_object_attributes),
     S3Operation("GetObjectTagging", "GET", OBJECT, query="tagging",
                 action="s3:GetObjectTagging", version_action="s3:GetObjectVersionTagging",
                 run=tagging.get_object_tagging),

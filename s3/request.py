@@ -270,7 +270,6 @@ async def parse_long(context: Context, parse: Callable[[bytes], _T], body: bytes
 
 
 async def find_bucket(
-    _context: Context,
     request: S3Request,
     name: str | None = None,
     *,

@@ -33,7 +33,7 @@ _MAX_BODY_BYTES = 64 * 1024
 
 async def get_bucket_acl(context: Context, request: S3Request) -> Response:
     """GetBucketAcl."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     return xml_response(
         "AccessControlPolicy", await _acl_xml(context, bucket, ownership_of(bucket))
     )
@@ -41,7 +41,7 @@ async def get_bucket_acl(context: Context, request: S3Request) -> Response:
 
 async def get_object_acl(context: Context, request: S3Request) -> Response:
     """GetObjectAcl."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     version = (await request.access.find_version(request.target)).version
     xml = await _acl_xml(context, bucket, ownership_of(bucket, decode(version.attributes)))
     return xml_response("AccessControlPolicy", xml, *version_headers(bucket, version))
@@ -78,7 +78,7 @@ async def parse_put_acl(_context: Context, request: S3Request) -> PutAcl:
 
 async def put_bucket_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
     """PutBucketAcl."""
-    owner_id = bucket_owner_id(await find_bucket(context, request))
+    owner_id = bucket_owner_id(await find_bucket(request))
     ids = await find_grantees(context, parsed.acl)
 
     def change(settings: BucketSettings) -> BucketSettings:
@@ -89,7 +89,7 @@ async def put_bucket_acl(context: Context, request: S3Request, parsed: PutAcl) -
 
 async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -> Response:
     """PutObjectAcl. It never changes the owner."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     ids = await find_grantees(context, parsed.acl)
 
     def change(meta: ObjectMeta) -> ObjectMeta:
@@ -113,9 +113,9 @@ def _accepted(
     return None if acl == private_acl(owner_id) else acl
 
 
-async def get_ownership_controls(context: Context, request: S3Request) -> Response:
+async def get_ownership_controls(_context: Context, request: S3Request) -> Response:
     """GetBucketOwnershipControls."""
-    ownership = settings_of(await find_bucket(context, request)).ownership
+    ownership = settings_of(await find_bucket(request)).ownership
     if not ownership:
         raise S3Error("OwnershipControlsNotFoundError", BucketName=request.bucket)
     rule = f"<Rule>{element('ObjectOwnership', ownership)}</Rule>"
@@ -156,7 +156,7 @@ async def delete_ownership_controls(context: Context, request: S3Request) -> Res
 async def _set_ownership(
     context: Context, request: S3Request, ownership: str, status: int
 ) -> Response:
-    owner_id = bucket_owner_id(await find_bucket(context, request))
+    owner_id = bucket_owner_id(await find_bucket(request))
 
     def change(settings: BucketSettings) -> BucketSettings:
         if ownership == ENFORCED and without_owner(settings.acl or (), owner_id):

@@ -24,7 +24,7 @@ _BLOCKS = {
 
 async def get_bucket_policy(context: Context, request: S3Request) -> Response:
     """GetBucketPolicy. A principal that has been removed since the policy was written appears as its id."""
-    settings = await _settings_with_policy(context, request)
+    settings = await _settings_with_policy(request)
     removed = {
         name: bound for name, bound in settings.policy_ids if await context.find_id(*name) != bound
     }
@@ -34,16 +34,16 @@ async def get_bucket_policy(context: Context, request: S3Request) -> Response:
     )
 
 
-async def get_bucket_policy_status(context: Context, request: S3Request) -> Response:
+async def get_bucket_policy_status(_context: Context, request: S3Request) -> Response:
     """GetBucketPolicyStatus."""
-    await _settings_with_policy(context, request)
-    bucket = await find_bucket(context, request)
+    await _settings_with_policy(request)
+    bucket = await find_bucket(request)
     public = is_public(bucket_statements(bucket.name, bucket.attributes))
     return xml_response("PolicyStatus", element("IsPublic", str(public).lower()))
 
 
-async def _settings_with_policy(context: Context, request: S3Request) -> BucketSettings:
-    settings = settings_of(await find_bucket(context, request))
+async def _settings_with_policy(request: S3Request) -> BucketSettings:
+    settings = settings_of(await find_bucket(request))
     if not settings.policy:
         raise S3Error("NoSuchBucketPolicy", BucketName=request.bucket)
     return settings
@@ -83,9 +83,9 @@ async def delete_bucket_policy(context: Context, request: S3Request) -> Response
     )
 
 
-async def get_public_access_block(context: Context, request: S3Request) -> Response:
+async def get_public_access_block(_context: Context, request: S3Request) -> Response:
     """GetPublicAccessBlock."""
-    settings = settings_of(await find_bucket(context, request))
+    settings = settings_of(await find_bucket(request))
     block = settings.block
     if not settings.has_block:
         raise S3Error("NoSuchPublicAccessBlockConfiguration", BucketName=request.bucket)

@@ -189,7 +189,7 @@ def _region_of(context: Context, request: S3Request, bucket: Bucket) -> str:
 
 async def head_bucket(context: Context, request: S3Request) -> Response:
     """HeadBucket."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     headers = [
         (b"x-amz-bucket-region", _region_of(context, request, bucket).encode()),
         (b"x-amz-access-point-alias", b"false"),
@@ -204,27 +204,27 @@ async def delete_bucket(context: Context, request: S3Request) -> Response:
     It succeeds, too, where it finishes a deletion that was under way: that is often the client's own, which got 503.
     """
     with suppress(BucketDeletedError):
-        await context.objects.delete_bucket(await find_bucket(context, request))
+        await context.objects.delete_bucket(await find_bucket(request))
     return Response(status=204)
 
 
 async def get_bucket_location(context: Context, request: S3Request) -> Response:
     """GetBucketLocation. In S3's first region the answer is empty, as in AWS."""
-    region = _region_of(context, request, await find_bucket(context, request))
+    region = _region_of(context, request, await find_bucket(request))
     named = "" if region == FIRST_REGION else region
     return xml_response("LocationConstraint", named)
 
 
-async def empty_configuration(context: Context, request: S3Request) -> Response:
+async def empty_configuration(_context: Context, request: S3Request) -> Response:
     """Answers requests for a configuration that was never set."""
-    await find_bucket(context, request)
+    await find_bucket(request)
     if "id" in request.query:
         raise S3Error("NoSuchConfiguration", BucketName=request.bucket)
     root, body = EMPTY_CONFIGURATIONS[request.route.operation]
     return xml_response(root, body)
 
 
-async def not_configured(context: Context, request: S3Request) -> Response:
+async def not_configured(_context: Context, request: S3Request) -> Response:
     """Answers an existing bucket's missing configuration by the error code that SDKs expect."""
-    await find_bucket(context, request)
+    await find_bucket(request)
     raise S3Error(NOT_CONFIGURED[request.route.operation], BucketName=request.bucket)

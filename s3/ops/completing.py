@@ -99,7 +99,7 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
     """Parses CompleteMultipartUpload, and reads its upload. Raises S3Error, NotFoundError("bucket")."""
     upload, expect = upload_id(request), write_conditions(request.headers)
     listed = await parse_long(context, parse_complete, await _complete_body(request))
-    opened = await _find_upload(context, await find_bucket(context, request), request.key, upload)
+    opened = await _find_upload(context, await find_bucket(request), request.key, upload)
     needs = condition_needs(request.target, expect)
     # Without an open upload nothing can be written: the request can only repeat an earlier answer.
     if opened is not None:
@@ -114,7 +114,7 @@ async def complete_multipart_upload(
     """CompleteMultipartUpload. A repeated request gets the same answer."""
     upload, listed, found = parsed.upload, parsed.listed, parsed.opened
     announced = _Announced.of(request.headers)
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     opened, cipher = found or ObjectMeta(), NO_CIPHER
     # The bucket may have begun to refuse this ACL since the upload was created.

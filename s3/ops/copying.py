@@ -89,9 +89,7 @@ async def _find_source(context: Context, request: S3Request) -> tuple[CopySource
     source = parse_source(request.headers.get(b"x-amz-copy-source") or "")
     try:
         await request.access.require([source.need])
-        bucket = await find_bucket(
-            context, request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER
-        )
+        bucket = await find_bucket(request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER)
         found = await request.access.find_version(source.need)
     except DeleteMarkerError as error:
         if not error.asked:
@@ -217,7 +215,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
             validator=copied.validator, attributes=encode(with_checksum(meta, copied.checksum))
         )
 
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
     meta = await in_bucket(context, request, meta, bucket)
     meta = protected_by(meta, bucket, context.now())
@@ -282,7 +280,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
     """UploadPartCopy."""
     upload, number, opened = parsed.part.upload, parsed.part.number, parsed.part.opened
     source_bucket, found = parsed.source_bucket, parsed.source
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     span = request.headers.get(b"x-amz-copy-source-range")
     size = found.version.size
     start, stop = (0, size) if span is None else parse_copy_range(span, size)

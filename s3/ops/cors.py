@@ -13,9 +13,9 @@ from s3.xml import xml_response
 _MAX_BODY_BYTES = 64 * 1024
 
 
-async def get_bucket_cors(context: Context, request: S3Request) -> Response:
+async def get_bucket_cors(_context: Context, request: S3Request) -> Response:
     """GetBucketCors."""
-    rules = settings_of(await find_bucket(context, request)).cors
+    rules = settings_of(await find_bucket(request)).cors
     if not rules:
         raise S3Error("NoSuchCORSConfiguration", BucketName=request.bucket)
     return xml_response("CORSConfiguration", cors_xml(rules))

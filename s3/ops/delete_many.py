@@ -138,7 +138,7 @@ async def _delete_all(
     allowed = [(index, one) for index, one in enumerate(deletions) if isinstance(one, _Deletion)]
     if not allowed:
         return outcomes
-    bucket, waiting = await find_bucket(context, request), iter(allowed)
+    bucket, waiting = await find_bucket(request), iter(allowed)
 
     async def work() -> None:
         for index, deletion in waiting:

@@ -13,9 +13,9 @@ from s3.xml import xml_response
 _MAX_BODY_BYTES = 4096
 
 
-async def get_bucket_encryption(context: Context, request: S3Request) -> Response:
+async def get_bucket_encryption(_context: Context, request: S3Request) -> Response:
     """GetBucketEncryption."""
-    settings = settings_of(await find_bucket(context, request))
+    settings = settings_of(await find_bucket(request))
     if settings.encryption == BucketEncryption():
         raise S3Error("ServerSideEncryptionConfigurationNotFoundError", BucketName=request.bucket)
     xml = bucket_encryption_xml(settings.encryption)

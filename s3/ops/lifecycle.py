@@ -17,9 +17,9 @@ _DEFAULT_MINIMUM = "all_storage_classes_128K"
 _MINIMUMS = frozenset({_DEFAULT_MINIMUM, "varies_by_storage_class"})
 
 
-async def get_bucket_lifecycle(context: Context, request: S3Request) -> Response:
+async def get_bucket_lifecycle(_context: Context, request: S3Request) -> Response:
     """GetBucketLifecycleConfiguration."""
-    settings = settings_of(await find_bucket(context, request))
+    settings = settings_of(await find_bucket(request))
     if not settings.lifecycle:
         raise S3Error("NoSuchLifecycleConfiguration", BucketName=request.bucket)
     minimum = (_MINIMUM_SIZE, settings.transition_minimum.encode())

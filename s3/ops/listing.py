@@ -167,7 +167,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     """ListObjects."""
     params = parsed.params
     marker = query_bytes(request.query.get("marker"))
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     listing = await _page(context, bucket, params, after_key(marker, params))
     truncated = listing.resume is not None
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
@@ -188,7 +188,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     params = parsed.params
     token, start_after = request.query.get("continuation-token"), request.query.get("start-after")
     start = decode_continuation(token) if token else after_key(query_bytes(start_after), params)
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     listing = await _page(context, bucket, params, start)
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
     xml += element("MaxKeys", params.max_keys) + params.element(

@@ -28,7 +28,7 @@ async def list_object_versions(
     start = VersionPlace(after_key(marker, params))
     if version_marker:
         start = VersionPlace(marker, parse_version_id(version_marker, "version-id-marker"))
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     listing = VersionListing(entries=(), resume=None)
     if params.max_keys:
         listing = await context.objects.list_versions(

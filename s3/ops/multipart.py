@@ -101,7 +101,7 @@ async def create_multipart_upload(
             "InvalidRequest",
             "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
         )
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
     meta = msgspec.structs.replace(meta, initiator=request.identity.owner or "anonymous")
     meta, _ = await with_key(context, meta, request.headers)
@@ -126,7 +126,7 @@ class UploadPart(Parsed, frozen=True):
 async def parse_upload_part(context: Context, request: S3Request) -> UploadPart:
     """Parses UploadPart, and reads its upload. Raises S3Error, NotFoundError."""
     number, upload = part_number(request), upload_id(request)
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     opened = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
     check_repeated(opened, request.headers)
     return UploadPart(
@@ -138,7 +138,7 @@ async def upload_part(context: Context, request: S3Request, parsed: UploadPart) 
     """UploadPart."""
     upload, number, opened = parsed.upload, parsed.number, parsed.opened
     body = request.body()
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     if opened.checksum:
         body.add_checksum(ALGORITHMS[opened.checksum])
     stored, default = PartMeta(), default_hasher(opened)
@@ -161,7 +161,7 @@ async def upload_part(context: Context, request: S3Request, parsed: UploadPart) 
 
 async def abort_multipart_upload(context: Context, request: S3Request) -> Response:
     """AbortMultipartUpload."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     await context.objects.abort_upload(bucket, request.key, upload_id(request))
     return Response(status=204)
 
@@ -175,7 +175,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
     )
     limit = min(parse_count(limit_text, "max-parts") if limit_text else _PAGE, _PAGE)
     after = parse_count(marker_text, "part-number-marker") if marker_text else 0
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     meta = upload_meta(await context.objects.get_upload(bucket, request.key, upload))
     cipher = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
     parts, more = await context.objects.list_parts(
@@ -212,7 +212,7 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
     params = ListParams.of(request, "max-uploads")
     key_marker = (request.query.get("key-marker") or "").encode("utf-8", "surrogateescape")
     id_marker = request.query.get("upload-id-marker") or ""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     rows = await _collect_uploads(context, bucket, params, key_marker, id_marker)
     shown, more = rows[: params.max_keys], len(rows) > params.max_keys > 0
     xml = (

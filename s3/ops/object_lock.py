@@ -85,9 +85,9 @@ def _require_trusted_clock(context: Context) -> None:
         raise S3Error("AccessDenied", f"The object is still protected by object lock: {doubt}.")
 
 
-async def get_object_lock(context: Context, request: S3Request) -> Response:
+async def get_object_lock(_context: Context, request: S3Request) -> Response:
     """GetObjectLockConfiguration."""
-    defaults = settings_of(await find_bucket(context, request)).lock
+    defaults = settings_of(await find_bucket(request)).lock
     if not defaults.enabled:
         raise S3Error("ObjectLockConfigurationNotFoundError", BucketName=request.bucket)
     return xml_response("ObjectLockConfiguration", defaults_xml(defaults))
@@ -96,7 +96,7 @@ async def get_object_lock(context: Context, request: S3Request) -> Response:
 async def put_object_lock(context: Context, request: S3Request) -> Response:
     """PutObjectLockConfiguration."""
     defaults = parse_defaults(await request.body().read_all(_MAX_BODY_BYTES))
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     if bucket.versioning is not Versioning.ENABLED:
         raise S3Error(
             "InvalidBucketState",
@@ -128,13 +128,13 @@ async def get_legal_hold(context: Context, request: S3Request) -> Response:
 
 
 async def _locked(context: Context, request: S3Request) -> tuple[Bucket, Version]:
-    bucket = await _bucket_with_lock(context, request)
+    bucket = await _bucket_with_lock(request)
     found = await context.objects.get(bucket, request.key, request.target.version_id)
     return bucket, found.version
 
 
-async def _bucket_with_lock(context: Context, request: S3Request) -> Bucket:
-    bucket = await find_bucket(context, request)
+async def _bucket_with_lock(request: S3Request) -> Bucket:
+    bucket = await find_bucket(request)
     if not settings_of(bucket).lock.enabled:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
     return bucket
@@ -191,7 +191,7 @@ async def put_legal_hold(context: Context, request: S3Request, parsed: PutLegalH
 async def _change(
     context: Context, request: S3Request, parsed: Parsed, change: Callable[[Lock], Lock]
 ) -> Response:
-    await _bucket_with_lock(context, request)
+    await _bucket_with_lock(request)
     (need,) = parsed.needs
     return await write_attributes(
         context, request, need, lambda meta: replace(meta, lock=change(meta.lock))

@@ -1,7 +1,6 @@
-"""PutObject, GetObject, HeadObject, DeleteObject, GetObjectAttributes."""
+"""PutObject, GetObject, HeadObject, DeleteObject."""
 
 import re
-from collections.abc import Sequence
 from contextlib import suppress
 from urllib.parse import quote
 
@@ -12,7 +11,6 @@ from cluster.base.errors import SupersededError
 from cluster.objects.model import (
     Bucket,
     Object,
-    Part,
     Precondition,
     PutRequest,
     Reader,
@@ -37,17 +35,14 @@ from s3.etags import stored_conditions
 from s3.messages import Response, http_date
 from s3.object_lock import lock_headers
 from s3.object_meta import (
-    STANDARD,
     ObjectMeta,
     checksum_headers,
-    checksum_xml,
     decode,
     decrypt_checksum,
     decrypt_part,
     encode,
     encryption_headers,
     part_checksum_headers,
-    part_checksum_xml,
     response_headers,
     storage_class_headers,
     tag_headers,
@@ -56,14 +51,13 @@ from s3.object_meta import (
 from s3.ops.new_objects import in_bucket, parse_new_object
 from s3.ops.object_lock import remove
 from s3.ranges import parse_range
-from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_count
+from s3.request import Context, Need, Parsed, S3Request, find_bucket
 from s3.versions import (
     DELETE_MARKER,
     VERSION_ID,
     version_headers,
     version_text,
 )
-from s3.xml import element, xml_response
 
 MAX_PUT_BYTES = 5 << 30
 _MAX_TRIES = (
@@ -112,7 +106,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         stored = with_checksum(meta, sealed.checksum)
         return Seal(validator=sealed.md5.hex(), attributes=encode(stored))
 
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
     meta = protected_by(meta, bucket, context.now())
     if expect:
@@ -140,7 +134,7 @@ async def get_object(context: Context, request: S3Request) -> Response:
 
 
 async def _get_object(context: Context, request: S3Request) -> Response:
-    bucket, found = await _find_to_read(context, request)
+    bucket, found = await find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
     size = stop - start
     reader = await found.open(start, stop)
@@ -163,14 +157,14 @@ async def read_body(reader: Reader, size: int) -> bytes:
 
 async def head_object(context: Context, request: S3Request) -> Response:
     """HeadObject."""
-    bucket, found = await _find_to_read(context, request)
+    bucket, found = await find_to_read(context, request)
     start, stop, headers, status = await _selection(context, request, bucket, found)
     return Response(status=status, headers=headers, length=stop - start)
 
 
-async def _find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:
+async def find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:
     """Finds the version that a GET or HEAD names, and its bucket, and checks the conditions. Raises S3Error."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     found = await request.access.find_version(request.target)
     found = await decrypted(context, bucket, request.key, found, request.headers)
     try:
@@ -359,7 +353,7 @@ async def parse_delete_object(_context: Context, request: S3Request) -> DeleteOb
 async def delete_object(context: Context, request: S3Request, parsed: DeleteObject) -> Response:
     """DeleteObject. It succeeds for a missing key or version, too."""
     version_id = request.target.version_id
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
     headers = []
     if done is not None and done.delete_marker:  # a marker was inserted, or removed by its id
@@ -367,74 +361,3 @@ async def delete_object(context: Context, request: S3Request, parsed: DeleteObje
     elif version_id is not None:
         headers.append((VERSION_ID, version_text(version_id).encode()))
     return Response(status=204, headers=headers)
-
-
-class GetAttributes(Parsed, frozen=True):
-    """The arguments of GetObjectAttributes."""
-
-    wanted: set[str]
-
-
-async def parse_get_attributes(_context: Context, request: S3Request) -> GetAttributes:
-    """Parses GetObjectAttributes, which also needs the permission to read the object. Raises S3Error."""
-    wanted = {
-        name.strip()
-        for value in request.headers.all(b"x-amz-object-attributes")
-        for name in value.decode("latin-1").split(",")
-    }
-    known = {"ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"}
-    if not wanted or not wanted <= known:
-        raise S3Error(
-            "InvalidArgument",
-            "Invalid attribute name specified.",
-            ArgumentName="x-amz-object-attributes",
-        )
-    return GetAttributes(wanted, needs=[request.target, request.target.reading()])
-
-
-async def get_object_attributes(
-    context: Context, request: S3Request, parsed: GetAttributes
-) -> Response:
-    """GetObjectAttributes."""
-    wanted = parsed.wanted
-    bucket, found = await _find_to_read(context, request)
-    request.access.check_version(request.target.reading(), found.version.attributes)
-    version, meta = found.version, decode(found.version.attributes)
-    xml = ""
-    if "ETag" in wanted:
-        xml += element("ETag", version.validator)
-    cipher = NO_CIPHER
-    if wanted & {"Checksum", "ObjectParts"}:
-        cipher = await digest_cipher(context, meta.encryption, request.headers)
-    if "Checksum" in wanted and meta.checksum_value:
-        xml += f"<Checksum>{checksum_xml(decrypt_checksum(meta, cipher))}</Checksum>"
-    if "ObjectParts" in wanted and version.upload_id is not None:
-        xml += _object_parts(request, await found.parts(), cipher)
-    if "StorageClass" in wanted:
-        xml += element("StorageClass", meta.storage_class or STANDARD)
-    if "ObjectSize" in wanted:
-        xml += element("ObjectSize", version.size)
-    modified = (b"Last-Modified", last_modified(version, context.now()))
-    return xml_response(
-        "GetObjectAttributesResponse", xml, modified, *version_headers(bucket, version)
-    )
-
-
-def _object_parts(request: S3Request, parts: Sequence[Part], cipher: DigestCipher) -> str:
-    limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
-    marker = _count_header(request, b"x-amz-part-number-marker", 0)
-    rest = [part for part in parts if part.number > marker]
-    shown = rest[:limit]
-    xml = element("PartsCount", len(parts)) + element("PartNumberMarker", marker)
-    xml += element("MaxParts", limit) + element("IsTruncated", str(len(rest) > limit).lower())
-    if shown:
-        xml += element("NextPartNumberMarker", shown[-1].number)
-    for part in shown:
-        xml += f"<Part>{element('PartNumber', part.number)}{element('Size', part.size)}"
-        xml += f"{part_checksum_xml(decrypt_part(part.attributes, cipher))}</Part>"
-    return f"<ObjectParts>{xml}</ObjectParts>"
-
-
-def _count_header(request: S3Request, name: bytes, default: int) -> int:
-    value = request.headers.get(name)
-    return default if value is None else parse_count(value, name.decode())

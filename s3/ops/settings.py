@@ -16,7 +16,7 @@ async def write_settings(
     status: int,
 ) -> Response:
     """Changes the settings of the request's bucket, and answers with the status. `change` may be called again."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     await context.objects.change_bucket(bucket, change_settings(change))
     return Response(status=status)
 
@@ -37,6 +37,6 @@ async def write_attributes(
         request.access.check_version(need, attributes)
         return encode(change(decode(attributes)))
 
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     version = await context.objects.change_attributes(bucket, request.key, need.version_id, checked)
     return Response(status=status, headers=version_headers(bucket, version))

@@ -16,9 +16,9 @@ from s3.xml import xml_response
 _MAX_BODY_BYTES = 256 * 1024
 
 
-async def get_object_tagging(context: Context, request: S3Request) -> Response:
+async def get_object_tagging(_context: Context, request: S3Request) -> Response:
     """GetObjectTagging."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     found = await request.access.find_version(request.target)
     tags = decode(found.version.attributes).tags
     return xml_response("Tagging", tagging_xml(tags), *version_headers(bucket, found.version))
@@ -51,9 +51,9 @@ async def delete_object_tagging(context: Context, request: S3Request) -> Respons
     )
 
 
-async def get_bucket_tagging(context: Context, request: S3Request) -> Response:
+async def get_bucket_tagging(_context: Context, request: S3Request) -> Response:
     """GetBucketTagging."""
-    tags = settings_of(await find_bucket(context, request)).tags
+    tags = settings_of(await find_bucket(request)).tags
     if not tags:
         raise S3Error("NoSuchTagSet", BucketName=request.bucket)
     return xml_response("Tagging", tagging_xml(tags))

@@ -38,7 +38,7 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
     if not body:
         raise S3Error("MissingRequestBodyError")
     versioning, names_mfa = parse_versioning(body)
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     if settings_of(bucket).lock.enabled and versioning is not Versioning.ENABLED:
         raise S3Error(
             "InvalidBucketState",
@@ -54,9 +54,9 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
     return Response(status=200)
 
 
-async def get_bucket_versioning(context: Context, request: S3Request) -> Response:
+async def get_bucket_versioning(_context: Context, request: S3Request) -> Response:
     """GetBucketVersioning. The answer is empty where the mode was never set."""
-    bucket = await find_bucket(context, request)
+    bucket = await find_bucket(request)
     xml = element("Status", _STATUS.get(bucket.versioning))
     xml += element("MfaDelete", "Disabled" if settings_of(bucket).shows_mfa_delete else None)
     return xml_response("VersioningConfiguration", xml)

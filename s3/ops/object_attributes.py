@@ -1,0 +1,99 @@
+"""GetObjectAttributes: the ETag, checksum, size, storage class and parts of an object."""
+
+from collections.abc import Sequence
+
+from cluster.objects.model import (
+    Part,
+)
+from s3.conditions import (
+    last_modified,
+)
+from s3.encrypted_objects import digest_cipher
+from s3.encryption.digests import NO_CIPHER, DigestCipher
+from s3.errors import S3Error
+from s3.messages import Response
+from s3.object_meta import (
+    STANDARD,
+    checksum_xml,
+    decode,
+    decrypt_checksum,
+    decrypt_part,
+    part_checksum_xml,
+)
+from s3.ops.objects import find_to_read
+from s3.request import Context, Parsed, S3Request, parse_count
+from s3.versions import (
+    version_headers,
+)
+from s3.xml import element, xml_response
+
+
+class GetAttributes(Parsed, frozen=True):
+    """The arguments of GetObjectAttributes."""
+
+    wanted: set[str]
+
+
+async def parse_get_attributes(_context: Context, request: S3Request) -> GetAttributes:
+    """Parses GetObjectAttributes, which also needs the permission to read the object. Raises S3Error."""
+    wanted = {
+        name.strip()
+        for value in request.headers.all(b"x-amz-object-attributes")
+        for name in value.decode("latin-1").split(",")
+    }
+    known = {"ETag", "Checksum", "ObjectParts", "StorageClass", "ObjectSize"}
+    if not wanted or not wanted <= known:
+        raise S3Error(
+            "InvalidArgument",
+            "Invalid attribute name specified.",
+            ArgumentName="x-amz-object-attributes",
+        )
+    return GetAttributes(wanted, needs=[request.target, request.target.reading()])
+
+
+async def get_object_attributes(
+    context: Context, request: S3Request, parsed: GetAttributes
+) -> Response:
+    """GetObjectAttributes."""
+    wanted = parsed.wanted
+    bucket, found = await find_to_read(context, request)
+    request.access.check_version(request.target.reading(), found.version.attributes)
+    version, meta = found.version, decode(found.version.attributes)
+    xml = ""
+    if "ETag" in wanted:
+        xml += element("ETag", version.validator)
+    cipher = NO_CIPHER
+    if wanted & {"Checksum", "ObjectParts"}:
+        cipher = await digest_cipher(context, meta.encryption, request.headers)
+    if "Checksum" in wanted and meta.checksum_value:
+        xml += f"<Checksum>{checksum_xml(decrypt_checksum(meta, cipher))}</Checksum>"
+    if "ObjectParts" in wanted and version.upload_id is not None:
+        xml += _object_parts(request, await found.parts(), cipher)
+    if "StorageClass" in wanted:
+        xml += element("StorageClass", meta.storage_class or STANDARD)
+    if "ObjectSize" in wanted:
+        xml += element("ObjectSize", version.size)
+    modified = (b"Last-Modified", last_modified(version, context.now()))
+    return xml_response(
+        "GetObjectAttributesResponse", xml, modified, *version_headers(bucket, version)
+    )
+
+
+def _object_parts(request: S3Request, parts: Sequence[Part], cipher: DigestCipher) -> str:
+    limit = min(_count_header(request, b"x-amz-max-parts", 1000), 1000)
+    marker = _count_header(request, b"x-amz-part-number-marker", 0)
+    rest = [part for part in parts if part.number > marker]
+    shown = rest[:limit]
+    xml = element("PartsCount", len(parts)) + element("PartNumberMarker", marker)
+    xml += element("MaxParts", limit) + element("IsTruncated", str(len(rest) > limit).lower())
+    if shown:
+        xml += element("NextPartNumberMarker", shown[-1].number)
+    for part in shown:
+        xml += f"<Part>{element('PartNumber', part.number)}{element('Size', part.size)}"
+        xml += f"{part_checksum_xml(decrypt_part(part.attributes, cipher))}</Part>"
+    return f"<ObjectParts>{xml}</ObjectParts>"
+
+
+def _count_header(request: S3Request, name: bytes, default: int) -> int:
+    value = request.headers.get(name)
+    return default if value is None else parse_count(value, name.decode())
