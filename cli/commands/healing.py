@@ -7,7 +7,7 @@ import click
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
 from cli.output.console import paragraph, show
 from cli.output.healing import print_background_state, print_repairs, print_scrubs
@@ -68,12 +68,13 @@ def scrub() -> None:
 
 
 @scrub.command("start")
+@click.argument("drive", default="")
 @STATE
 @JSON
-def scrub_start(*, state: Path | None, as_json: bool) -> None:
-    """Verify all data now, as fast as client traffic allows.
+def scrub_start(*, drive: str, state: Path | None, as_json: bool) -> None:
+    """Verify the data of all drives, or of DRIVE, now.
 
-    Without this command, each drive is scrubbed once within `healing.scrub_days`.
+    The scrub runs as fast as client traffic allows. Without this command, each drive is scrubbed once within `healing.scrub_days`.
     """
 
     def print_start(done: api.BackgroundState) -> None:
@@ -81,7 +82,7 @@ def scrub_start(*, state: Path | None, as_json: bool) -> None:
         if done.paused:
             print_background_state(done)
 
-    show(call_node(state, api.StartScrub()), print_start, as_json=as_json)
+    show(call_node(state, api.StartScrub(absolute_drive(drive))), print_start, as_json=as_json)
 
 
 @scrub.command("status")

@@ -148,8 +148,12 @@ class UpkeepSwitch:
         """Applies these settings from now on."""
         if orders != self.orders:
             self.orders = orders
-            changed, self._changed = self._changed, trio.Event()
-            changed.set()
+            self.wake()
+
+    def wake(self) -> None:
+        """Ends all waits, as a change of the settings does."""
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
 
 
 class Throttle:

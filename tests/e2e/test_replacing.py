@@ -21,6 +21,7 @@ from cluster.admin.api.drives import (
     ReplaceDrive,
     RetireDrive,
 )
+from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.nodes import SetMaintenance
 from tests.e2e.client import Client
 from tests.e2e.cluster import is_ready, running_cluster
@@ -179,6 +180,20 @@ def operate_on_another_node(asked, owner):
     name, path = str(id_of(owner)), str(owner.drive(2))
     drive = said(asked, "drive", "info", path)
     assert (drive["node"], drive["state"]) == (int(name), "active")
+    before = {row.drive: row.scrub.begun_ms for row in send_request(asked.state, ListDrives())}
+    said(asked, "scrub", "start", path)
+
+    def find_scrubbed():
+        rows = send_request(asked.state, ListDrives())
+        return [
+            row.path
+            for row in rows
+            if row.scrub.progress == 1 and row.scrub.begun_ms != before[row.drive]
+        ]
+
+    wait_for(find_scrubbed)
+    assert find_scrubbed() == [path]
+
     pretend(owner.state, drive["drive"], "errors")
     with client_of(asked) as client:
         wait_for(lambda: client.ask("PUT", "/kept/x", b"x") and state_of(asked, path) == "faulty")
@@ -210,6 +225,7 @@ def operate_on_a_node_that_is_down(asked, drive):
     for request, status in (
         (ReplaceDrive(drive.drive, "/mnt/new"), 503),
         (AddDrive("/mnt/new", node=drive.node_name), 503),
+        (StartScrub(drive.drive), 503),
         (ReadmitDrives(node=drive.node_name), 503),
         (ReplaceDrive(drive.drive), 400),  # there is no spare drive
         (GetDrive(drive.path), 404),

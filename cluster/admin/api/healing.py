@@ -102,6 +102,8 @@ class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
 
 
 class StartScrub(AdminRequest[BackgroundState], frozen=True):
-    """Verifies all data now, on all drives."""
+    """Verifies all data of `drive` now, or without it, the data of all drives."""
 
     route = "POST /scrub/start"
+    is_forwardable = True
+    drive: str = ""

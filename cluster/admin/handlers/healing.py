@@ -9,9 +9,11 @@ from msgspec.structs import asdict, replace
 
 from cluster.admin.api import healing as api
 from cluster.admin.api.drives import DriveInfo
-from cluster.admin.known_drives import describe_drives
+from cluster.admin.known_drives import describe_drives, find_known_drive, known_drives
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ClusterError
+from cluster.base.errors import ClusterError, ConfigError
+from cluster.drives.drive import ANSWERING
+from cluster.drives.local.drive import LocalDrive
 from cluster.drives.throttle import UpkeepOrders
 from cluster.healing.repair.lost_data import LostData, find_lost_data
 from cluster.healing.row_repair import Copier
@@ -98,11 +100,23 @@ async def _throttle(
     return _describe_settings(await context.node.core.upkeep.change(change))
 
 
-async def _start_scrub(context: AdminContext, _: api.StartScrub) -> api.BackgroundState:
-    settings = await context.node.core.upkeep.change(
-        lambda old: replace(old, scrub_request=old.scrub_request + 1)
-    )
-    return _describe_settings(settings)
+async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.BackgroundState:
+    node, control = context.node, context.node.core.upkeep
+    if not request.drive:
+        settings = await control.change(
+            lambda old: replace(old, scrub_request=old.scrub_request + 1)
+        )
+        return _describe_settings(settings)
+    found = find_known_drive(await known_drives(node), request.drive, node.core.me)
+    if found.ref.node != node.core.me:
+        return await context.forward(found.ref.node, api.StartScrub(found.ref.drive.hex()))
+    drive = node.slots.by_id.get(found.ref.drive)
+    if not isinstance(drive, LocalDrive) or drive.state not in ANSWERING:
+        raise ConfigError(
+            f"{found.name} is out of service, so it cannot be scrubbed: {found.status.reason}"
+        )
+    drive.start_scrub()
+    return _describe_settings(control.switch.orders)
 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:

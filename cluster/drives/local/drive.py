@@ -350,6 +350,11 @@ class LocalDrive:
             scrub=self._scrubber.status() if self._scrubber else None,
         )
 
+    def start_scrub(self) -> None:
+        """Verifies all data of this drive now."""
+        if self._scrubber:
+            self._scrubber.start_now()
+
     def pretend(self, fault: PretendedFault) -> None:
         """Behave as with a bad disk from now on, to see how the store bears that."""
         apply_pretended_fault(self._threads.running.brake, fault)

@@ -44,6 +44,10 @@ class DriveScrubber(Protocol):
         """Returns the progress, or None before the first scan has begun."""
         ...
 
+    def start_now(self) -> None:
+        """Begins a new scan of this drive alone, as fast as clients allow. It waits while background work is paused."""
+        ...
+
     def save(self) -> None:
         """Stores the progress with the next commit."""
         ...

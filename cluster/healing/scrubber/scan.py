@@ -62,6 +62,12 @@ class Scrubber:
             return None
         return self._plan.status(self._now_ms(), self._period_ms)
 
+    def start_now(self) -> None:
+        """See DriveScrubber."""
+        self._plan.request = -1  # differs from every request of the cluster, so a new scan is due
+        self.save()
+        self._switch.wake()
+
     async def run(self) -> None:
         """Check everything again and again. Raises DriveError, OSError, apsw.Error; the next call goes on."""
         while True:
