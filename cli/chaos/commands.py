@@ -28,7 +28,11 @@ _OWN_STORE = click.option(
 
 @click.group(invoke_without_command=True)
 @click.option(
-    "--minutes", type=click.FloatRange(min=0), default=5.0, show_default=True, help="How long."
+    "--minutes",
+    type=click.FloatRange(min=0),
+    default=5.0,
+    show_default=True,
+    help="The length of the run.",
 )
 @click.option("--seed", type=int, help="Repeats the choices of an earlier run.")
 @click.option(
@@ -41,7 +45,7 @@ _OWN_STORE = click.option(
 @click.option(
     "--keep",
     is_flag=True,
-    help="Keep the store's folders. They stay in any case where a run fails.",
+    help="Keep the store's directories. They are always kept if the run fails.",
 )
 @JSON
 @click.pass_context
@@ -54,10 +58,10 @@ def chaos(
     keep: bool,
     as_json: bool,
 ) -> None:
-    """Break a store while clients use it, and tell what they felt, and whether anything was lost.
+    """Break a store while clients use it, and report their errors and any lost data.
 
-    Without a command below, it makes a cluster of three nodes in temporary folders, and breaks that. Exit status 1:
-    data was lost, or the store did not become whole again.
+    Without a subcommand, it starts a cluster of three nodes in temporary directories, and injects faults into it. The
+    exit status is 1 if data was lost, or the store did not recover.
     """
     if context.invoked_subcommand is not None:
         return
@@ -91,12 +95,12 @@ def chaos(
 
 @chaos.group("drive")
 def chaos_drive() -> None:
-    """Break one drive, and mend it again."""
+    """Inject a fault into one drive, or end it."""
 
 
 @chaos.group("node")
 def chaos_node() -> None:
-    """Kill or stop the node of a state folder, or cut it off from the others."""
+    """Kill or stop the node of a state directory, or cut it off from the others."""
 
 
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
@@ -165,10 +169,10 @@ def _pretend(fault: DriveFaultKind) -> Callable[[_Drive], None]:
 
 
 for _name, _help, _work in (
-    ("kill", "Take the drive's folder away; `return` puts it back.", _on_folder(faults.kill_drive)),
-    ("return", "Put a killed drive's folder back.", _on_folder(faults.return_drive)),
-    ("wipe", "Put an empty folder in the drive's place.", _on_folder(faults.wipe_drive)),
-    ("corrupt", "Write over some bytes of every shard file.", _corrupt),
+    ("kill", "Move the drive's directory away; `return` puts it back.", _on_folder(faults.kill_drive)),
+    ("return", "Put a killed drive's directory back.", _on_folder(faults.return_drive)),
+    ("wipe", "Replace the drive's directory with an empty one.", _on_folder(faults.wipe_drive)),
+    ("corrupt", "Overwrite some bytes of every shard file.", _corrupt),
     ("hang", "Let no call to the disk return, until `heal`.", _pretend("hang")),
     ("errors", "Let every commit to the disk fail with an I/O error, until `heal`.", _pretend("errors")),
     ("slow", "Delay each call to the disk by 0.2 seconds, until `heal`.", _pretend("slow")),

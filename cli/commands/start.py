@@ -15,28 +15,29 @@ from cli.exits import fail
     "--drives",
     multiple=True,
     metavar="'DIR{1...6}'",
-    help="Folders that are drives. May be repeated.",
+    help="The directories that are the node's drives. May be repeated.",
 )
 @click.option(
-    "--name", help="What the status, the log and commands call this node. Default: the host name."
+    "--name",
+    help="The node's name in the status, the log and commands. The default is the host name.",
 )
 @click.option(
     "--listen",
     metavar="HOST:PORT",
-    help="Address of the S3 listener. :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one.",
+    help="The address of the S3 listener. :PORT means all IPv4 and IPv6 addresses, and port 0 a free port.",
 )
 @click.option(
-    "--peer-listen", metavar="HOST:PORT", help="Address for the other nodes, UDP and TCP."
+    "--peer-listen", metavar="HOST:PORT", help="The address for other nodes (UDP and TCP)."
 )
 @click.option(
     "--peer-address",
     metavar="HOST:PORT",
-    help="Where the other nodes reach this one, if not at --peer-listen.",
+    help="The address at which other nodes reach this one, if it differs from --peer-listen.",
 )
 @click.option(
     "--machine",
     metavar="NAME",
-    help="Nodes that name one machine are lost together; without it the node has one for itself.",
+    help="The node's failure domain. Give the same name to all nodes of one machine. By default each node is its own.",
 )
 @click.option(
     "--workers",
@@ -45,30 +46,32 @@ from cli.exits import fail
     help="Processes that serve clients; it may differ at each start. Default: by the cores and the memory.",
 )
 @STATE
-@click.option("--erasure", metavar="K+M", help="Data and parity shards, for example 4+2.")
+@click.option(
+    "--erasure", metavar="K+M", help="The numbers of data and parity shards, such as 4+2."
+)
 @click.option(
     "--bootstrap",
     type=click.IntRange(min=1),
     metavar="NODES",
     default=None,
-    help="Form a new cluster of so many nodes on empty drives: this one waits for the others.",
+    help="Form a new cluster of this many nodes on empty drives. This node waits for the others to join.",
 )
 @click.option(
     "--seed",
     "seeds",
     multiple=True,
     metavar="HOST:PORT",
-    help="The --peer-listen of another node: to join its cluster, or to find peers that have moved. May be repeated.",
+    help="The peer address of another node, to join its cluster or to find peers that have moved. May be repeated.",
 )
 @click.option(
     "--token-file",
     type=click.Path(path_type=Path),
-    help="The token that lets the node in; `storectl node token` prints one.",
+    help="A file with a join token from `storectl node token`.",
 )
 @click.option(
     "--allow-root",
     is_flag=True,
-    help="Let root start a store of another user, who then needs `chown -R` to start it again.",
+    help="Let root start another user's store. That user then needs `chown -R` to start it again.",
 )
 @click.option(
     "--memory",
@@ -94,9 +97,10 @@ def node_start(
     memory: bool,
     config_file: Path | None,
 ) -> None:
-    """Start a node. With a new state folder and empty drives, form a store on them first, or join one.
+    """Start a node.
 
-    A restart needs neither --bootstrap nor --seed; they do no harm.
+    With a new state directory and empty drives, the node first forms a new store, or joins one. A restart needs neither
+    --bootstrap nor --seed, but accepts them.
     """
     flags = {
         "drives": drives or None,
@@ -112,7 +116,7 @@ def node_start(
     }
     if memory:
         if any([*(flags | {"listen": None}).values(), bootstrap, seeds, token_file, config_file]):
-            fail("--memory goes with --listen alone", exits.USAGE)
+            fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
         return
     # The other commands need not wait until a whole node is loaded.

@@ -45,7 +45,7 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
 
 
 async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
-    """Puts the forced layout in force, and goes on as `finish_recovery`."""
+    """Puts the forced layout in force, and then calls `finish_recovery`."""
     await core.agreement.adopt(encode_layout(planned.layout))
     await finish_recovery(core)
 

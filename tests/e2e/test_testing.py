@@ -141,4 +141,4 @@ def test_a_store_in_memory_takes_no_drives(tmp_path):
     command = [*STORECTL, "node", "start", "--memory", "--drives", str(tmp_path)]
     told = subprocess.run(command, capture_output=True, text=True, check=False)
     assert told.returncode == exits.USAGE
-    assert "--memory goes with --listen alone" in told.stderr
+    assert "--memory can only be combined with --listen" in told.stderr
