@@ -44,6 +44,7 @@ from s3.versions import parse_version_id, version_headers, version_text
 from s3.xml import element, timestamp, xml_response
 
 _SMALL_BYTES = 1 << 20  # read whole before it is written
+_MAX_STRAY_BYTES = 1024  # of a body that is read only to see whether it is empty
 _CLOSE_SECONDS = 5
 
 
@@ -87,6 +88,8 @@ def parse_source(header: str) -> CopySource:
 async def _find_source(context: Context, request: S3Request) -> tuple[CopySource, Bucket, Object]:
     """Authorizes the reading of the source, finds it, and checks its conditions. Raises S3Error."""
     source = parse_source(request.headers.get(b"x-amz-copy-source") or "")
+    if request.raw_body.length != 0 and await request.body().read_all(_MAX_STRAY_BYTES):
+        raise S3Error("InvalidRequest", "A copy request must not have a body.")
     try:
         await request.access.require([source.need])
         bucket = await find_bucket(request, source.bucket, expected_owner=EXPECTED_SOURCE_OWNER)

@@ -1,6 +1,8 @@
 """`storectl salvage` on the drives of a real node with two workers, which was killed."""
 
+import base64
 import contextlib
+import hashlib
 import json
 import os
 import random
@@ -12,6 +14,7 @@ from pathlib import Path
 
 import attrs
 import pytest
+from awscrt.checksums import crc64nvme
 
 from cli import exits
 from cluster.drives.index.sqlite import INDEX_FILE
@@ -181,6 +184,12 @@ def test_k_drives_give_every_version_and_are_not_changed(store, tmp_path):
     assert sum("delete_marker" in entry for entry in entries.values()) == 1
     described = {"content_type": "text/x-test", "metadata": {"a": "b"}, "tags": {"c": "d"}}
     assert described.items() <= entries["data", "described", "null"].items()
+    secret, body = (
+        entries["data", "secret/30000", "null"],
+        store.bodies["data", "secret/30000", "null"],
+    )
+    assert secret["etag"] == hashlib.md5(body).hexdigest()
+    assert base64.b64decode(secret["checksum"]["value"]) == crc64nvme(body).to_bytes(8, "big")
 
 
 def test_faulty_marks_and_damage_in_different_places_cost_nothing(store, tmp_path):

@@ -247,6 +247,14 @@ async def test_unknown_and_repeated_elements_are_refused_everywhere(operation):
             seen |= changes.keys()
 
 
+@pytest.mark.parametrize("operation", ["CopyObject", "UploadPartCopy"])
+async def test_a_copy_with_a_body_is_refused(operation):
+    outcome = await STORE.copy().call(
+        operation, request_of(operation), edit=lambda r: r.update(body=b"data")
+    )
+    assert outcome.code == "InvalidRequest"
+
+
 async def send(operation, headers=(), query=()):
     def edit(request):
         request["headers"].update(headers)
