@@ -133,7 +133,9 @@ def _parse_grant(grant: Element) -> str:
     grantees, permission = grant.all("Grantee"), grant.get("Permission")
     if len(grantees) != 1 or permission not in _GRANT_HEADERS:
         raise S3Error("MalformedACLError")
-    kind = next((k for k in ("URI", "EmailAddress") if grantees[0].get(k) is not None), "ID")
+    kind, *others = [k for k in ("URI", "EmailAddress", "ID") if grantees[0].get(k)] or ["ID"]
+    if others:
+        raise S3Error("MalformedACLError", "A grantee has only one of ID, URI and EmailAddress.")
     return f"{_checked_grantee(kind.lower(), grantees[0].get(kind) or '')} {permission}"
 
 

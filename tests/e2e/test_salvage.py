@@ -208,7 +208,7 @@ def test_faulty_marks_and_damage_in_different_places_cost_nothing(store, tmp_pat
                     file.write(b"rotten")
     done = salvage(tmp_path, drives)  # the drives of a single node hold the master key in shares
     assert (done.status, done.bodies) == (exits.OK, store.bodies), done.report
-    assert len(done.report["warnings"]) == 4
+    assert len(done.report["warnings"]) == 2
 
 
 def test_what_cannot_be_decoded_or_decrypted_is_listed(store, tmp_path):

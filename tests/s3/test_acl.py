@@ -144,6 +144,7 @@ def grant(who, permission="READ"):
         (grant("<EmailAddress>a@b.c</EmailAddress>"), "UnresolvableGrantByEmailAddress"),
         (grant("<URI>http://acs.amazonaws.com/groups/global/Friends</URI>"), "InvalidArgument"),
         (grant("<ID>root</ID>", "LOOK"), "MalformedACLError"),
+        (grant("<ID>root</ID><URI>group</URI>"), "MalformedACLError"),
         (grant("<ID>sales</ID>") * 101, "MalformedACLError"),
     ],
 )  # fmt: skip
