@@ -8,7 +8,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 import msgspec
 import trio
@@ -29,15 +29,13 @@ from cluster.admin.table import built_in_operations
 from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit
 from cluster.base.unix_path import short_path
+from cluster.node.join.server import JoinServer
 from cluster.node.running import Node
 from cluster.state.directory import SOCKET
 from s3.messages import BodyError, RequestBody, RequestHead, Response
 from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
-
-if TYPE_CHECKING:
-    from cluster.node.join.server import JoinDesk
 
 _MAX_BODY_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
 
@@ -94,14 +92,14 @@ def open_admin(node: Node, operations: OperationTable, emit: Emit) -> AdminHandl
 
 
 def open_bootstrap_admin(
-    server: "JoinDesk", operations: OperationTable, emit: Emit
+    server: JoinServer, operations: OperationTable, emit: Emit
 ) -> AdminHandler:
     """Returns the handler for a node that waits for the other nodes of a new cluster. It only creates join tokens."""
     return AdminHandler(operations, partial(_execute_during_bootstrap, server, emit))
 
 
 async def _execute_during_bootstrap(
-    server: "JoinDesk", emit: Emit, request: AdminRequest[Any], caller: AdminCaller
+    server: JoinServer, emit: Emit, request: AdminRequest[Any], caller: AdminCaller
 ) -> Any:
     if not isinstance(request, CreateJoinToken):
         raise AdminError(503, "the cluster is not formed yet: the node waits for others to join")

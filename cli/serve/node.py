@@ -8,7 +8,6 @@ import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -33,6 +32,7 @@ from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
+from cluster.node.join.server import JoinServer
 from cluster.node.running import Node, find_state_folder, open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
@@ -40,9 +40,6 @@ from s3.expirer import Expirer, ExpirySettings
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
 from s3.messages import Handler
-
-if TYPE_CHECKING:
-    from cluster.node.join.server import JoinDesk
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _OPERATORS = 16  # connections to the admin socket at a time
@@ -148,7 +145,7 @@ class _Running:
         self._certificate = load_certificate(config, machine)
         with self._starting:
             async with open_node(
-                shared.for_process(config), machine, os.environ, attrs.evolve(options, lobby=self._open_lobby),
+                shared.for_process(config), machine, os.environ, attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin),
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
                 services: dict[str, Callable[[], Awaitable[None]]] = {
@@ -211,10 +208,10 @@ class _Running:
         )  # fmt: skip
 
     @asynccontextmanager
-    async def _open_lobby(self, desk: "JoinDesk") -> AsyncIterator[None]:
+    async def _open_bootstrap_admin(self, join_server: JoinServer) -> AsyncIterator[None]:
         """Serves operators while the first nodes of a cluster gather, because these need join tokens."""
         server = self._admin_server(
-            admin_socket.open_bootstrap_admin(desk, self._operations, self._log)
+            admin_socket.open_bootstrap_admin(join_server, self._operations, self._log)
         )
         async with trio.open_nursery() as nursery:
             await nursery.start(server.serve, [await admin_socket.listen(self._state)])

@@ -28,7 +28,7 @@ from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import SupervisorClient, describe_exit, supervise
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
-from cluster.node.join.admission import Invitation, StartOptions
+from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.preparation import open_state_folder, refuse_worker_store
 from cluster.node.running import NodeWaits, find_state_folder
 from cluster.state.config import Config, expand_drives, load_config
@@ -60,8 +60,8 @@ def start_node(
         refuse_worker_store(state, drives)
         open_state_folder(state).lock()
         _warn_of_exposed_secrets(config, state, token_file)
-        if options.invitation is not None:
-            _rejoin_if_wanted(config, state, options.invitation)
+        if options.join is not None:
+            _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # small objects lie in the index in the clear
         wake_threads_gently()
         allow_many_files()
@@ -97,12 +97,12 @@ def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | Non
             log(event)
 
 
-def _rejoin_if_wanted(config: Config, state: Path, invitation: Invitation) -> None:
+def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
     """Lets a member with new disks start as a new node. Raises ConfigError."""
     from cluster.node.join.rejoining import prepare_rejoin  # noqa: PLC0415 - see cluster.node.join.optional
 
     now_ms = system_ms()
-    rejoins = prepare_rejoin(config, StateFolder(state), invitation.token, now_ms)
+    rejoins = prepare_rejoin(config, StateFolder(state), join.token, now_ms)
     if rejoins is None:
         return
     with open_log(as_json=config.log_format == "json", requests="none") as log:
@@ -140,4 +140,4 @@ def _options(
             token = token_file.read_text().strip()
         except (OSError, UnicodeDecodeError) as error:
             raise ConfigError(f"--token-file {token_file} cannot be read: {error}") from error
-    return StartOptions(invitation=Invitation(seeds=seeds, token=token))
+    return StartOptions(join=JoinOptions(seeds=seeds, token=token))

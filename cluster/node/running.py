@@ -39,7 +39,7 @@ from cluster.node.core import Core
 from cluster.node.drive_return import is_needed, wait_for_open_drive
 from cluster.node.drives import NodeDrives
 from cluster.node.join.admission import Admission, StartOptions, forget_admission
-from cluster.node.join.entering import enter_cluster
+from cluster.node.join.first_start import enter_cluster
 from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
@@ -146,7 +146,7 @@ class Node:
     async def replace_sealing_key(self) -> KeyPair | None:
         """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
         pair = await self.keyring.replace_key()
-        if pair is not None and self.member is not None and self.member.desk is not None:
+        if pair is not None and self.member is not None and self.member.join_server is not None:
             self.member.open(self.core.vault.key)
         return pair
 
@@ -341,7 +341,7 @@ class _Start(msgspec.Struct, frozen=True):
             # Join tokens that were used before the cluster could store that.
             await add_uses(node.table, self.admission.uses)
         await self.runtime.offload(self._record)
-        if node.member is not None and node.member.desk is None:
+        if node.member is not None and node.member.join_server is None:
             node.member.open(await self.runtime.offload(self.state.read_key))
         if node.core.excluded.is_set():
             raise UnavailableError(EXCLUDED)

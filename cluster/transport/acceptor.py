@@ -61,7 +61,9 @@ class PeerAcceptor:
         try:
             with trio.move_on_after(GREETING_SECONDS):
                 await link.wait_established()
-                hello = await self._welcome(link, self._identify(link.core.peer_certificate))
+                hello = await self._answer_greeting(
+                    link, self._identify(link.core.peer_certificate)
+                )
         except _CALLER_ERRORS as error:
             link.close(str(error))
         if hello is None:
@@ -86,7 +88,7 @@ class PeerAcceptor:
             await stream.do_handshake()
             protocol = stream.protocol
             if protocol == PEER_ALPN:
-                hello = await self._welcome(stream, self._identify(stream.peer_certificate))
+                hello = await self._answer_greeting(stream, self._identify(stream.peer_certificate))
         if hello is not None:
             pipe = SocketPipe(tcp, stream)
             await self._serve_peer(pipe, hello, Medium.TCP, join_address(host, port))
@@ -107,11 +109,11 @@ class PeerAcceptor:
         except ValidityError as error:
             return error
 
-    async def _welcome(self, stream: Stream, proof: _Proof) -> Hello:
+    async def _answer_greeting(self, stream: Stream, proof: _Proof) -> Hello:
         """Answers the greeting of a caller that may be served. Others are told why not. Raises GreetingError."""
         try:
             hello = await hear_hello(stream)
-            self._judge(hello, proof)
+            self._check_caller(hello, proof)
         except GreetingError as error:
             await answer(stream, self._keyring.wall_ms(), str(error))
             with trio.move_on_after(_REFUSAL_SECONDS):
@@ -121,7 +123,7 @@ class PeerAcceptor:
         await answer(stream, self._keyring.wall_ms())
         return hello
 
-    def _judge(self, hello: Hello, proof: _Proof) -> None:
+    def _check_caller(self, hello: Hello, proof: _Proof) -> None:
         me, caller = self._keyring.name, hello.caller
         if caller.cluster != me.cluster:
             raise GreetingError(

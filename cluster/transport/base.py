@@ -35,8 +35,8 @@ class PeerDownError(TransportError):
     """The peer cannot be reached, and the call has not reached it."""
 
 
-class RefusedHereError(PeerDownError):
-    """The peer answered, but refuses this node or is the wrong node. Another medium would not help."""
+class PeerRefusedError(PeerDownError):
+    """The peer answered, but it refuses this node or is not the node that was dialled. Another medium would not help."""
 
     def __init__(self, reason: str, wall_ms: int | None = None) -> None:
         super().__init__(reason)
@@ -59,7 +59,7 @@ class CallStream(HalfCloseableStream):
     """A stream to a peer, with two ways past the scheduler for messages that many tasks wait for."""
 
     def send_now(self, data: bytes) -> bool:
-        """Sends at once. False: there is no room, and `send_all` would wait."""
+        """Sends at once. False: the send queue is full, and `send_all` would wait."""
         del data
         return False
 

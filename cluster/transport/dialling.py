@@ -10,7 +10,7 @@ from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
-from cluster.transport.base import Medium, PeerDownError, RefusedHereError, Traffic
+from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traffic
 from cluster.transport.greeting import Hello, say_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
@@ -51,7 +51,7 @@ class Dialler:
             try:
                 with trio.fail_after(DIAL_SECONDS):
                     return await dial(hello, address, on_stream), medium
-            except RefusedHereError:
+            except PeerRefusedError:
                 raise
             except PeerDownError as error:
                 errors.append(f"{medium.value}: {error}")
@@ -87,22 +87,22 @@ class Dialler:
     async def _check_and_greet(
         self, stream: Stream, certificate: bytes | None, hello: Hello, address: str
     ) -> None:
-        """Checks that the right node answers, and that it accepts this one. Raises RefusedHereError."""
+        """Checks that the right node answers, and that it accepts this one. Raises PeerRefusedError."""
         try:
             name = self._keyring.verify(certificate)
         except ValidityError as error:
             # The peer refuses a call for nobody, and its answer tells what its clock shows.
             answer = await say_hello(stream, Hello(hello.caller, _NOBODY, hello.traffic))
             wall_ms = answer.wall_ms if error.name.node == hello.called else None
-            raise RefusedHereError(f"at {address} {error}", wall_ms) from error
+            raise PeerRefusedError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
-            raise RefusedHereError(f"the server at {address} is not a member: {error}") from error
+            raise PeerRefusedError(f"the server at {address} is not a member: {error}") from error
         if name.node != hello.called:
-            raise RefusedHereError(f"at {address} answers node {name.node}")
+            raise PeerRefusedError(f"at {address} answers node {name.node}")
         answer = await say_hello(stream, hello)
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
-            raise RefusedHereError(reason, answer.wall_ms)
+            raise PeerRefusedError(reason, answer.wall_ms)
 
 
 @asynccontextmanager

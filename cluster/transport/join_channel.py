@@ -1,8 +1,7 @@
 """Lets a node without a certificate talk to a member: one channel for messages, over TCP with TLS 1.3.
 
-The seed's first message is the certificate of its authority. Who joins compares that with the fingerprint in the token,
-and the seed's own certificate with it: then no message has gone to a stranger. Who the joining node is, is for the
-handler to find out.
+The seed's first message is the certificate of its authority. The join client checks it against the fingerprint in its
+token, and the seed's own certificate against it, before it sends anything. The handler authenticates the client.
 """
 
 import ssl

@@ -143,13 +143,13 @@ class PeerTransport:
         dial = self._dials.get(key)
         if dial is None:
             dial = self._dials[key] = _Dial()
-            self._background.start_soon(self._carry_out, key, dial)
+            self._background.start_soon(self._run_dial, key, dial)
         await dial.done.wait()
         if dial.link is None:
             raise copy.copy(dial.error)  # one for each that waits
         return dial.link
 
-    async def _carry_out(self, key: Key, dial: _Dial) -> None:
+    async def _run_dial(self, key: Key, dial: _Dial) -> None:
         entry = None
         try:
             entry = await self._reach(*key, self._peers.address_of(key[0]))

@@ -114,7 +114,7 @@ class ClusterOfProcesses:
         return Client(node.endpoint, node.access_key, node.secret_key)
 
     def token(self, number: int = 0, *arguments: str) -> str:
-        """A join token, from a node that may still be gathering the first ones."""
+        """A join token, from a node that may still be bootstrapping the cluster."""
         deadline = time.monotonic() + READY_SECONDS
         while True:
             answer = self.nodes[number].storectl("node", "token", *arguments)

@@ -141,7 +141,9 @@ def join_seeds():
     token = Token(cluster=ID, authority=ID * 2, token_id=ID[:8], expires_ms=1, uses=1, mac=ID)
     request = join.JoinRequest(join.PROTOCOL, encode_token(token), b"csr", "h:1", "m", (ID,), 1)
     welcome = join.Welcome(1, b"certificate", b"authority", b"key", ID * 2, b"layout")
-    return map(join.encode_word, (request, join.Wait("soon"), join.Refuse("never"), welcome))
+    return map(
+        join.encode_join_message, (request, join.Wait("soon"), join.Refuse("never"), welcome)
+    )
 
 
 def decode_join_message(data):

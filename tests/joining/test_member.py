@@ -13,14 +13,14 @@ from cluster.node.running import _find_layout, open_node
 from cluster.state.config import Config
 from cluster.state.key_shares import KEY_SHARE_FILE
 from tests.cluster.test_clock_ahead import ShiftedRuntime
-from tests.joining.test_gathering import applicant, gathering
+from tests.joining.test_bootstrap import bootstrap, joining
 
 
 def test_a_copy_of_the_layout_that_cannot_be_read_keeps_no_node_from_starting():
-    gathered = gathering()
-    gathered.add(applicant(2))
-    gathered.add(applicant(3))
-    old = gathered.layout()
+    formed = bootstrap()
+    formed.add(joining(2))
+    formed.add(joining(3))
+    old = formed.layout()
     new = replace(old, epoch=2)
     copies = [b"SCLY", b"", encode_layout(old), encode_layout(new)]
     drives = [SimpleNamespace(layout=SimpleNamespace(data=copy)) for copy in copies]
@@ -39,14 +39,14 @@ async def test_nodes_that_join_after_the_sealing_key_was_replaced_get_the_new_on
         drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="127.0.0.1:0"
     )
     async with open_node(config, ShiftedRuntime(), {}) as node:
-        folder, desk = node.keyring.folder, node.member.desk
-        assert desk.secrets.sealing_key == folder.read_key()
+        folder, join_server = node.keyring.folder, node.member.join_server
+        assert join_server.secrets.master_key == folder.read_key()
         folder.key_path.unlink()
         for share in tmp_path.glob(f"*/{KEY_SHARE_FILE}"):  # which would give the key back
             share.unlink()
         assert await node.replace_sealing_key() is not None
-        assert node.member.desk is desk  # the one that answers
-        assert desk.secrets.sealing_key == folder.read_key()
+        assert node.member.join_server is join_server  # the one that answers
+        assert join_server.secrets.master_key == folder.read_key()
 
 
 async def test_a_node_that_others_could_not_reach_says_so_at_its_start(tmp_path):

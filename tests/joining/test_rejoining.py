@@ -17,7 +17,7 @@ def token(number=0, cluster=CLUSTER, expires_ms=NOW_MS + 1):
         cluster=cluster, authority=bytes(32), token_id=bytes([number]) * 8, uses=1,
         expires_ms=expires_ms,
     )  # fmt: skip
-    return encode_token(sign_token(made, KEY))
+    return encode_token(sign_token(made, KEY, b""))
 
 
 @pytest.fixture

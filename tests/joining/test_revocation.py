@@ -8,14 +8,14 @@ import pytest
 
 from cluster.base.errors import ConfigError
 from cluster.membership.addresses import AddressBook
-from cluster.node.join.admission import Invitation, StartOptions
+from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.key_copies import KEY_COPY_FILE
 from cluster.node.running import open_node
 from cluster.state.backup import create_authority
 from cluster.state.config import Config
 from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateFolder
 from cluster.topology.changes.members import remove_node
-from cluster.transport.base import PeerDownError, RefusedHereError
+from cluster.transport.base import PeerDownError, PeerRefusedError
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import fingerprint
 from tests.cluster.test_clock_ahead import ShiftedRuntime
@@ -31,9 +31,9 @@ def start(root, name, seed=None, token=None):
     )  # fmt: skip
     options = StartOptions()
     if seed is not None:
-        token = token or seed.member.desk.make_token(uses=1, seconds=600)
-        invitation = Invitation(seeds=(seed.member.transport.address,), token=token)
-        options = StartOptions(invitation=invitation)
+        token = token or seed.member.join_server.make_token(uses=1, seconds=600)
+        join = JoinOptions(seeds=(seed.member.transport.address,), token=token)
+        options = StartOptions(join=join)
     return open_node(config, ShiftedRuntime(), {}, options)
 
 
@@ -55,7 +55,7 @@ async def fails_to_start(says, opening):
 @in_time
 async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_token(tmp_path):
     async with first_node(tmp_path) as first, start(tmp_path, "stays", first) as stays:
-        core, token = first.core, first.member.desk.make_token(uses=5, seconds=600)
+        core, token = first.core, first.member.join_server.make_token(uses=5, seconds=600)
         async with start(tmp_path, "removed", first, token) as removed:
             gone = removed.core.me
             await wait_until(lambda: core.is_up(gone) and stays.core.is_up(gone))
@@ -70,12 +70,12 @@ async def test_a_removed_node_gets_in_neither_as_itself_nor_as_another_nor_by_a_
             async with open_peer_transport(forged, runtime, "", book) as transport:
                 with pytest.raises(PeerDownError) as caught:
                     await transport.open_stream(target.core.me)
-            assert isinstance(caught.value, RefusedHereError) == (name == gone)
+            assert isinstance(caught.value, PeerRefusedError) == (name == gone)
 
-        for stolen in (token, removed.member.desk.make_token(uses=1, seconds=600)):
+        for stolen in (token, removed.member.join_server.make_token(uses=1, seconds=600)):
             await fails_to_start("revoked", start(tmp_path, "thief", first, stolen))
         # A seed that has missed the removal accepts the token at first.
-        first.member.desk._token_salt = bytes
+        first.member.join_server._token_salt = bytes
         await fails_to_start("revoked", start(tmp_path, "thief", first, token))
         async with start(tmp_path, "new", stays):
             assert len(first.layout.nodes) == 3

@@ -10,7 +10,7 @@ import trio
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
-from cluster.transport.base import Medium, PeerDownError, RefusedHereError, Traffic
+from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traffic
 from cluster.transport.tls.identity import key_fingerprint, make_authority
 from tests.transport.networks import CLUSTER, NOW_MS, ONE, TWO, Cluster, issue, open_nodes
 
@@ -186,7 +186,7 @@ async def test_the_authority_s_key_is_not_enough_to_pass_for_a_member(prefer, da
         async with cluster.open(TWO, prefer=prefer) as two:
             with pytest.raises(PeerDownError):
                 await one.open_stream(TWO)
-            with pytest.raises(RefusedHereError, match="another key than the layout") as caught:
+            with pytest.raises(PeerRefusedError, match="another key than the layout") as caught:
                 await two.open_stream(ONE)
             assert caught.value.wall_ms is None
             assert not two.statuses()
@@ -347,7 +347,7 @@ async def test_nodes_that_a_date_keeps_apart_learn_the_time_of_the_other(prefer,
         cluster.open(TWO, credentials=misdated, prefer=prefer) as two,
     ):
         for caller, called in ((one, TWO), (two, ONE)):
-            with pytest.raises(RefusedHereError, match="compare the clocks") as caught:
+            with pytest.raises(PeerRefusedError, match="compare the clocks") as caught:
                 await caller.open_stream(called)
             assert caught.value.wall_ms == NOW_MS
             assert not one.statuses()

@@ -1,7 +1,6 @@
 """Handles the operations on nodes: joining, maintenance, retirement and removal."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 import trio
 from msgspec.structs import asdict, replace
@@ -13,14 +12,12 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.layout.document import NodeEntry
 from cluster.layout.names import find_node, name_of, node_names
+from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
 from cluster.node.stop_gate import Obstacle
 from cluster.topology.changes.members import remove_node, set_node_state
 from cluster.transport.base import Traffic
-
-if TYPE_CHECKING:
-    from cluster.node.join.server import JoinDesk
 
 _MAX_TOKEN_SECONDS = 30 * 86400
 
@@ -62,7 +59,7 @@ async def _find_nodes(context: AdminContext, request: api.FindNodes) -> list[api
     return [row for row in describe_nodes(context.node) if row.node in found]
 
 
-def create_join_token(server: "JoinDesk", request: api.CreateJoinToken) -> api.NewJoinToken:
+def create_join_token(server: JoinServer, request: api.CreateJoinToken) -> api.NewJoinToken:
     """Creates a join token. This also works while the cluster is being bootstrapped. Raises ConfigError."""
     if not 1 <= request.uses <= MAX_USES or not 1 <= request.seconds <= _MAX_TOKEN_SECONDS:
         raise ConfigError(f"a token must be valid for 1 to {MAX_USES} nodes, and for 1 second to 30 days")  # fmt: skip
@@ -75,11 +72,11 @@ async def _create_token(context: AdminContext, request: api.CreateJoinToken) -> 
         raise ConfigError(
             "no other node can reach this one: start it with --peer-listen HOST:PORT first"
         )
-    if member.desk is None:
+    if member.join_server is None:
         raise ConfigError(
             "the node has not finished starting: `storectl cluster status` shows what it is waiting for"
         )
-    return create_join_token(member.desk, request)
+    return create_join_token(member.join_server, request)
 
 
 async def _plan_removal(context: AdminContext, request: api.PlanNodeRemoval) -> api.NodeInfo:

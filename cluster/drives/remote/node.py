@@ -27,7 +27,7 @@ from cluster.membership.monitor import PeerMonitor
 from cluster.register.messages import Failed, ReplyTo, Request, ignore_reply
 from cluster.transport.base import (
     PeerDownError,
-    RefusedHereError,
+    PeerRefusedError,
     Traffic,
     Transport,
     TransportError,
@@ -202,8 +202,8 @@ class RemoteNode:
         try:
             return Call(await self._transport.open_stream(self.peer, traffic))
         except PeerDownError as error:
-            is_refusal = isinstance(error, RefusedHereError)
-            if isinstance(error, RefusedHereError) and error.wall_ms is not None:
+            is_refusal = isinstance(error, PeerRefusedError)
+            if isinstance(error, PeerRefusedError) and error.wall_ms is not None:
                 self._note_clock(ClockReading(error.wall_ms - self._runtime.steady_ms()))
             self._mark_down(f"node {self.name} cannot be reached: {error}", is_refusal=is_refusal)
             raise

@@ -42,7 +42,7 @@ async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator
 
     async def answer(stream: trio.SocketStream) -> None:
         with trio.move_on_after(_DIAL_SECONDS):
-            with suppress(trio.BrokenResourceError):  # whoever asked has gone
+            with suppress(trio.BrokenResourceError):  # the seed has disconnected
                 await stream.send_all(key_fingerprint)
         await trio.aclose_forcefully(stream)
 

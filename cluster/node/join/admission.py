@@ -1,11 +1,10 @@
 """Defines how an operator wants a node to come into a cluster, and the result: an Admission.
 
-That stays in the state folder until the drives are formatted, so that a start that is cut off goes on where it was.
+That stays in the state directory until the drives are formatted, so that a start that is cut off goes on where it was.
 """
 
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING
 
 import attrs
 import msgspec
@@ -14,22 +13,20 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.slots.start_plan import AssignedNames
 from cluster.layout.document import Layout, decode_layout
+from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse
 from cluster.state.directory import ADMISSION_FILE, StateFolder
 from cluster.state.secrets import write_private
 
-if TYPE_CHECKING:
-    from cluster.node.join.server import JoinDesk
-
-# Runs while a first node waits for the others: operators ask it for tokens.
-Lobby = Callable[["JoinDesk"], AbstractAsyncContextManager[None]]
+# Serves the admin socket while the first node waits for the others, so that the operator can make tokens.
+BootstrapAdmin = Callable[[JoinServer], AbstractAsyncContextManager[None]]
 
 
 class Admission(msgspec.Struct, frozen=True, array_like=True):
-    """What a new member has to remember until its drives are formatted. It lies in the state folder."""
+    """What a new member has to remember until its drives are formatted. It lies in the state directory."""
 
     node: int
-    drives: tuple[bytes, ...]  # in the order of the folders that were named
+    drives: tuple[bytes, ...]  # in the order of the directories that were named
     encoded_layout: bytes
     uses: tuple[TokenUse, ...] = ()  # of the tokens that the first nodes have come with
 
@@ -76,7 +73,7 @@ def keep_admission(state: StateFolder, admission: Admission) -> Admission:
 
 
 @attrs.frozen(kw_only=True)
-class Invitation:
+class JoinOptions:
     """The seeds and the token that the operator gives to a new node."""
 
     seeds: tuple[str, ...]
@@ -88,15 +85,15 @@ class StartOptions:
     """The options of one start, beside the settings."""
 
     bootstrap: int = 0  # form a new store of so many nodes; 0: only where there never was one
-    invitation: Invitation | None = None
-    lobby: Lobby | None = None
+    join: JoinOptions | None = None
+    bootstrap_admin: BootstrapAdmin | None = None
 
     @property
     def seeds(self) -> tuple[str, ...]:
         """The addresses of members that the operator has given."""
-        return self.invitation.seeds if self.invitation is not None else ()
+        return self.join.seeds if self.join is not None else ()
 
     @property
     def wants_peers(self) -> bool:
         """Whether the node shall form a cluster with others, or join one."""
-        return self.invitation is not None or self.bootstrap > 1
+        return self.join is not None or self.bootstrap > 1

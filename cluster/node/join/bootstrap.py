@@ -1,4 +1,4 @@
-"""Collects the first nodes of a cluster until enough are there, and makes the first layout. Pure."""
+"""Bootstraps a cluster: collects its first nodes until enough have joined, and makes the first layout. Pure."""
 
 from collections.abc import Mapping, Sequence
 
@@ -6,25 +6,25 @@ from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile, default_profile, parse_profile
 from cluster.layout.document import Layout, Machines, machines_of
-from cluster.node.join.server import Applicant, Founder, NotYetError
+from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
 from cluster.node.join.tokens import TokenUse, use_for
 from cluster.topology.formation import form_pool, interleave, workable_codes
 
 
-class Gathering:
+class ClusterBootstrap:
     """The nodes that have come so far. A node that asks again replaces what it said before."""
 
     def __init__(
         self,
         cluster: ClusterId,
-        first: Founder,
+        first: BootstrapNode,
         wanted: int,
         code: str | None,
     ) -> None:
         """Raises ConfigError if `code` is no erasure code."""
         self._cluster, self._first, self.wanted = cluster, first, wanted
         self._profile = parse_profile(code) if code else None
-        self._others: dict[NodeId, Founder] = {}
+        self._others: dict[NodeId, BootstrapNode] = {}
         self.uses: tuple[TokenUse, ...] = ()  # the cluster has to know them: used tokens stay used
 
     @property
@@ -32,33 +32,33 @@ class Gathering:
         """The number of nodes that have come."""
         return 1 + len(self._others)
 
-    def add(self, applicant: Applicant) -> None:
-        """Adds a node. Raises TokenError if other nodes have used the token up, NotYetError if all places are taken."""
-        node = applicant.entry.node
-        uses = use_for(applicant.token, applicant.entry.fingerprint, self.uses, now_ms=0)
+    def add(self, joining: JoiningNode) -> None:
+        """Adds a node. Raises TokenError if the token is used up, JoinPendingError if enough nodes have joined."""
+        node = joining.entry.node
+        uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
         if node not in self._others and self.present >= self.wanted:
-            raise NotYetError(
+            raise JoinPendingError(
                 f"the first {self.wanted} nodes are there: join when the cluster is formed"
             )
         self.uses = uses
-        self._others[node] = Founder(applicant.entry, applicant.drives)
+        self._others[node] = BootstrapNode(joining.entry, joining.drives)
 
     def layout(self) -> Layout:
         """Makes the first layout. Raises ConfigError if the drives cannot be spread well enough."""
         assert self.present == self.wanted
-        founders = [self._first, *self._others.values()]
-        return first_layout(self._cluster, founders, self._profile)
+        nodes = [self._first, *self._others.values()]
+        return first_layout(self._cluster, nodes, self._profile)
 
 
 def first_layout(
-    cluster: ClusterId, founders: Sequence[Founder], profile: Profile | None
+    cluster: ClusterId, nodes: Sequence[BootstrapNode], profile: Profile | None
 ) -> Layout:
     """The layout of a new cluster; without a profile, with the default one.
 
     Raises ConfigError if the drives cannot be spread well enough.
     """
-    drives_of = {founder.entry.node: founder.drives for founder in founders}
-    entries = tuple(founder.entry for founder in founders)
+    drives_of = {node.entry.node: node.drives for node in nodes}
+    entries = tuple(node.entry for node in nodes)
     machines = machines_of(entries)
     profile = profile or _default(drives_of, machines)
     is_one_machine = len({machines[entry.node] for entry in entries}) == 1

@@ -1,4 +1,4 @@
-"""Asks the seeds of a cluster to let this new node in, until one does."""
+"""The join client: asks the seeds of a cluster to admit this node, until one does."""
 
 from collections.abc import Sequence
 
@@ -8,15 +8,15 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ConfigError
 from cluster.base.runtime import Runtime
-from cluster.node.join.admission import Invitation
+from cluster.node.join.admission import JoinOptions
 from cluster.node.join.messages import (
+    JoinAccepted,
     JoinError,
+    JoinPending,
+    JoinRefused,
     JoinRequest,
-    Refuse,
-    Wait,
-    Welcome,
     decode_reply,
-    encode_word,
+    encode_join_message,
 )
 from cluster.node.join.tokens import Token, TokenError, decode_token
 from cluster.transport.base import PeerDownError, StreamBrokenError
@@ -33,21 +33,21 @@ class JoiningWaits(msgspec.Struct, frozen=True):
     reason: str
 
 
-async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Runtime) -> Welcome:
+async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime) -> JoinAccepted:
     """Asks until the node is a member, also while no seed answers. Raises ConfigError if the operator must act."""
-    if not invitation.token:
+    if not join.token:
         raise ConfigError(
             "there is no join token: `storectl node token` prints one on a node of the cluster; "
             "put it into a file, and name that by --token-file"
         )
     try:
-        token = decode_token(invitation.token)
+        token = decode_token(join.token)
     except TokenError as error:
         raise ConfigError(str(error)) from error
     told = ""
     while True:
         reasons = []
-        for seed in invitation.seeds:
+        for seed in join.seeds:
             try:
                 reply = await _ask(seed, token, request, runtime)
             except (PeerDownError, StreamBrokenError, ValidityError) as error:
@@ -55,9 +55,9 @@ async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Run
                 continue
             except (IdentityError, JoinError) as error:
                 raise ConfigError(f"seed {seed}: {error}") from error
-            if isinstance(reply, Welcome):
+            if isinstance(reply, JoinAccepted):
                 return reply
-            if isinstance(reply, Refuse):
+            if isinstance(reply, JoinRefused):
                 raise ConfigError(f"seed {seed} refuses this node: {reply.reason}")
             reasons = [reply.reason]
             break
@@ -70,11 +70,11 @@ async def ask_to_join(invitation: Invitation, request: JoinRequest, runtime: Run
 
 async def _ask(
     seed: str, token: Token, request: JoinRequest, runtime: Runtime
-) -> Welcome | Refuse | Wait:
+) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
     now_ms = runtime.wall_ms()
     async with open_joining(host, port, token.authority, now_ms) as (channel, _):
-        await channel.send(encode_word(replace(request, now_ms=now_ms)))
+        await channel.send(encode_join_message(replace(request, now_ms=now_ms)))
         return decode_reply(await channel.receive(MAX_REPLY_BYTES))
 
 

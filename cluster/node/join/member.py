@@ -1,4 +1,4 @@
-"""Does the duties of a member: lets new nodes in, keeps its entry in the layout true, renews its certificate."""
+"""Runs a member's peer port: admits new nodes, keeps its entry in the layout up to date, renews its certificate."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -23,7 +23,7 @@ from cluster.node.join.peer_identity import (
     recover_identity,
 )
 from cluster.node.join.renewal import renew_certificate
-from cluster.node.join.server import Applicant, ClusterSecrets, JoinDesk
+from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
 from cluster.node.join.token_uses import use_token
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.config import Config
@@ -46,44 +46,46 @@ class ClusterMember:
 
     def __init__(self, port: PeerPort, config: Config, state: StateFolder, core: Core) -> None:
         self.transport, self.identity = port
-        self.desk: JoinDesk | None = None  # None: the node has not come up, and can let nobody in
+        self.join_server: JoinServer | None = (
+            None  # None: the node has not come up, and can let nobody in
+        )
         self._config, self._state = config, state
         self._core, self._runtime = core, core.runtime
         self._opened = trio.Event()
 
-    def open(self, sealing_key: bytes) -> None:
-        """Starts to let new nodes in, with this sealing key. Called when this node is up, or the key was replaced."""
+    def open(self, master_key: bytes) -> None:
+        """Starts to let new nodes in, with this master key. Called when this node is up, or the key was replaced."""
         secrets = ClusterSecrets(
-            cluster=self.identity.name.cluster, authority=self.identity.authority, sealing_key=sealing_key
+            cluster=self.identity.name.cluster, authority=self.identity.authority, master_key=master_key
         )  # fmt: skip
-        if self.desk is None:
-            self.desk = JoinDesk(
+        if self.join_server is None:
+            self.join_server = JoinServer(
                 secrets, self._runtime, self._admit, lambda: self._core.layout.token_salt
             )
             self._opened.set()
-        self.desk.secrets = secrets
+        self.join_server.secrets = secrets
 
     async def serve_joining(self) -> None:
         """Lets new nodes in, until cancelled."""
         await self._opened.wait()
-        assert self.desk is not None
-        await self.transport.serve_joining(self.desk.handle)
+        assert self.join_server is not None
+        await self.transport.serve_joining(self.join_server.handle)
 
-    async def _admit(self, applicant: Applicant) -> Layout:
+    async def _admit(self, joining: JoiningNode) -> Layout:
         """Makes a node a member. Raises TokenError, ClusterError."""
-        core, entry = self._core, applicant.entry
+        core, entry = self._core, joining.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
         if (entry.node, entry.fingerprint) in known:
             # It asks again: the answer was lost, or the cluster has only just been formed.
             return core.layout
         if lost := core.describe_lost_quorum(SYSTEM):
             raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
-        await use_token(core.table, applicant.token, entry.fingerprint, self._runtime.wall_ms())
+        await use_token(core.table, joining.token, entry.fingerprint, self._runtime.wall_ms())
 
         def add(layout: Layout) -> Layout:
-            assert self.desk is not None
+            assert self.join_server is not None
             # The layout in force here may have missed the removal that has revoked the token.
-            self.desk.check_token(applicant.token, layout.token_salt)
+            self.join_server.check_token(joining.token, layout.token_salt)
             return add_node(layout, entry)
 
         return await core.agreement.propose(core.table, add)
@@ -145,7 +147,7 @@ def _find_identity(
         return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
     if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
         raise ConfigError(
-            f"the certificate in {state.path} is that of another node: name the state folder of these drives by --state"
+            f"the certificate in {state.path} is that of another node: name the state directory of these drives by --state"
         )
     return identity
 

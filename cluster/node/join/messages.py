@@ -13,11 +13,13 @@ class JoinError(Exception):
     """The node cannot join. The message says why, and what to do."""
 
 
-class _Word(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=True):
+class _JoinMessage(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=True
+):
     pass
 
 
-class JoinRequest(_Word, frozen=True):
+class JoinRequest(_JoinMessage, frozen=True):
     """A node asks to join. A second request with the same key comes from the same node."""
 
     protocol: int
@@ -30,38 +32,38 @@ class JoinRequest(_Word, frozen=True):
     name: str = ""  # the setting node.name
 
 
-class Wait(_Word, frozen=True):
+class JoinPending(_JoinMessage, frozen=True):
     """The seed knows the node, but the cluster is not formed yet. The node asks again soon."""
 
     reason: str
 
 
-class Refuse(_Word, frozen=True):
+class JoinRefused(_JoinMessage, frozen=True):
     """The node cannot join. `reason` says what to change."""
 
     reason: str
 
 
-class Welcome(_Word, frozen=True):
+class JoinAccepted(_JoinMessage, frozen=True):
     """The node is a member, and gets what every member has."""
 
     node: int
     certificate: bytes  # PEM
     authority: bytes  # the cluster's authority: its certificate, PEM
     authority_key: bytes  # and its private key, PEM: every member signs certificates
-    sealing_key: bytes  # opens the access keys that registers hold
+    master_key: bytes  # opens the access keys that registers hold
     layout: bytes  # in its stored form
 
 
-JoinReply = Wait | Refuse | Welcome
+JoinReply = JoinPending | JoinRefused | JoinAccepted
 
 _REQUEST = msgspec.msgpack.Decoder(JoinRequest)
 _REPLY = msgspec.msgpack.Decoder(JoinReply)
 
 
-def encode_word(word: JoinRequest | JoinReply) -> bytes:
+def encode_join_message(message: JoinRequest | JoinReply) -> bytes:
     """Encodes a message."""
-    return msgspec.msgpack.encode(word)
+    return msgspec.msgpack.encode(message)
 
 
 def decode_request(data_untrusted: bytes) -> JoinRequest:

@@ -1,4 +1,4 @@
-"""Answers nodes that want to join: checks the request, asks `admit` for a layout, and sends what a member needs."""
+"""The join server: checks the request of a new node, asks `admit` for a layout, and sends what a member needs."""
 
 from collections.abc import Awaitable, Callable
 
@@ -13,14 +13,14 @@ from cluster.layout.document import Layout, NodeEntry, encode_layout
 from cluster.layout.names import name_of
 from cluster.node.join.address import check_address
 from cluster.node.join.messages import (
+    JoinAccepted,
     JoinError,
+    JoinPending,
+    JoinRefused,
     JoinReply,
     JoinRequest,
-    Refuse,
-    Wait,
-    Welcome,
     decode_request,
-    encode_word,
+    encode_join_message,
 )
 from cluster.node.join.tokens import (
     Token,
@@ -55,17 +55,17 @@ class ClusterSecrets:
 
     cluster: ClusterId
     authority: Authority
-    sealing_key: bytes = attrs.field(repr=False)
+    master_key: bytes = attrs.field(repr=False)
 
 
-class Founder(msgspec.Struct, frozen=True):
+class BootstrapNode(msgspec.Struct, frozen=True):
     """A node of the first layout, with its drives."""
 
     entry: NodeEntry
     drives: tuple[DriveId, ...]
 
 
-class Applicant(msgspec.Struct, frozen=True, kw_only=True):
+class JoiningNode(msgspec.Struct, frozen=True, kw_only=True):
     """A node that asks to join, and whose request is in order."""
 
     entry: NodeEntry  # as the layout would name it
@@ -73,14 +73,14 @@ class Applicant(msgspec.Struct, frozen=True, kw_only=True):
     token: Token
 
 
-class NotYetError(Exception):
+class JoinPendingError(Exception):
     """The cluster cannot take the node in now. The node asks again later."""
 
 
-Admit = Callable[[Applicant], Awaitable[Layout]]
+Admit = Callable[[JoiningNode], Awaitable[Layout]]
 
 
-class JoinDesk:
+class JoinServer:
     """Answers nodes that have no certificate yet. Give `handle` to the transport's serve_joining."""
 
     def __init__(
@@ -90,9 +90,9 @@ class JoinDesk:
         admit: Admit,
         token_salt: Callable[[], bytes] = bytes,
     ) -> None:
-        """`admit` returns a layout that names the applicant.
+        """`admit` returns a layout that names the joining node.
 
-        It raises NotYetError, JoinError, TokenError, ClusterError. `token_salt` returns that of the layout in force.
+        It raises JoinPendingError, JoinError, TokenError, ClusterError. `token_salt` returns that of the layout in force.
         """
         self.secrets, self.admit = secrets, admit
         self._runtime, self._token_salt = runtime, token_salt
@@ -104,22 +104,22 @@ class JoinDesk:
             token_id=self._runtime.rng.randbytes(8), uses=uses,
             expires_ms=self._runtime.wall_ms() + int(seconds * 1000),
         )  # fmt: skip
-        return encode_token(sign_token(token, self.secrets.sealing_key, self._token_salt()))
+        return encode_token(sign_token(token, self.secrets.master_key, self._token_salt()))
 
     def check_token(self, token: Token, salt: bytes) -> None:
         """Raises TokenError unless the token is valid under a layout with this salt."""
         secrets = self.secrets
-        check_token(token, secrets.cluster, secrets.sealing_key, salt, self._runtime.wall_ms())
+        check_token(token, secrets.cluster, secrets.master_key, salt, self._runtime.wall_ms())
 
     async def handle(self, channel: JoinChannel) -> None:
         """Answers one request. Raises StreamBrokenError."""
         try:
             reply = await self._answer(decode_request(await channel.receive()))
-        except (NotYetError, UnavailableError) as error:
-            reply = Wait(str(error))
+        except (JoinPendingError, UnavailableError) as error:
+            reply = JoinPending(str(error))
         except (JoinError, TokenError, IdentityError, ClusterError) as error:
-            reply = Refuse(str(error))
-        await channel.send(encode_word(reply))
+            reply = JoinRefused(str(error))
+        await channel.send(encode_join_message(reply))
 
     async def _answer(self, request: JoinRequest) -> JoinReply:
         secrets, now_ms = self.secrets, self._runtime.wall_ms()
@@ -127,7 +127,7 @@ class JoinDesk:
         ahead = request.now_ms - now_ms
         # The clocks come first: by a wrong one, a good token may seem to have expired.
         if abs(ahead) > MAX_SKEW_MS:
-            raise NotYetError(
+            raise JoinPendingError(
                 f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
                 "set both by NTP; the node joins when they agree"
             )
@@ -140,11 +140,11 @@ class JoinDesk:
             name=request.name, authority=fingerprint(secrets.authority.certificate),
         )  # fmt: skip
         drives = tuple(DriveId(drive) for drive in request.drives)
-        layout = await self.admit(Applicant(entry=entry, drives=drives, token=token))
+        layout = await self.admit(JoiningNode(entry=entry, drives=drives, token=token))
         self._runtime.emit(NodeJoins(name_of(layout, node), request.address, "is a member"))
         name = PeerName(secrets.cluster, node)
-        return Welcome(
-            node=node, layout=encode_layout(layout), sealing_key=secrets.sealing_key,
+        return JoinAccepted(
+            node=node, layout=encode_layout(layout), master_key=secrets.master_key,
             certificate=issue_certificate(secrets.authority, request.signing_request, name, now_ms),
             authority=secrets.authority.certificate, authority_key=secrets.authority.key,
         )  # fmt: skip

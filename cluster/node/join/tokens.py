@@ -52,12 +52,12 @@ class TokenUse(msgspec.Struct, frozen=True, array_like=True):
     keys: tuple[bytes, ...]  # their fingerprints: an attacker could match a node id of 32 bits
 
 
-def sign_token(token: Token, sealing_key: bytes, salt: bytes) -> Token:
+def sign_token(token: Token, master_key: bytes, salt: bytes) -> Token:
     """Adds the MAC to a token."""
     assert len(token.authority) == 32
     assert len(token.token_id) == 8
     assert 1 <= token.uses <= MAX_USES
-    return attrs.evolve(token, mac=_mac(token, sealing_key, salt))
+    return attrs.evolve(token, mac=_mac(token, master_key, salt))
 
 
 def encode_token(token: Token) -> str:
@@ -90,11 +90,11 @@ def decode_token(text_untrusted: str) -> Token:
 
 
 def check_token(
-    token_untrusted: Token, cluster: ClusterId, sealing_key: bytes, salt: bytes, now_ms: int
+    token_untrusted: Token, cluster: ClusterId, master_key: bytes, salt: bytes, now_ms: int
 ) -> None:
     """Raises TokenError unless this cluster has made the token and it has not expired."""
     if token_untrusted.cluster != cluster or not hmac.compare_digest(
-        token_untrusted.mac, _mac(token_untrusted, sealing_key, salt)
+        token_untrusted.mac, _mac(token_untrusted, master_key, salt)
     ):
         raise TokenError(
             "the token was not made by this cluster, or the removal of a node has revoked it: make one with "
@@ -136,8 +136,8 @@ def _pack(token: Token) -> bytes:
     )
 
 
-def _mac(token: Token, sealing_key: bytes, salt: bytes) -> bytes:
+def _mac(token: Token, master_key: bytes, salt: bytes) -> bytes:
     key = HKDF(
         algorithm=hashes.SHA256(), length=32, salt=token.cluster + salt, info=b"storectl join token"
-    ).derive(sealing_key)
+    ).derive(master_key)
     return hmac.digest(key, _pack(token), "sha256")[:_MAC_BYTES]

@@ -57,7 +57,7 @@ class _Flow:
 
     credit: int  # bytes that we may send
     granted: int  # bytes that the peer may send
-    owed: int = 0  # bytes that were read, of which the peer has not heard
+    unreported: int = 0  # bytes that were read, of which the peer has not heard
     has_peer_ended: bool = False
 
 
@@ -125,21 +125,21 @@ class Mux:
 
     def consumed(self, stream: int, count: int) -> None:
         """Counts bytes that were read. The peer gets new credit in larger steps."""
-        self._owe(self._link, _LINK, count, LINK_WINDOW)
+        self._return_credit(self._link, _LINK, count, LINK_WINDOW)
         flow = self._flows.get(stream)
         if flow is not None and not flow.has_peer_ended:
-            self._owe(flow, stream, count, STREAM_WINDOW)
+            self._return_credit(flow, stream, count, STREAM_WINDOW)
 
     def ping(self) -> None:
         """Asks for a PONG."""
         self._put(Kind.PING, _LINK)
 
-    def _owe(self, flow: _Flow, stream: int, count: int, window: int) -> None:
-        flow.owed += count
-        if flow.owed >= window // 4:
-            flow.granted += flow.owed
-            self._put(Kind.CREDIT, stream, _CREDIT.pack(flow.owed))
-            flow.owed = 0
+    def _return_credit(self, flow: _Flow, stream: int, count: int, window: int) -> None:
+        flow.unreported += count
+        if flow.unreported >= window // 4:
+            flow.granted += flow.unreported
+            self._put(Kind.CREDIT, stream, _CREDIT.pack(flow.unreported))
+            flow.unreported = 0
 
     def _put(self, kind: Kind, stream: int, payload: bytes | memoryview = b"") -> None:
         self._queue.append(_HEADER.pack(kind << 24 | len(payload), stream))
@@ -211,7 +211,9 @@ class Mux:
         if flow is None:
             if stream >= self._next if self._is_ours(stream) else stream > self._highest:
                 raise MuxError(f"stream {stream} was never opened")
-            self._owe(self._link, _LINK, len(payload) if kind is Kind.DATA else 0, LINK_WINDOW)
+            self._return_credit(
+                self._link, _LINK, len(payload) if kind is Kind.DATA else 0, LINK_WINDOW
+            )
             return False
         self._take_of_stream(kind, stream, flow, payload)
         return True

@@ -35,7 +35,7 @@ class MuxLink:
         self._pipe, self._on_stream = pipe, on_stream
         self._mux = Mux(dialled=dialled, max_streams=max_streams)
         self._streams: dict[int, PeerStream] = {}
-        self._starved: dict[int, PeerStream] = {}  # their senders wait for room
+        self._starved: dict[int, PeerStream] = {}  # their senders wait for credit or for the queue
         self._wanted = Waiter()  # the task that sends
         self._is_urgent = False  # what is queued: more than ends of streams
         self._slots = trio.lowlevel.ParkingLot()
@@ -67,7 +67,7 @@ class MuxLink:
     def ping(self) -> None:
         """Asks the peer for an answer."""
         self._mux.ping()
-        self._hurry()
+        self._send_soon()
 
     def close(self, reason: str) -> None:
         """Breaks all streams off, and tells the peer the reason if possible."""
@@ -126,7 +126,7 @@ class MuxLink:
         if self._mux.queued > _MAX_QUEUE_BYTES:
             self.close("the peer does not read what it asks for")
         if self._mux.queued:
-            self._hurry()
+            self._send_soon()
 
     def _take(self, frame: Frame) -> None:
         kind, number, payload = frame
@@ -158,7 +158,7 @@ class MuxLink:
         else:
             stream.break_off("the peer has reset the stream")
 
-    def _hurry(self) -> None:
+    def _send_soon(self) -> None:
         self._is_urgent = True
         self._wanted.wake()
 
@@ -168,15 +168,15 @@ class MuxLink:
 
     # -- see Carrier
 
-    def room(self, stream: PeerStream) -> int:
+    def capacity(self, stream: PeerStream) -> int:
         """See Carrier."""
         queued = self._mux.queued
-        room = min(self._mux.credit(stream.number), 2 * _QUEUE_BYTES - queued)
+        capacity = min(self._mux.credit(stream.number), 2 * _QUEUE_BYTES - queued)
         if queued >= _QUEUE_BYTES:
-            room = 0
-        if room <= 0:
+            capacity = 0
+        if capacity <= 0:
             self._starved[stream.number] = stream
-        return room
+        return capacity
 
     def send(
         self, stream: PeerStream, data: memoryview, *, end: bool, at_once: bool = False
@@ -191,14 +191,14 @@ class MuxLink:
         if at_once:
             self._flush()
         if self._mux.queued:
-            self._hurry()
+            self._send_soon()
 
     def consumed(self, stream: PeerStream, count: int) -> None:
         """See Carrier."""
         queued = self._mux.queued
         self._mux.consumed(stream.number, count)
         if self._mux.queued > queued:
-            self._hurry()
+            self._send_soon()
 
     def close_stream(self, stream: PeerStream) -> None:
         """See Carrier."""

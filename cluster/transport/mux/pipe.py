@@ -18,7 +18,7 @@ class Pipe(Protocol):
 
     @property
     def is_ready(self) -> bool:
-        """Whether there is room. If not, the `on_ready` of `run` is called when there is."""
+        """Whether `write` may be called. If not, the `on_ready` of `run` is called once it may."""
         ...
 
     def write(self, data: bytes) -> None:

@@ -14,14 +14,14 @@ READ_BYTES = 256 * 1024  # what one receive_some returns at most, unless it is a
 class Carrier(Protocol):
     """A connection that carries streams. Its methods never wait, and accept that the connection is lost."""
 
-    def room(self, stream: "PeerStream") -> int:
-        """How many bytes the stream may send now. At 0, its `wake_sender` is called when there is room."""
+    def capacity(self, stream: "PeerStream") -> int:
+        """How many bytes the stream may send now. At 0, its `wake_sender` is called when there is capacity."""
         ...
 
     def send(
         self, stream: "PeerStream", data: memoryview, *, end: bool, at_once: bool = False
     ) -> None:
-        """Copies and sends at most `room` bytes. With `end`, they are the last.
+        """Copies and sends at most `capacity` bytes. With `end`, they are the last.
 
         `at_once`: they are not to wait for those of other streams.
         """
@@ -124,7 +124,7 @@ class PeerStream(CallStream):
         self._sender.wake()
 
     def wake_sender(self) -> None:
-        """Wakes the sending task, because there is room again."""
+        """Wakes the sending task, because it may send again."""
         self._sender.wake()
 
     # -- sending
@@ -137,10 +137,10 @@ class PeerStream(CallStream):
             view = memoryview(data).cast("B")
             at = 0
             while at < len(view):
-                room = self._carrier.room(self)
-                if room > 0:
-                    self._carrier.send(self, view[at : at + room], end=False)
-                    at += room
+                capacity = self._carrier.capacity(self)
+                if capacity > 0:
+                    self._carrier.send(self, view[at : at + capacity], end=False)
+                    at += capacity
                 else:
                     await self._sender.sleep()
                 self._check_sender()
@@ -152,7 +152,7 @@ class PeerStream(CallStream):
 
     def send_now(self, data: bytes) -> bool:
         """See CallStream."""
-        if self._is_sending or len(data) > self._carrier.room(self):
+        if self._is_sending or len(data) > self._carrier.capacity(self):
             return False
         self._check_sender()
         self._carrier.send(self, memoryview(data), end=False, at_once=True)
@@ -165,7 +165,7 @@ class PeerStream(CallStream):
             self._check_sender()
             await trio.lowlevel.checkpoint()
             self._check_sender()
-            while self._carrier.room(self) <= 0:
+            while self._carrier.capacity(self) <= 0:
                 await self._sender.sleep()
                 self._check_sender()
         finally:

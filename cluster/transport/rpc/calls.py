@@ -44,7 +44,7 @@ class Call:
         self._stream = stream
         self._framing = Framing()
         self._events: deque[Event] = deque()
-        self._owed = 0  # body bytes dealt with, of which the peer has not heard
+        self._unreported = 0  # body bytes dealt with, of which the peer has not heard
         self._is_closed = False
 
     # -- sending
@@ -57,7 +57,7 @@ class Call:
         await self._send(frames)
 
     def send_message_now(self, payload: bytes) -> bool:
-        """Sends a message without waiting. False: there is no room for it."""
+        """Sends a message without waiting. False: the send queue is full."""
         try:
             return self._stream.send_now(self._framing.message(payload) + payload)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -91,9 +91,9 @@ class Call:
 
     async def grant(self, count: int) -> None:
         """Counts `count` body bytes as processed. The peer gets new credit in larger steps."""
-        self._owed += count
-        if self._owed >= _GRANT_BYTES:
-            count, self._owed = self._owed, 0
+        self._unreported += count
+        if self._unreported >= _GRANT_BYTES:
+            count, self._unreported = self._unreported, 0
             # A peer that has sent everything may have closed; if it broke off, `receive` tells.
             with suppress(StreamBrokenError):
                 await self._send(self._framing.grant(count))
@@ -191,12 +191,12 @@ class Call:
                 event = await self.receive()
                 if not isinstance(event, Data) or not body.add(event.payload):
                     raise FramingError("the body is not as long as it was said to be")
-                self._owed += len(event.payload) * grant
+                self._unreported += len(event.payload) * grant
             else:
                 await self._fill(body, grant=grant)
 
     def _lacks_credit(self, body: "_Body") -> bool:
-        return self._owed >= _GRANT_BYTES and body.left > self._framing.granted
+        return self._unreported >= _GRANT_BYTES and body.left > self._framing.granted
 
     async def _fill(self, body: "_Body", *, grant: bool) -> None:
         """Fills the body while its bytes arrive, without a change of tasks for each piece."""
@@ -206,7 +206,7 @@ class Call:
                 if self._events or not isinstance(event, Data) or not body.add(event.payload):
                     self._events.append(event)
                 elif grant:
-                    self._owed += len(event.payload)
+                    self._unreported += len(event.payload)
             return not body.left or bool(self._events) or (grant and self._lacks_credit(body))
 
         left = body.left

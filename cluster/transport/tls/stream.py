@@ -50,7 +50,7 @@ class TlsStream(Stream):
                 raise failure
             if is_done:
                 return
-            if not await self._hear():
+            if not await self._receive_records():
                 raise trio.BrokenResourceError("the connection was closed during the handshake")
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
@@ -83,7 +83,7 @@ class TlsStream(Stream):
             if data:
                 await trio.lowlevel.checkpoint()
                 return data
-            if not await self._hear():
+            if not await self._receive_records():
                 return b""
 
     def _read(self, limit: int) -> bytes:
@@ -101,7 +101,7 @@ class TlsStream(Stream):
             raise trio.BrokenResourceError(f"TLS has ended: {error}") from error
         return b"".join(pieces)
 
-    async def _hear(self) -> bool:
+    async def _receive_records(self) -> bool:
         """Waits for more bytes. False: there will be none."""
         data = await self._below.receive_some(_RECEIVE_BYTES)
         self._incoming.write(data)

@@ -1,4 +1,4 @@
-"""Brings a node with fresh drives into a cluster of several nodes: it forms one with others, or joins one."""
+"""Runs the first start of a node that will have peers: it bootstraps a new cluster, or joins an existing one."""
 
 import hashlib
 from collections.abc import Sequence, Set as AbstractSet
@@ -16,15 +16,15 @@ from cluster.layout.document import NOT_A_MEMBER, Layout, NodeEntry, encode_layo
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
     Admission,
-    Invitation,
-    Lobby,
+    BootstrapAdmin,
+    JoinOptions,
     StartOptions,
     keep_admission,
     read_admission,
 )
-from cluster.node.join.bootstrap import Gathering
-from cluster.node.join.client import ask_to_join
-from cluster.node.join.messages import PROTOCOL, JoinRequest, Welcome
+from cluster.node.join.bootstrap import ClusterBootstrap
+from cluster.node.join.client import request_join
+from cluster.node.join.messages import PROTOCOL, JoinAccepted, JoinRequest
 from cluster.node.join.peer_identity import (
     PeerIdentity,
     make_identity,
@@ -34,11 +34,11 @@ from cluster.node.join.peer_identity import (
 )
 from cluster.node.join.renewal import renew_certificate
 from cluster.node.join.server import (
-    Applicant,
+    BootstrapNode,
     ClusterSecrets,
-    Founder,
-    JoinDesk,
-    NotYetError,
+    JoiningNode,
+    JoinPendingError,
+    JoinServer,
     node_of,
 )
 from cluster.node.join.tokens import TokenError, decode_token
@@ -56,7 +56,7 @@ from cluster.transport.tls.identity import (
 )
 
 
-class ClusterGathers(msgspec.Struct, frozen=True):
+class BootstrapWaits(msgspec.Struct, frozen=True):
     """Event: the first node of a cluster waits for the others."""
 
     present: int
@@ -100,8 +100,8 @@ async def enter_cluster(
         return known
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
-        if options.invitation is not None:
-            _refuse_members_of_others(options.invitation, clusters)
+        if options.join is not None:
+            _refuse_members_of_others(options.join, clusters)
         return None  # a restart
     if not options.wants_peers:
         alone = "" if config.peer_listen else ". For a store of its own: --bootstrap 1"
@@ -115,40 +115,42 @@ async def enter_cluster(
         )
     if not state.is_joining:
         await runtime.offload(state.archive_former_store)
-    if options.invitation is not None:
-        return await join_cluster(config, options.invitation, paths, state, runtime)
-    assert options.lobby is not None
-    return await found_cluster(config, options.bootstrap, paths, state, runtime, options.lobby)
+    if options.join is not None:
+        return await join_cluster(config, options.join, paths, state, runtime)
+    assert options.bootstrap_admin is not None
+    return await bootstrap_cluster(
+        config, options.bootstrap, paths, state, runtime, options.bootstrap_admin
+    )
 
 
-def _refuse_members_of_others(invitation: Invitation, clusters: AbstractSet[ClusterId]) -> None:
+def _refuse_members_of_others(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:
     """Raises ConfigError unless one of the drives belongs to the token's cluster."""
     try:
-        invited = decode_token(invitation.token).cluster
+        invited = decode_token(join.token).cluster
     except TokenError:
         return  # a restart needs no token
     if invited not in clusters:
         listed = " and ".join(sorted(cluster.hex()[:8] for cluster in clusters))
         raise ConfigError(
             f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node "
-            "joins with empty folders and a new state folder. To take these drives up, start without --seed"
+            "joins with empty directories and a new state directory. To take these drives up, start without --seed"
         )
 
 
-async def found_cluster(
+async def bootstrap_cluster(
     config: Config,
     wanted: int,
     paths: Sequence[Path],
     state: StateFolder,
     runtime: Runtime,
-    lobby: Lobby,
+    bootstrap_admin: BootstrapAdmin,
 ) -> Admission:
     """Waits until this many nodes are there, this one included, and lays out their drives. Raises ConfigError."""
-    identity = await runtime.offload(partial(_found_identity, state, runtime))
-    sealing_key = await runtime.offload(state.read_key)
+    identity = await runtime.offload(partial(_bootstrap_identity, state, runtime))
+    master_key = await runtime.offload(state.read_key)
     name, complete = identity.name, trio.Event()
     secrets = ClusterSecrets(
-        cluster=name.cluster, authority=identity.authority, sealing_key=sealing_key
+        cluster=name.cluster, authority=identity.authority, master_key=master_key
     )
     async with open_peer_transport(
         identity.credentials, runtime, config.peer_listen,
@@ -161,7 +163,9 @@ async def found_cluster(
             authority=fingerprint(identity.authority.certificate),
         )  # fmt: skip
         drives = _drive_ids(identity.credentials.key, paths)
-        gathering = Gathering(name.cluster, Founder(entry, drives), wanted, config.erasure or None)
+        bootstrap = ClusterBootstrap(
+            name.cluster, BootstrapNode(entry, drives), wanted, config.erasure or None
+        )
 
         advice = (
             f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
@@ -169,33 +173,33 @@ async def found_cluster(
         )
 
         def tell() -> None:
-            runtime.emit(ClusterGathers(gathering.present, wanted, entry.address, advice))
+            runtime.emit(BootstrapWaits(bootstrap.present, wanted, entry.address, advice))
 
-        async def admit(applicant: Applicant) -> Layout:
-            before = gathering.present
-            gathering.add(applicant)
-            if gathering.present > before:
+        async def admit(joining: JoiningNode) -> Layout:
+            before = bootstrap.present
+            bootstrap.add(joining)
+            if bootstrap.present > before:
                 tell()
-            if gathering.present == wanted:
+            if bootstrap.present == wanted:
                 complete.set()
-                raise NotYetError("all nodes are there: the cluster is being formed")
-            raise NotYetError(
-                f"the cluster is formed when {wanted} nodes are there: {gathering.present} are"
+                raise JoinPendingError("all nodes are there: the cluster is being formed")
+            raise JoinPendingError(
+                f"the cluster is formed when {wanted} nodes are there: {bootstrap.present} are"
             )
 
-        desk = JoinDesk(secrets, runtime, admit)
-        async with lobby(desk), trio.open_nursery() as nursery:
+        join_server = JoinServer(secrets, runtime, admit)
+        async with bootstrap_admin(join_server), trio.open_nursery() as nursery:
             tell()
-            nursery.start_soon(transport.serve_joining, desk.handle)
+            nursery.start_soon(transport.serve_joining, join_server.handle)
             nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
             await complete.wait()
             nursery.cancel_scope.cancel()
-    layout = gathering.layout()
-    admission = Admission(name.node, drives, encode_layout(layout), gathering.uses)
+    layout = bootstrap.layout()
+    admission = Admission(name.node, drives, encode_layout(layout), bootstrap.uses)
     return await runtime.offload(partial(keep_admission, state, admission))
 
 
-def _found_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
+def _bootstrap_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
     """Makes the identity of a new cluster. It is the same at every try, because tokens name it."""
     if not state.has_key:
         state.write_key(runtime.rng.randbytes(KEY_BYTES))
@@ -210,7 +214,7 @@ def _found_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
 
 async def join_cluster(
     config: Config,
-    invitation: Invitation,
+    join: JoinOptions,
     paths: Sequence[Path],
     state: StateFolder,
     runtime: Runtime,
@@ -221,12 +225,12 @@ async def join_cluster(
     drives = _drive_ids(key, paths)
     async with listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port:
         request = JoinRequest(
-            protocol=PROTOCOL, token=invitation.token, signing_request=signing_request,
+            protocol=PROTOCOL, token=join.token, signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
             name=config.node_name,
         )  # fmt: skip
-        welcome = await ask_to_join(invitation, request, runtime)
-    return await runtime.offload(partial(_settle_in, state, welcome, drives))
+        accepted = await request_join(join, request, runtime)
+    return await runtime.offload(partial(_store_membership, state, accepted, drives))
 
 
 def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
@@ -234,10 +238,12 @@ def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
     return tuple(DriveId(hashlib.sha256(key + str(path).encode()).digest()[:16]) for path in paths)
 
 
-def _settle_in(state: StateFolder, welcome: Welcome, drives: tuple[DriveId, ...]) -> Admission:
+def _store_membership(
+    state: StateFolder, accepted: JoinAccepted, drives: tuple[DriveId, ...]
+) -> Admission:
     write_identity(
-        state.path, Authority(welcome.authority, welcome.authority_key), welcome.certificate
+        state.path, Authority(accepted.authority, accepted.authority_key), accepted.certificate
     )
-    if not state.has_key or state.read_key() != welcome.sealing_key:
-        state.write_key(welcome.sealing_key)
-    return keep_admission(state, Admission(NodeId(welcome.node), drives, welcome.layout))
+    if not state.has_key or state.read_key() != accepted.master_key:
+        state.write_key(accepted.master_key)
+    return keep_admission(state, Admission(NodeId(accepted.node), drives, accepted.layout))
