@@ -22,8 +22,10 @@ from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
-from s3.health import HEALTH_PREFIX, Health, answer_health
-from s3.messages import (
+from s3.http.health import HEALTH_PREFIX, Health, answer_health
+from s3.operations import S3_OPERATIONS, S3Operation
+from s3.protocol.error_mapping import subject_of, translate
+from s3.protocol.messages import (
     BodyError,
     CanStartEarly,
     EarlyStart,
@@ -33,10 +35,7 @@ from s3.messages import (
     Response,
     http_date,
 )
-from s3.operations import S3_OPERATIONS, S3Operation
-from s3.rate_limits import RateLimits
-from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
-from s3.router import (
+from s3.protocol.router import (
     HEALTH,
     NOT_IMPLEMENTED,
     NOWHERE,
@@ -46,12 +45,13 @@ from s3.router import (
     S3Router,
     host_bucket,
 )
+from s3.protocol.unsupported import refuse_unsupported
+from s3.protocol.xml import DECLARATION, XML_TYPE, element
+from s3.rate_limits import RateLimits
+from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
-from s3.translate import subject_of, translate
-from s3.unsupported import refuse_unsupported
-from s3.xml import DECLARATION, XML_TYPE, element
 
 _SECONDS_FOR_CORS = 5
 
@@ -90,7 +90,7 @@ class GatewaySettings:
 
 
 class Gateway:
-    """Implements s3.messages.Handler: answers every request, also after a bug.
+    """Implements s3.protocol.messages.Handler: answers every request, also after a bug.
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
     operation replaces it.
@@ -124,7 +124,7 @@ class Gateway:
         self._settings = settings
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
-        """See s3.messages.Handler."""
+        """See s3.protocol.messages.Handler."""
         began = self._context.now()
         request_id = self._new_id()
         trail = _Trail(head.headers)
@@ -161,7 +161,7 @@ class Gateway:
         )
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
-        """See s3.messages.Handler."""
+        """See s3.protocol.messages.Handler."""
         began = self._context.now()
         request_id = self._new_id()
         response = Response(

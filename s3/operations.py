@@ -11,30 +11,25 @@ from typing import Any, Generic, TypeVar
 import attrs
 
 from s3.authorization.access import RequestAccess
-from s3.messages import Headers, Response
-from s3.object_lock import MAY_BYPASS
+from s3.objects.lock import MAY_BYPASS
 from s3.ops import (
     acl,
     bucket_policy,
+    bucket_settings,
     buckets,
-    completing,
+    complete_upload,
     copying,
-    cors,
-    delete_many,
-    encryption,
-    lifecycle,
+    delete_objects,
     listing,
-    listing_versions,
     multipart,
     object_attributes,
     object_lock,
     objects,
     tagging,
-    versioning,
 )
-from s3.request import Context, Need, Parsed, S3Request
-from s3.router import QueryString, ResourceType, Route
-from s3.unsupported import (
+from s3.protocol.messages import Headers, Response
+from s3.protocol.router import QueryString, ResourceType, Route
+from s3.protocol.unsupported import (
     BODY_CHECKSUMS,
     COPY_SOURCE,
     ETAG_CONDITIONS,
@@ -42,7 +37,8 @@ from s3.unsupported import (
     NEW_OBJECT,
     UPLOAD_ATTRIBUTES,
 )
-from s3.versions import asked_version
+from s3.protocol.version_ids import asked_version
+from s3.request import Context, Need, Parsed, S3Request
 
 SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
 _ParsedT = TypeVar("_ParsedT", bound=Parsed)
@@ -72,7 +68,7 @@ class S3Operation(Generic[_ParsedT]):
             runs only for callers who could be allowed, and must not change anything. Without a parser, the action on
             the target is the only permission, and has no condition keys of its own.
         accepts: The x-amz-* headers, preconditions and restricting query parameters that a request may have if it
-            changes something. Others are refused; see s3.unsupported.
+            changes something. Others are refused; see s3.protocol.unsupported.
         run: The handler, which gets the typed request as a third argument if there is a parser. It runs only when
             all permissions are granted, and raises S3Error or ClusterError to answer with an error.
     """
@@ -159,17 +155,17 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
     S3Operation("GetBucketLocation", "GET", BUCKET, query="location",
                 action="s3:GetBucketLocation", run=buckets.get_bucket_location),
     S3Operation("ListObjectVersions", "GET", BUCKET, query="versions",
-                action="s3:ListBucketVersions", parse=listing.parse_list, run=listing_versions.list_object_versions),
+                action="s3:ListBucketVersions", parse=listing.parse_list, run=listing.list_object_versions),
     S3Operation("ListMultipartUploads", "GET", BUCKET, query="uploads",
                 action="s3:ListBucketMultipartUploads", run=multipart.list_multipart_uploads),
     S3Operation("DeleteObjects", "POST", BUCKET, query="delete",
                 action="s3:DeleteObject", admits=_MAY_SEND_KEYS,
-                parse=delete_many.parse_delete_objects, run=delete_many.delete_objects,
+                parse=delete_objects.parse_delete_objects, run=delete_objects.delete_objects,
                 accepts=NEW_OBJECT | BODY_CHECKSUMS),
     S3Operation("GetBucketVersioning", "GET", BUCKET, query="versioning",
-                action="s3:GetBucketVersioning", run=versioning.get_bucket_versioning),
+                action="s3:GetBucketVersioning", run=bucket_settings.get_bucket_versioning),
     S3Operation("PutBucketVersioning", "PUT", BUCKET, query="versioning",
-                action="s3:PutBucketVersioning", run=versioning.put_bucket_versioning),
+                action="s3:PutBucketVersioning", run=bucket_settings.put_bucket_versioning),
     S3Operation("GetBucketTagging", "GET", BUCKET, query="tagging",
                 action="s3:GetBucketTagging", run=tagging.get_bucket_tagging),
     S3Operation("PutBucketTagging", "PUT", BUCKET, query="tagging",
@@ -184,23 +180,25 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 action="s3:DeleteBucketPolicy", run=bucket_policy.delete_bucket_policy),
     S3Operation("GetBucketPolicyStatus", "GET", BUCKET, query="policyStatus",
                 action="s3:GetBucketPolicyStatus", run=bucket_policy.get_bucket_policy_status),
-    S3Operation("GetBucketCors", "GET", BUCKET, query="cors", action="s3:GetBucketCORS", run=cors.get_bucket_cors),
-    S3Operation("PutBucketCors", "PUT", BUCKET, query="cors", action="s3:PutBucketCORS", run=cors.put_bucket_cors),
+    S3Operation("GetBucketCors", "GET", BUCKET, query="cors",
+                action="s3:GetBucketCORS", run=bucket_settings.get_bucket_cors),
+    S3Operation("PutBucketCors", "PUT", BUCKET, query="cors",
+                action="s3:PutBucketCORS", run=bucket_settings.put_bucket_cors),
     S3Operation("DeleteBucketCors", "DELETE", BUCKET, query="cors",
-                action="s3:PutBucketCORS", run=cors.delete_bucket_cors),
+                action="s3:PutBucketCORS", run=bucket_settings.delete_bucket_cors),
     S3Operation("GetBucketLifecycle", "GET", BUCKET, query="lifecycle",
-                action="s3:GetLifecycleConfiguration", run=lifecycle.get_bucket_lifecycle),
+                action="s3:GetLifecycleConfiguration", run=bucket_settings.get_bucket_lifecycle),
     S3Operation("PutBucketLifecycle", "PUT", BUCKET, query="lifecycle",
-                action="s3:PutLifecycleConfiguration", run=lifecycle.put_bucket_lifecycle,
+                action="s3:PutLifecycleConfiguration", run=bucket_settings.put_bucket_lifecycle,
                 accepts=BODY_CHECKSUMS | {"x-amz-transition-default-minimum-object-size"}),
     S3Operation("DeleteBucketLifecycle", "DELETE", BUCKET, query="lifecycle",
-                action="s3:PutLifecycleConfiguration", run=lifecycle.delete_bucket_lifecycle),
+                action="s3:PutLifecycleConfiguration", run=bucket_settings.delete_bucket_lifecycle),
     S3Operation("GetBucketEncryption", "GET", BUCKET, query="encryption",
-                action="s3:GetEncryptionConfiguration", run=encryption.get_bucket_encryption),
+                action="s3:GetEncryptionConfiguration", run=bucket_settings.get_bucket_encryption),
     S3Operation("PutBucketEncryption", "PUT", BUCKET, query="encryption",
-                action="s3:PutEncryptionConfiguration", run=encryption.put_bucket_encryption),
+                action="s3:PutEncryptionConfiguration", run=bucket_settings.put_bucket_encryption),
     S3Operation("DeleteBucketEncryption", "DELETE", BUCKET, query="encryption",
-                action="s3:PutEncryptionConfiguration", run=encryption.delete_bucket_encryption),
+                action="s3:PutEncryptionConfiguration", run=bucket_settings.delete_bucket_encryption),
     S3Operation("GetObjectLockConfiguration", "GET", BUCKET, query="object-lock",
                 action="s3:GetBucketObjectLockConfiguration", run=object_lock.get_object_lock),
     S3Operation("PutObjectLockConfiguration", "PUT", BUCKET, query="object-lock",
@@ -278,7 +276,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 accepts=UPLOAD_ATTRIBUTES | COPY_SOURCE | {"partNumber", "x-amz-copy-source-range"}),
     S3Operation("CompleteMultipartUpload", "POST", OBJECT, query="uploadId",
                 action="s3:PutObject",
-                parse=completing.parse_complete_upload, run=completing.complete_multipart_upload,
+                parse=complete_upload.parse_complete_upload, run=complete_upload.complete_multipart_upload,
                 accepts=UPLOAD_ATTRIBUTES | ETAG_CONDITIONS | BODY_CHECKSUMS | {"x-amz-mp-object-size"}),
     S3Operation("AbortMultipartUpload", "DELETE", OBJECT, query="uploadId",
                 action="s3:AbortMultipartUpload", run=multipart.abort_multipart_upload,

@@ -13,9 +13,9 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
-from s3.messages import Headers, RequestBody, RequestHead
 from s3.policies.language import NO_GRANTS, Grants
-from s3.router import QueryString, Route
+from s3.protocol.messages import Headers, RequestBody, RequestHead
+from s3.protocol.router import QueryString, Route
 from s3.signatures.sigv4 import Verified
 
 _T = TypeVar("_T")

@@ -16,7 +16,7 @@ import attrs
 from cli.chaos.messages import HttpReply, HttpRequest
 from cli.chaos.records import Records, body_of
 from cluster.state.secrets import KeyPair
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 BUCKET = "chaos"

@@ -32,10 +32,10 @@ from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
 from cluster.node.running import Node
 from cluster.state.directory import SOCKET
-from s3.messages import BodyError, RequestBody, RequestHead, Response
 from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
+from s3.protocol.messages import BodyError, RequestBody, RequestHead, Response
 
 _MAX_BODY_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
 
@@ -54,7 +54,7 @@ def _validate_policy(name: str, document: str) -> list[str]:
 
 
 class AdminHandler:
-    """Implements s3.messages.Handler: decodes a request, has it executed, and encodes its response or its error."""
+    """Implements s3.protocol.messages.Handler: decodes a request, has it executed, and encodes its response or its error."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class AdminHandler:
         self._operations, self._execute = operations, execute
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
-        """See s3.messages.Handler."""
+        """See s3.protocol.messages.Handler."""
         try:
             kind = self._operations.find(f"{head.method} {head.path.decode('latin-1')}").request
             if kind.is_change():
@@ -80,7 +80,7 @@ class AdminHandler:
             return Response(status=400, close=True)
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
-        """See s3.messages.Handler."""
+        """See s3.protocol.messages.Handler."""
         return _json(status, {"error": message})
 
 

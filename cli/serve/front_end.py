@@ -17,7 +17,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from s3.errors import S3Error
 from s3.gateway import Gateway, GatewaySettings
-from s3.health import Health
+from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate

@@ -193,7 +193,7 @@ def _peer_credentials(
 
 
 class _NodeHealthAtStorage:
-    """Implements s3.health.Health by asking the storage process."""
+    """Implements s3.http.health.Health by asking the storage process."""
 
     def __init__(self, ask: AskStorage, core: GatewayCore) -> None:
         self._ask, self.describe_faults = ask, core.describe_faults

@@ -36,10 +36,10 @@ from cluster.node.join.server import JoinServer
 from cluster.node.running import Node, find_state_folder, open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
-from s3.expirer import Expirer, ExpirySettings
+from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
-from s3.messages import Handler
+from s3.protocol.messages import Handler
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _OPERATORS = 16  # connections to the admin socket at a time

@@ -16,7 +16,7 @@ _PAUSE_FACTOR = 3
 
 
 class NodeHealth:
-    """Implements s3.health.Health, whose docstrings hold here."""
+    """Implements s3.http.health.Health, whose docstrings hold here."""
 
     def __init__(self, node: Node) -> None:
         self._node = node

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from cluster.base.errors import ClusterError, NotFoundError, PreconditionError
 from cluster.objects.model import Bucket, Object
-from s3.acl import allows
 from s3.authorization.facts import PermissionFacts, RequestFacts
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import Ownership, bucket_owner_id, ownership_of
 from s3.buckets.settings import bucket_statements, settings_of
 from s3.errors import S3Error
-from s3.object_meta import ObjectMeta, decode
+from s3.objects.metadata import ObjectMeta, decode
+from s3.policies.acl import allows
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import ARN, Statements, bucket_arn, object_arn
 from s3.request import Context, Identity, Need

@@ -7,10 +7,10 @@ give the same values. As in AWS, an argument that the client leaves out gives no
 from collections.abc import Mapping, Sequence
 
 from cluster.objects.model import Absent, Precondition, Present, ValidatorIn
-from s3.acl import Acl, canned_name, grant_headers
 from s3.authorization.facts import RETAIN_UNTIL
 from s3.encryption.segments import AES256, CUSTOMER, Encryption
-from s3.object_lock import date_text
+from s3.objects.lock import date_text
+from s3.policies.acl import Acl, canned_name, grant_headers
 from s3.policies.language import REQUEST_TAG
 from s3.request import Need
 

@@ -11,14 +11,14 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from s3.dates import parse_date
-from s3.messages import RequestHead
 from s3.policies.decision import UnknownFactError
 from s3.policies.language import EXISTING_TAG, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
+from s3.protocol.dates import parse_date
+from s3.protocol.messages import RequestHead
+from s3.protocol.version_ids import version_text
 from s3.request import Identity, Need
 from s3.signatures.sigv4 import Verified
-from s3.versions import version_text
 
 RETAIN_UNTIL = "s3:object-lock-retain-until-date"
 _RETENTION_DAYS, _TAG_KEYS = "s3:object-lock-remaining-retention-days", "s3:requestobjecttagkeys"

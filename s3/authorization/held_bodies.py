@@ -8,7 +8,7 @@ import attrs
 
 from s3.authorization.access import RequestAccess
 from s3.errors import S3Error
-from s3.messages import RequestBody
+from s3.protocol.messages import RequestBody
 from s3.request import ANONYMOUS, Credential, Credentials
 
 

@@ -12,7 +12,8 @@ import msgspec
 
 from s3.bodies import aws_chunked
 from s3.bodies.aws_chunked import ChunkDecoder
-from s3.bodies.checksums import (
+from s3.errors import S3Error
+from s3.protocol.checksums import (
     DEFAULT_ALGORITHM,
     Algorithm,
     ExpectedChecksum,
@@ -23,8 +24,7 @@ from s3.bodies.checksums import (
     parse_value,
     wanted_checksum,
 )
-from s3.errors import S3Error
-from s3.messages import RequestBody, RequestHead
+from s3.protocol.messages import RequestBody, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 _MAX_BODY_BYTES = 5 << 30

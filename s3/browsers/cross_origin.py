@@ -6,7 +6,7 @@ from s3.buckets.cors import VARY, CorsRule, cors_headers
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
-from s3.messages import RequestHead, Response
+from s3.protocol.messages import RequestHead, Response
 
 Fields = list[tuple[bytes, bytes]]
 

@@ -17,14 +17,14 @@ from msgspec.structs import replace
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import SizeRange, check_policy
 from s3.errors import S3Error
-from s3.messages import Headers, RequestBody, RequestHead, Response
-from s3.names import check_key
+from s3.objects.tags import MAX_OBJECT_TAGS, parse_tagging
+from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
+from s3.protocol.names import check_key
+from s3.protocol.router import QueryString, Route
+from s3.protocol.xml import document, element
 from s3.request import Credential, Credentials
-from s3.router import QueryString, Route
 from s3.signatures.sigv2 import sign as sign_v2
 from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
-from s3.tags import MAX_OBJECT_TAGS, parse_tagging
-from s3.xml import document, element
 
 _HEADERS = frozenset({
     "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",

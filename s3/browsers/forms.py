@@ -15,7 +15,7 @@ from multipart import (
 )
 
 from s3.errors import S3Error
-from s3.messages import RequestBody
+from s3.protocol.messages import RequestBody
 
 MAX_FIELD_BYTES = 64 * 1024  # of everything before the file's content
 _MAX_BOUNDARY = 70  # RFC 2046, 5.1.1

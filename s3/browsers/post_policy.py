@@ -14,8 +14,8 @@ from typing import Any
 
 import msgspec
 
-from s3.dates import parse_date
 from s3.errors import S3Error
+from s3.protocol.dates import parse_date
 
 _FREE = frozenset({"policy", "file", "x-amz-signature", "signature", "awsaccesskeyid"})
 _IGNORED = "x-ignore-"

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 import msgspec
 
-from s3.documents import parse_document
 from s3.errors import S3Error
+from s3.protocol.documents import parse_document
+from s3.protocol.xml import Element, element
 from s3.request import parse_count
-from s3.xml import Element, element
 
 _METHODS = frozenset({"GET", "PUT", "POST", "DELETE", "HEAD"})
 _MAX_RULES = 100

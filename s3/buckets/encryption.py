@@ -6,14 +6,14 @@ general purpose bucket", S3 User Guide.
 
 import msgspec
 
-from s3.documents import boolean_text, parse_boolean, parse_document
 from s3.encryption.customer_keys import has_customer_key
 from s3.encryption.master_keys import kms_encryption, master_key, refuse_kms_headers
 from s3.encryption.segments import AES256, CUSTOMER, KMS, Encryption
 from s3.errors import S3Error
-from s3.messages import Headers
-from s3.object_meta import BUCKET_KEY, ENCRYPTION
-from s3.xml import element
+from s3.objects.metadata import BUCKET_KEY, ENCRYPTION
+from s3.protocol.documents import boolean_text, parse_boolean, parse_document
+from s3.protocol.messages import Headers
+from s3.protocol.xml import element
 
 _SSE_C = "SSE-C"
 _BLOCKABLE = frozenset({"NONE", _SSE_C})

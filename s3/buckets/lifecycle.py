@@ -10,13 +10,13 @@ from datetime import UTC, datetime
 import msgspec
 
 from cluster.objects.model import Version
-from s3.dates import LAST, parse_date
-from s3.documents import boolean_text, parse_boolean, parse_document
 from s3.errors import S3Error
-from s3.object_meta import decode, size_of
+from s3.objects.metadata import decode, size_of
+from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set
+from s3.protocol.dates import LAST, parse_date
+from s3.protocol.documents import boolean_text, parse_boolean, parse_document
+from s3.protocol.xml import Element, element
 from s3.request import parse_count
-from s3.tags import MAX_OBJECT_TAGS, parse_tag_set
-from s3.xml import Element, element
 
 DAY_SECONDS = 86_400.0
 _LAST_MIDNIGHT = LAST // DAY_SECONDS * DAY_SECONDS  # what is due later is due then

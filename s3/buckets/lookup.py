@@ -4,7 +4,7 @@ import trio
 
 from cluster.base.errors import NotFoundError
 from cluster.objects.model import Bucket, Objects
-from s3.names import is_bucket_name
+from s3.protocol.names import is_bucket_name
 
 _LOOKUPS = 16
 

@@ -11,7 +11,10 @@ from msgspec.structs import replace
 
 from cluster.base.ids import principal_name
 from cluster.objects.model import Bucket
-from s3.acl import (
+from s3.buckets.settings import BucketSettings, settings_of
+from s3.errors import S3Error
+from s3.objects.metadata import ObjectMeta
+from s3.policies.acl import (
     BUCKET_OWNER_FULL_CONTROL,
     PRIVATE,
     Acl,
@@ -22,9 +25,6 @@ from s3.acl import (
     without_owner,
     without_public,
 )
-from s3.buckets.settings import BucketSettings, settings_of
-from s3.errors import S3Error
-from s3.object_meta import ObjectMeta
 from s3.request import Context, Identity
 
 ENFORCED = "BucketOwnerEnforced"  # the bucket's account owns all objects, and ACLs are disabled

@@ -7,13 +7,13 @@ import msgspec
 
 from cluster.base.cache import MIB, memoize
 from cluster.objects.model import Bucket
-from s3.acl import Acl
 from s3.buckets.cors import CorsRule
 from s3.buckets.encryption import BucketEncryption
 from s3.buckets.lifecycle import LifecycleRule
 from s3.errors import S3Error
-from s3.object_lock import LockDefaults
-from s3.object_meta import ObjectMeta
+from s3.objects.lock import LockDefaults
+from s3.objects.metadata import ObjectMeta
+from s3.policies.acl import Acl
 from s3.policies.conditions import PolicyError
 from s3.policies.language import PrincipalIds, Statements, parse_policy
 from s3.policies.public import is_public

@@ -8,7 +8,7 @@ import hmac
 import attrs
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 
 _OWN = b"x-amz-server-side-encryption-customer-"
 _SOURCE = b"x-amz-copy-source-server-side-encryption-customer-"

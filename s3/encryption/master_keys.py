@@ -8,7 +8,7 @@ import msgspec
 
 from s3.encryption.segments import KMS, Encryption
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.protocol.messages import Headers
 
 KEY_ID = b"x-amz-server-side-encryption-aws-kms-key-id"
 CONTEXT = b"x-amz-server-side-encryption-context"

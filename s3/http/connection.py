@@ -21,7 +21,7 @@ from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
 from s3.http.lingering import linger
 from s3.http.progress import ClientProgress
 from s3.http.responses import EarlyResponse, response_head
-from s3.messages import BodyError, EarlyStart, Handler, RequestHead, Response
+from s3.protocol.messages import BodyError, EarlyStart, Handler, RequestHead, Response
 
 _RECEIVE_BYTES = 64 * 1024
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -147,7 +147,7 @@ class Connection:
         self.scope.cancel()
 
     def allow_early_start(self, start: EarlyStart) -> None:
-        """See s3.messages.CanStartEarly."""
+        """See s3.protocol.messages.CanStartEarly."""
         assert self._head is not None
         self._early = EarlyResponse(start, self._head.http_version, trio.current_time())
 
@@ -345,7 +345,7 @@ class Connection:
 
 
 class ConnectionBody:
-    """The body of one request. Implements s3.messages.RequestBody and CanStartEarly."""
+    """The body of one request. Implements s3.protocol.messages.RequestBody and CanStartEarly."""
 
     def __init__(self, connection: Connection, head: RequestHead, parser: h11.Connection) -> None:
         self._connection, self._parser = connection, parser

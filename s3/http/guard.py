@@ -12,7 +12,7 @@ from urllib.parse import quote_from_bytes
 import attrs
 import h11
 
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 
 MAX_HEAD_BYTES = 16 * 1024
 MAX_TARGET_BYTES = 8 * 1024

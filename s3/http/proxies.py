@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from s3.http.guard import HOST, HeadError
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 
 UNKNOWN_CLIENT = (
     "unknown"  # the proxy has hidden the address (RFC 7239, 6.2); it lies in no network

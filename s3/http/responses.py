@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from http import HTTPStatus
 
-from s3.messages import BodyError, EarlyStart, Response
+from s3.protocol.messages import BodyError, EarlyStart, Response
 
 _STATUS_LINES = {s.value: b"HTTP/1.1 %d %s" % (s.value, s.phrase.encode()) for s in HTTPStatus}
 

@@ -21,7 +21,7 @@ from s3.http.connection_counts import ConnectionCounts
 from s3.http.progress import ClientProgress
 from s3.http.proxies import TrustedProxies
 from s3.http.tls import Certificate, carry, plain_pair
-from s3.messages import Handler, RequestHead
+from s3.protocol.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before other tasks have their turn
 _YIELD_POLLS, _YIELD_SECONDS = 10, 0.001  # for a process with fewer clients to take a new one

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from cluster.base.ids import principal_name
 from cluster.objects.model import Bucket
-from s3.acl import Acl, acl_of_headers, acl_xml, bind, granted_accounts, parse_acl, without_owner
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import (
     ENFORCED,
@@ -19,14 +18,23 @@ from s3.buckets.ownership import (
     private_acl,
 )
 from s3.buckets.settings import BucketSettings, settings_of
-from s3.documents import parse_document
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.object_meta import ObjectMeta, decode
-from s3.ops.settings import write_attributes, write_settings
+from s3.objects.metadata import ObjectMeta, decode
+from s3.ops.updates import write_attributes, write_settings
+from s3.policies.acl import (
+    Acl,
+    acl_of_headers,
+    acl_xml,
+    bind,
+    granted_accounts,
+    parse_acl,
+    without_owner,
+)
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Response
+from s3.protocol.version_ids import version_headers
+from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket
-from s3.versions import version_headers
-from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 64 * 1024
 

@@ -3,16 +3,16 @@
 from msgspec.structs import replace
 
 from s3.buckets.settings import BucketSettings, PublicBlock, bucket_statements, settings_of
-from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.ops.settings import write_settings
+from s3.ops.updates import write_settings
 from s3.policies.conditions import PolicyError
 from s3.policies.language import parse_policy
 from s3.policies.principals import named_principals, with_removed_as_ids
 from s3.policies.public import is_public
+from s3.protocol.documents import parse_boolean, parse_document
+from s3.protocol.messages import Response
+from s3.protocol.xml import element, xml_response
 from s3.request import Context, S3Request, find_bucket
-from s3.xml import element, xml_response
 
 _MAX_BYTES = 20 * 1024
 _MAX_BLOCK_BYTES = 4096

@@ -9,18 +9,18 @@ from msgspec.structs import astuple, replace
 
 from cluster.base.errors import BucketDeletedError, ExistsError
 from cluster.objects.model import Bucket, Versioning
-from s3.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, encode_settings, settings_of
-from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.names import check_bucket_name
-from s3.object_lock import LockDefaults
+from s3.objects.lock import LockDefaults
+from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
+from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
+from s3.protocol.documents import parse_boolean, parse_document
+from s3.protocol.messages import Response
+from s3.protocol.names import check_bucket_name
+from s3.protocol.xml import XML_TYPE, element, timestamp, xml_response
 from s3.request import FIRST_REGION, Context, Need, Parsed, S3Request, find_bucket, parse_count
-from s3.tags import MAX_BUCKET_TAGS, parse_tag_set
-from s3.xml import XML_TYPE, element, timestamp, xml_response
 
 _MAX_CONFIGURATION_BYTES = 64 * 1024
 _LOCK = b"x-amz-bucket-object-lock-enabled"

@@ -13,15 +13,11 @@ from msgspec.structs import replace
 from cluster.base.errors import DeleteMarkerError, NotFoundError
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
-from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
 from s3.buckets.settings import protected_by
-from s3.conditions import check_read, write_conditions
-from s3.encrypted_objects import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.errors import S3Error
-from s3.etags import stored_conditions
-from s3.messages import Response
-from s3.names import check_key, is_bucket_name
-from s3.object_meta import (
+from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
+from s3.objects.etags import stored_conditions
+from s3.objects.metadata import (
     ObjectMeta,
     checksum_xml,
     decode,
@@ -38,10 +34,14 @@ from s3.ops.multipart import (
 )
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import MAX_PUT_BYTES, read_body
-from s3.ranges import parse_copy_range
+from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
+from s3.protocol.messages import Response
+from s3.protocol.names import check_key, is_bucket_name
+from s3.protocol.preconditions import check_read, write_conditions
+from s3.protocol.ranges import parse_copy_range
+from s3.protocol.version_ids import parse_version_id, version_headers, version_text
+from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
-from s3.versions import parse_version_id, version_headers, version_text
-from s3.xml import element, timestamp, xml_response
 
 _SMALL_BYTES = 1 << 20  # read whole before it is written
 _MAX_STRAY_BYTES = 1024  # of a body that is read only to see whether it is empty

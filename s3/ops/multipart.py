@@ -7,18 +7,10 @@ import msgspec
 
 from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, PutRequest, Seal, Upload, UploadInfo
-from s3.bodies.checksums import (
-    ALGORITHMS,
-    DEFAULT_ALGORITHM,
-    Hasher,
-    multipart_type,
-    named_algorithm,
-)
 from s3.buckets.ownership import initiator_xml
-from s3.encrypted_objects import digest_cipher, encrypted_part, part_etag, part_size, with_key
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.object_meta import (
+from s3.objects.encrypted import digest_cipher, encrypted_part, part_etag, part_size, with_key
+from s3.objects.metadata import (
     STANDARD,
     ObjectMeta,
     PartMeta,
@@ -34,8 +26,16 @@ from s3.ops import objects
 from s3.ops.listing import ListParams
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import quoted
+from s3.protocol.checksums import (
+    ALGORITHMS,
+    DEFAULT_ALGORITHM,
+    Hasher,
+    multipart_type,
+    named_algorithm,
+)
+from s3.protocol.messages import Response
+from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
-from s3.xml import element, timestamp, xml_response
 
 _PAGE = 1000
 

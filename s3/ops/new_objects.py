@@ -6,7 +6,6 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.objects.model import Bucket, Precondition
-from s3.acl import acl_of_headers, names_grantees
 from s3.authorization.arguments import (
     acl_arguments,
     condition_arguments,
@@ -20,8 +19,9 @@ from s3.buckets.encryption import wanted_encryption
 from s3.buckets.ownership import with_owner
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
-from s3.object_lock import lock_of_headers
-from s3.object_meta import STANDARD, ObjectMeta, from_headers
+from s3.objects.lock import lock_of_headers
+from s3.objects.metadata import STANDARD, ObjectMeta, from_headers
+from s3.policies.acl import acl_of_headers, names_grantees
 from s3.request import Context, Need, S3Request
 
 

@@ -5,14 +5,10 @@ from collections.abc import Sequence
 from cluster.objects.model import (
     Part,
 )
-from s3.conditions import (
-    last_modified,
-)
-from s3.encrypted_objects import digest_cipher
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.object_meta import (
+from s3.objects.encrypted import digest_cipher
+from s3.objects.metadata import (
     STANDARD,
     checksum_xml,
     decode,
@@ -21,11 +17,15 @@ from s3.object_meta import (
     part_checksum_xml,
 )
 from s3.ops.objects import find_to_read
-from s3.request import Context, Parsed, S3Request, parse_count
-from s3.versions import (
+from s3.protocol.messages import Response
+from s3.protocol.preconditions import (
+    last_modified,
+)
+from s3.protocol.version_ids import (
     version_headers,
 )
-from s3.xml import element, xml_response
+from s3.protocol.xml import element, xml_response
+from s3.request import Context, Parsed, S3Request, parse_count
 
 
 class GetAttributes(Parsed, frozen=True):

@@ -9,9 +9,8 @@ from cluster.objects.model import AttributesAre, Bucket, Precondition, Version, 
 from s3.authorization.arguments import hold_arguments, retention_arguments
 from s3.buckets.settings import change_settings, settings_of
 from s3.errors import S3Error
-from s3.etags import stored_conditions
-from s3.messages import Response
-from s3.object_lock import (
+from s3.objects.etags import stored_conditions
+from s3.objects.lock import (
     BYPASS,
     MAY_BYPASS,
     Lock,
@@ -24,11 +23,12 @@ from s3.object_lock import (
     parse_retention,
     protected,
 )
-from s3.object_meta import decode
-from s3.ops.settings import write_attributes
+from s3.objects.metadata import decode
+from s3.ops.updates import write_attributes
+from s3.protocol.messages import Response
+from s3.protocol.version_ids import version_headers
+from s3.protocol.xml import element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
-from s3.versions import version_headers
-from s3.xml import element, xml_response
 
 _MAX_BODY_BYTES = 4096
 _EARLIEST = 0.0  # a time at which no retention period is over

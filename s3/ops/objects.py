@@ -20,21 +20,12 @@ from cluster.objects.model import (
 from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import protected_by, settings_of
-from s3.conditions import (
-    applicable_range,
-    check_read,
-    last_modified,
-    size_condition,
-    time_condition,
-    write_conditions,
-)
-from s3.encrypted_objects import decrypted, digest_cipher, store_object, with_key
 from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error
-from s3.etags import stored_conditions
-from s3.messages import Response, http_date
-from s3.object_lock import lock_headers
-from s3.object_meta import (
+from s3.objects.encrypted import decrypted, digest_cipher, store_object, with_key
+from s3.objects.etags import stored_conditions
+from s3.objects.lock import lock_headers
+from s3.objects.metadata import (
     ObjectMeta,
     checksum_headers,
     decode,
@@ -50,14 +41,23 @@ from s3.object_meta import (
 )
 from s3.ops.new_objects import in_bucket, parse_new_object
 from s3.ops.object_lock import remove
-from s3.ranges import parse_range
-from s3.request import Context, Need, Parsed, S3Request, find_bucket
-from s3.versions import (
+from s3.protocol.messages import Response, http_date
+from s3.protocol.preconditions import (
+    applicable_range,
+    check_read,
+    last_modified,
+    size_condition,
+    time_condition,
+    write_conditions,
+)
+from s3.protocol.ranges import parse_range
+from s3.protocol.version_ids import (
     DELETE_MARKER,
     VERSION_ID,
     version_headers,
     version_text,
 )
+from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
 MAX_PUT_BYTES = 5 << 30
 _MAX_TRIES = (

@@ -5,13 +5,13 @@ from msgspec.structs import replace
 from s3.authorization.arguments import tag_arguments
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.object_meta import decode
-from s3.ops.settings import write_attributes, write_settings
+from s3.objects.metadata import decode
+from s3.objects.tags import MAX_BUCKET_TAGS, MAX_OBJECT_TAGS, parse_tagging, tagging_xml
+from s3.ops.updates import write_attributes, write_settings
+from s3.protocol.messages import Response
+from s3.protocol.version_ids import version_headers
+from s3.protocol.xml import xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket
-from s3.tags import MAX_BUCKET_TAGS, MAX_OBJECT_TAGS, parse_tagging, tagging_xml
-from s3.versions import version_headers
-from s3.xml import xml_response
 
 _MAX_BODY_BYTES = 256 * 1024
 

@@ -15,8 +15,8 @@ from typing import Any
 
 import msgspec
 
-from s3.dates import parse_date
 from s3.policies.patterns import Facts, Pattern, compile_pattern
+from s3.protocol.dates import parse_date
 
 
 class PolicyError(Exception):

@@ -9,7 +9,7 @@ import re
 from msgspec.structs import replace
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead, decode_header
+from s3.protocol.messages import Headers, RequestHead, decode_header
 
 _AMZ_HEADER = r"x-amz-[!#$%&'*+\-.^_`|~0-9a-z]+"
 _VERSION_2 = re.compile(rf"{_AMZ_HEADER}|content-type|content-md5")

@@ -13,7 +13,7 @@ from datetime import datetime
 import msgspec
 
 from s3.errors import S3Error
-from s3.messages import RequestHead
+from s3.protocol.messages import RequestHead
 from s3.signatures.sigv4 import (
     CLOUDFRONT_ID,
     DUMMY_SECRET,

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead, decode_header
+from s3.protocol.messages import Headers, RequestHead, decode_header
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"

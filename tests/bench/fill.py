@@ -24,7 +24,7 @@ from cluster.register.messages import Accept, Accepted, Learn
 from cluster.register.mutations import PutVersion, apply_mutation
 from cluster.register.records import EMPTY, Applied, BodyId, BodyRef, Version
 from cluster.state.config import Config
-from s3.object_meta import ObjectMeta, encode
+from s3.objects.metadata import ObjectMeta, encode
 
 BATCH = 1000  # objects in flight: far below what a drive takes before it says that it is overloaded
 BODY_BYTES = 16

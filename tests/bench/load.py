@@ -11,7 +11,7 @@ import urllib.parse
 
 import attrs
 
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
 
 GRACE_SECONDS = 60.0  # for the answers that are under way when the time is over

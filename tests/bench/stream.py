@@ -8,7 +8,7 @@ import urllib.parse
 
 import xxhash
 
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 BLOCK_BYTES = 1 << 20

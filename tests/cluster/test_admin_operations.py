@@ -12,7 +12,7 @@ from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.service import AdminChange, AdminOperation, AdminService
 from cluster.base.errors import OutcomeUnknownError, QuorumError
-from s3.messages import BodyError, Headers, RequestHead
+from s3.protocol.messages import BodyError, Headers, RequestHead
 from tests.access.world import over_drives
 from tests.s3.client import Raw
 

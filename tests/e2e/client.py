@@ -8,7 +8,7 @@ import urllib.parse
 from collections.abc import Mapping
 
 from s3.errors import CODES
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
 
 

@@ -11,7 +11,7 @@ MAX_ERROR_BYTES = 40 << 10
 
 
 class FuzzedStore:
-    """Implements s3.messages.Handler. Use it inside `run`."""
+    """Implements s3.protocol.messages.Handler. Use it inside `run`."""
 
     def __init__(self):
         self.objects, self.events = FakeObjects(), []

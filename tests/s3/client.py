@@ -15,14 +15,14 @@ from s3.authorization.facts import RequestFacts
 from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead, Response
 from s3.operations import S3_OPERATIONS
 from s3.policies.language import EVERYTHING, Grants
+from s3.protocol.error_mapping import subject_of, translate
+from s3.protocol.messages import Headers, RequestHead, Response
+from s3.protocol.router import NOT_IMPLEMENTED, S3Router
+from s3.protocol.unsupported import refuse_unsupported
 from s3.request import Context, Identity, KeySource, S3Request
-from s3.router import NOT_IMPLEMENTED, S3Router
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
-from s3.translate import subject_of, translate
-from s3.unsupported import refuse_unsupported
 from tests.s3.fake_objects import START_MS, FakeObjects
 
 XMLNS = "{http://s3.amazonaws.com/doc/2006-03-01/}"

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import botocore.session
 
-from s3.messages import Headers, RequestHead
 from s3.ops.buckets import EMPTY_CONFIGURATIONS, NOT_CONFIGURED
-from s3.router import NOT_IMPLEMENTED
+from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.router import NOT_IMPLEMENTED
 from tests.s3.client import route
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"

@@ -5,10 +5,10 @@ import time
 
 import pytest
 
-from s3.acl import CANNED, acl_of_headers, acl_xml, allows, bind, parse_acl
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.policies.acl import CANNED, acl_of_headers, acl_xml, allows, bind, parse_acl
 from s3.policies.language import grants_of
+from s3.protocol.messages import Headers
 from tests.s3.browsers.test_forms import encode, post
 from tests.s3.client import Client, Raw
 from tests.s3.ops.test_versioning import configuration

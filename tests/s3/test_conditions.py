@@ -7,7 +7,9 @@ from cluster.base.clock import Ballot
 from cluster.objects.model import Absent, ModifiedAt, Present, ValidatorIn, ValidatorNotIn
 from cluster.register.mutations import PutVersion, apply_mutation
 from cluster.register.records import KeyState
-from s3.conditions import (
+from s3.errors import S3Error
+from s3.protocol.messages import Headers, http_date
+from s3.protocol.preconditions import (
     check_read,
     etags,
     http_seconds,
@@ -15,8 +17,6 @@ from s3.conditions import (
     time_condition,
     write_conditions,
 )
-from s3.errors import S3Error
-from s3.messages import Headers, http_date
 from tests.register.test_mutations import version
 
 MTIME_MS = 784_111_777_500  # half a second behind the full one

@@ -22,9 +22,9 @@ from cluster.base.errors import (
 from cluster.base.listening import bound_port, open_listeners
 from s3.gateway import Answered, Failure, Gateway, GatewaySettings
 from s3.http.server import HttpServer
-from s3.messages import Headers, RequestHead, Response
 from s3.operations import BUCKET, OBJECT, S3_OPERATIONS, S3Operation
 from s3.policies.language import EVERYTHING, Grants, grants_of
+from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Credential, Identity
 from s3.signatures.sigv2 import SIGNED_PARAMETERS, sign
 from s3.signatures.sigv4 import EMPTY_SHA256, sign_request

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 from s3.errors import CODES, S3Error
-from s3.names import check_key, is_bucket_name
-from s3.ops.completing import parse_complete
-from s3.ops.delete_many import parse_delete
-from s3.xml import MAX_DEPTH, document, element, parse_xml, text, timestamp
+from s3.ops.complete_upload import parse_complete
+from s3.ops.delete_objects import parse_delete
+from s3.protocol.names import check_key, is_bucket_name
+from s3.protocol.xml import MAX_DEPTH, document, element, parse_xml, text, timestamp
 
 
 @pytest.mark.parametrize("name", ["abc", "a-b", "a.b.c", "123", "0" * 63, "1.2.3.4.5", "a1.b-2"])

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from s3.object_lock import Lock, may_change_lock, may_remove
+from s3.objects.lock import Lock, may_change_lock, may_remove
 from s3.policies.language import grants_of
 from tests.s3.buckets.test_lifecycle import OLD, document, expirer, rule
 from tests.s3.client import Client, md5_header

@@ -4,12 +4,10 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from s3.bodies.checksums import ALGORITHMS
 from s3.encryption.segments import Encryption
 from s3.errors import S3Error
-from s3.messages import Headers, http_date
-from s3.object_lock import Lock
-from s3.object_meta import (
+from s3.objects.lock import Lock
+from s3.objects.metadata import (
     ObjectMeta,
     PartMeta,
     decode,
@@ -19,6 +17,8 @@ from s3.object_meta import (
     response_headers,
     with_checksum,
 )
+from s3.protocol.checksums import ALGORITHMS
+from s3.protocol.messages import Headers, http_date
 
 WORDS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 

@@ -7,10 +7,10 @@ import attrs
 import pytest
 
 from cluster.base.errors import UnavailableError
-from s3.messages import Response
-from s3.object_lock import MAY_BYPASS
+from s3.objects.lock import MAY_BYPASS
 from s3.operations import all_actions
 from s3.policies.language import EVERYTHING, NO_GRANTS, grants_of
+from s3.protocol.messages import Response
 from s3.request import Credential, Identity
 from tests.s3 import client
 from tests.s3.client import Client, Raw, md5_header

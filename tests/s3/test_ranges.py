@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from s3.errors import S3Error
-from s3.ranges import parse_copy_range, parse_range
+from s3.protocol.ranges import parse_copy_range, parse_range
 
 
 @pytest.mark.parametrize(

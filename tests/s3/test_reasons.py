@@ -43,14 +43,14 @@ async def test_a_rate_limit_is_named():
 
 
 def test_every_503_and_507_in_the_source_has_a_reason():
-    """Those of `translate` get the text of the error that they translate."""
+    """Those of `error_mapping` get the text of the error that they translate."""
     root = Path(s3.__file__).parent.parent
     codes = {code for code, (status, _) in CODES.items() if status in {503, 507}}
     calls = [
         (f"{path}:{call.lineno}", {keyword.arg for keyword in call.keywords})
         for package in ("s3", "cli")
         for path in (root / package).rglob("*.py")
-        if path.name != "translate.py" and "S3Error(" in (source := path.read_text())
+        if path.name != "error_mapping.py" and "S3Error(" in (source := path.read_text())
         for call in ast.walk(ast.parse(source))
         if isinstance(call, ast.Call) and getattr(call.func, "id", "") == "S3Error"
         if call.args and getattr(call.args[0], "value", "") in codes

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
-from s3.router import NOT_IMPLEMENTED, POST_OBJECT, Route
+from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.router import NOT_IMPLEMENTED, POST_OBJECT, Route
 from tests.s3.client import BY_NAME, route
 
 PLAIN = {

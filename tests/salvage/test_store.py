@@ -22,7 +22,7 @@ from cluster.offline.store import OfflineStore
 from cluster.register.keys import object_row, system_row
 from cluster.register.records import BodyRef, KeyState, Part, Version, encode_state
 from s3.encryption.segments import CUSTOMER, Encryption
-from s3.object_meta import ObjectMeta, encode
+from s3.objects.metadata import ObjectMeta, encode
 
 BUCKET, HOME, OTHER_SET, REPLACED = b"b" * 16, (0, 1, 2), (3, 4, 5), 6
 

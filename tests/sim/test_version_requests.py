@@ -7,7 +7,7 @@ from cluster.objects import multipart
 from cluster.objects.spill import listing as spilled_listing, registers as spilled
 from cluster.objects.write import attributes
 from cluster.register import spill
-from s3.ops import acl, copying, delete_many, object_lock, settings
+from s3.ops import acl, copying, delete_objects, object_lock, updates
 from tests.sim.mutants import edited
 from tests.sim.run import simulate
 from tests.sim.seeds import find_violation, see_all, sweep
@@ -20,8 +20,8 @@ UNEXPLAINED = "no order explains"
 
 # For each bug: the function, the right text, the wrong text, and what the checker says.
 COMMON_BUGS = {
-    "a batch reports locked versions as deleted": (delete_many._delete_one, "return error", "return None", UNEXPLAINED),
-    "tags go to the current version": (settings.write_attributes, "need.version_id", "None", UNEXPLAINED),
+    "a batch reports locked versions as deleted": (delete_objects._delete_one, "return error", "return None", UNEXPLAINED),
+    "tags go to the current version": (updates.write_attributes, "need.version_id", "None", UNEXPLAINED),
     "an ACL is dropped": (acl.put_object_acl, "acl=acl", "acl=()", UNEXPLAINED),
     "a retention is dropped": (object_lock.put_retention, "return new", "return lock", UNEXPLAINED),
     "an upload ends twice": (multipart.complete_upload, "UploadOpen(upload_id=upload), ", "", "ended twice"),

@@ -13,7 +13,7 @@ import attrs
 from cli.chaos.versions.checker import find_violation
 from cli.chaos.versions.model import MARKER, KeyOperation, Put
 from cluster.objects.model import Version, Versioning
-from s3.versions import NULL, version_text
+from s3.protocol.version_ids import NULL, version_text
 from tests.sim.checkers import ViolationError
 
 

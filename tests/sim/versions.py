@@ -23,7 +23,7 @@ from cluster.base.errors import (
 from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionPlace
 from cluster.register import spill
 from cluster.register.messages import Learn
-from s3.versions import NULL, parse_version_id, version_text
+from s3.protocol.version_ids import NULL, parse_version_id, version_text
 from tests.objects.local_store import read_range
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import LINKS, NODES, ClusterWorld

@@ -30,7 +30,7 @@ from cli.chaos.versions.model import (
     State,
     Update,
 )
-from s3.versions import NULL
+from s3.protocol.version_ids import NULL
 
 MAX_STATES = 200_000  # of one search: about a minute, and some hundred MB
 

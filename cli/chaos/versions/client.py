@@ -26,7 +26,7 @@ from cli.chaos.versions.model import (
     Remove,
     Update,
 )
-from s3.xml import document, element, parse_xml
+from s3.protocol.xml import document, element, parse_xml
 
 VERSIONS_BUCKET = "chaos-versions"
 CREATE_BUCKET = HttpRequest(

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from cli.chaos.versions.model import MARKER, Attribute, Outcome
-from s3.xml import document, element, parse_xml
+from s3.protocol.xml import document, element, parse_xml
 
 LOCKED = (
     "protected by object lock"  # tells this AccessDenied from others, in AWS's message and ours

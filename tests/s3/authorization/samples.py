@@ -15,9 +15,9 @@ import trio
 from msgspec.structs import replace
 
 from s3.gateway import Failure, Gateway, GatewaySettings
-from s3.messages import Headers, RequestHead
 from s3.operations import OBJECT, S3_OPERATIONS, SERVICE
 from s3.policies.language import EVERYTHING, grants_of
+from s3.protocol.messages import Headers, RequestHead
 from s3.request import Context, Credential, Identity
 from s3.signatures import sigv4
 from tests.s3.browsers import test_forms

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import Verified, signing_key
 
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import check_policy
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv2 import sign
 from tests.s3.client import Client
 from tests.s3.test_gateway import ACCESS, NOW, SECRET, Untouchable, gateway

@@ -5,7 +5,7 @@ import trio
 
 from s3.buckets.cors import CorsRule, cors_xml, parse_cors
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from tests.s3.client import Client
 from tests.s3.fake_objects import FakeObjects
 from tests.s3.test_gateway import Empty, Untouchable, gateway, request

@@ -7,6 +7,7 @@ import trio
 
 from cluster.base.errors import UnavailableError
 from cluster.objects.model import Quota
+from s3.buckets.expirer import Expirer, ExpiryFailed, ExpirySettings, ObjectsExpired
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     StoredVersion,
@@ -17,7 +18,6 @@ from s3.buckets.lifecycle import (
     parse_lifecycle,
 )
 from s3.errors import S3Error
-from s3.expirer import Expirer, ExpiryFailed, ExpirySettings, ObjectsExpired
 from tests.s3.client import Client
 from tests.s3.fake_objects import START_MS, FakeObjects
 from tests.s3.ops.test_versioning import configuration

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from s3.errors import S3Error
-from s3.ops import completing
+from s3.ops import complete_upload
 from tests.s3.client import Client, etag
 from tests.s3.encryption.test_customer_keys import SENT
 from tests.s3.encryption.test_encryption import AES
@@ -21,7 +21,7 @@ CRC64, SHA256 = CHECK_VALUES["CRC64NVME"], CHECK_VALUES["SHA256"]
 
 @pytest.fixture
 async def client(monkeypatch) -> Client:
-    monkeypatch.setattr(completing, "MIN_PART_BYTES", 1)
+    monkeypatch.setattr(complete_upload, "MIN_PART_BYTES", 1)
     client = Client(data_keys=NamedKeys(), scheme="https")
     await client("PUT", "/bkt")
     return client

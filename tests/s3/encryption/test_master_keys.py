@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.base.errors import DisabledError, NotFoundError
-from s3.object_meta import decode, encode
+from s3.objects.metadata import decode, encode
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag
 from tests.s3.encryption.test_encryption import MIB5, Keys, stored

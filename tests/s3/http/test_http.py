@@ -22,7 +22,7 @@ from s3.http.server import (
     HttpServer,
     ServerSettings,
 )
-from s3.messages import EarlyStart, Response
+from s3.protocol.messages import EarlyStart, Response
 from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"

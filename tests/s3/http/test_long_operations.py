@@ -5,7 +5,7 @@ import xml.etree.ElementTree as ET
 import attrs
 import pytest
 
-from s3.messages import http_date
+from s3.protocol.messages import http_date
 from tests.s3.client import Client, Raw, etag
 from tests.s3.test_gateway import NOW, gateway, request
 

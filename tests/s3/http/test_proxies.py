@@ -6,7 +6,7 @@ from hypothesis import given, strategies as st
 from cluster.base.listening import address_group
 from s3.http.guard import HeadError
 from s3.http.proxies import TrustedProxies
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 
 PROXIES = TrustedProxies(["10.0.0.0/24", "::1"])
 FOR, PROTO, HOST = "x-forwarded-for", "x-forwarded-proto", "x-forwarded-host"

@@ -18,7 +18,7 @@ from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate, CertificateExpires, CertificateRead, CertificateRefused
-from s3.messages import Response
+from s3.protocol.messages import Response
 
 BODY = bytes(range(256)) * 40_000  # 10 MB
 

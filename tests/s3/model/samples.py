@@ -4,7 +4,7 @@ import base64
 import hashlib
 from datetime import UTC, datetime
 
-from s3.bodies.checksums import ALGORITHMS
+from s3.protocol.checksums import ALGORITHMS
 from tests.s3.model.store import NOW, Store
 
 PAST, FUTURE = datetime(2001, 1, 1, tzinfo=UTC), datetime(2100, 1, 1, tzinfo=UTC)

@@ -16,8 +16,8 @@ from botocore.serialize import create_serializer
 from botocore.utils import percent_encode_sequence
 
 from s3.gateway import Gateway, GatewaySettings
-from s3.messages import Headers, RequestHead
 from s3.policies.language import EVERYTHING
+from s3.protocol.messages import Headers, RequestHead
 from s3.request import Context, Credential, Identity
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 from tests.s3.client import Raw

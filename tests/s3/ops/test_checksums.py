@@ -6,10 +6,10 @@ import hashlib
 import botocore.session
 import pytest
 
-from s3.bodies.checksums import ALGORITHMS
 from s3.errors import S3Error
-from s3.ops import completing
-from s3.xml import element
+from s3.ops import complete_upload
+from s3.protocol.checksums import ALGORITHMS
+from s3.protocol.xml import element
 from tests.s3.client import Answer, Client
 
 NINE = b"123456789"
@@ -34,7 +34,7 @@ ENABLED = {"x-amz-checksum-mode": "ENABLED"}
 
 @pytest.fixture
 async def client(monkeypatch) -> Client:
-    monkeypatch.setattr(completing, "MIN_PART_BYTES", 0)
+    monkeypatch.setattr(complete_upload, "MIN_PART_BYTES", 0)
     client = Client()
     await client("PUT", "/bkt")
     return client

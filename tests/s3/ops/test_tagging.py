@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from s3.objects.tags import parse_tagging_header
 from s3.policies.language import grants_of
-from s3.tags import parse_tagging_header
 from tests.s3.client import Client, etag
 from tests.s3.ops.test_versioning import configuration
 

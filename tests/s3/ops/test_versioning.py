@@ -2,7 +2,7 @@
 
 import pytest
 
-from s3.ops.versioning import parse_versioning
+from s3.ops.bucket_settings import parse_versioning
 from tests.s3.client import Answer, Client, md5_header
 from tests.s3.ops.test_multipart import begin, listing, part
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import canonical_path, canonical_query
 
 

@@ -9,7 +9,7 @@ import pytest
 from s3.bodies.aws_chunked import UNSIGNED_TRAILER, ChunkDecoder
 from s3.bodies.decoding import SignedBody
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import parse, verify
 from tests.s3.bodies.test_decoding import Raw, drain
 from tests.s3.signatures.test_sigv4 import ACCESS, DAY, SECRET

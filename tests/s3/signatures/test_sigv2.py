@@ -11,8 +11,8 @@ from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
-from s3.router import (
+from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.router import (
     host_bucket,
 )
 from s3.signatures.presigned import with_headers_of_query

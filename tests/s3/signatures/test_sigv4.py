@@ -12,7 +12,7 @@ from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import (
     EMPTY_SHA256,
     Scope,

@@ -3,10 +3,10 @@
 from collections.abc import Callable
 
 from s3.buckets.settings import BucketSettings, change_settings
-from s3.messages import Response
-from s3.object_meta import ObjectMeta, decode, encode
+from s3.objects.metadata import ObjectMeta, decode, encode
+from s3.protocol.messages import Response
+from s3.protocol.version_ids import version_headers
 from s3.request import Context, Need, S3Request, find_bucket
-from s3.versions import version_headers
 
 
 async def write_settings(

@@ -40,8 +40,8 @@ from s3.buckets.lifecycle import (
     facts_of,
 )
 from s3.buckets.settings import settings_of
-from s3.object_lock import may_remove
-from s3.object_meta import decode
+from s3.objects.lock import may_remove
+from s3.objects.metadata import decode
 
 _PAGE = 1000
 _DOUBT_SECONDS = 5.0  # between two checks whether the clock is trusted again

@@ -18,9 +18,9 @@ from cluster.base.errors import (
     UnavailableError,
 )
 from s3.errors import S3Error
-from s3.messages import Headers, http_date
-from s3.router import Route
-from s3.versions import DELETE_MARKER, VERSION_ID, version_text
+from s3.protocol.messages import Headers, http_date
+from s3.protocol.router import Route
+from s3.protocol.version_ids import DELETE_MARKER, VERSION_ID, version_text
 
 _CONDITIONS = (
     "If-Match", "If-None-Match", "x-amz-if-match-size", "x-amz-if-match-last-modified-time",

@@ -12,7 +12,7 @@ from xml.parsers import expat
 import msgspec
 
 from s3.errors import S3Error
-from s3.messages import Response
+from s3.protocol.messages import Response
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 XML_TYPE = (b"Content-Type", b"application/xml")

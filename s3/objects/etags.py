@@ -21,7 +21,7 @@ from cluster.objects.model import (
     VersionOutline,
 )
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
-from s3.object_meta import size_of
+from s3.objects.metadata import size_of
 from s3.request import Context
 
 _Version = TypeVar("_Version", bound=VersionOutline)

@@ -6,7 +6,7 @@ They need no signature. So each answer is cheap or cached, and names no node, pa
 from typing import Protocol
 
 from s3.errors import S3Error
-from s3.messages import RequestHead, Response
+from s3.protocol.messages import RequestHead, Response
 
 HEALTH_PREFIX = b"/-/"
 

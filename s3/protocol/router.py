@@ -12,8 +12,8 @@ from urllib.parse import unquote_to_bytes
 import msgspec
 
 from s3.errors import S3Error
-from s3.messages import Headers, RequestHead
-from s3.names import check_key
+from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.names import check_key
 
 
 class QueryString(msgspec.Struct, frozen=True):

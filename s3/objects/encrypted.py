@@ -39,9 +39,9 @@ from s3.encryption.segments import (
     wrap,
 )
 from s3.errors import S3Error
-from s3.etags import ETagCodec, cluster_codec, codec_to_read
-from s3.messages import Headers
-from s3.object_meta import ENCRYPTION, ObjectMeta, decode, decode_part, encode
+from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
+from s3.objects.metadata import ENCRYPTION, ObjectMeta, decode, decode_part, encode
+from s3.protocol.messages import Headers
 from s3.request import Context
 
 _AT_ONCE = 4 * SEGMENT  # bytes that are hashed and encrypted in one step, by a thread

@@ -7,12 +7,12 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from s3.dates import parse_date
-from s3.documents import parse_document
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.protocol.dates import parse_date
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Headers
+from s3.protocol.xml import element
 from s3.request import parse_count
-from s3.xml import element
 
 GOVERNANCE, COMPLIANCE = "GOVERNANCE", "COMPLIANCE"
 BYPASS, MAY_BYPASS = b"x-amz-bypass-governance-retention", "s3:BypassGovernanceRetention"

@@ -12,23 +12,19 @@ from cluster.base.errors import NotFoundError
 from cluster.base.ids import UploadId
 from cluster.objects.model import Bucket, Part, PartChoice, Precondition, Seal, Upload
 from s3.authorization.arguments import condition_arguments, condition_needs
-from s3.bodies.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
 from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import protected_by, settings_of
-from s3.conditions import etags, write_conditions
-from s3.documents import parse_document
-from s3.encrypted_objects import (
+from s3.encryption.digests import NO_CIPHER, DigestCipher
+from s3.errors import S3Error
+from s3.objects.encrypted import (
     codec_to_write,
     digest_cipher,
     part_etag,
     part_size,
     stored_part_etag,
 )
-from s3.encryption.digests import NO_CIPHER, DigestCipher
-from s3.errors import S3Error
-from s3.etags import codec_to_read, stored_conditions
-from s3.messages import Headers, Response
-from s3.object_meta import (
+from s3.objects.etags import codec_to_read, stored_conditions
+from s3.objects.metadata import (
     ObjectMeta,
     PartMeta,
     check_repeated,
@@ -43,9 +39,13 @@ from s3.object_meta import (
 from s3.ops.multipart import upload_id, upload_meta
 from s3.ops.new_objects import CREATES
 from s3.ops.objects import MAX_PARTS
+from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, FULL_OBJECT, combine
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Headers, Response
+from s3.protocol.preconditions import etags, write_conditions
+from s3.protocol.version_ids import version_headers
+from s3.protocol.xml import element, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_long
-from s3.versions import version_headers
-from s3.xml import element, xml_response
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread

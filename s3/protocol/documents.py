@@ -8,9 +8,9 @@ from collections.abc import Mapping
 
 import attrs
 
-from s3.bodies.checksums import ALGORITHMS
 from s3.errors import S3Error
-from s3.xml import Element, parse_xml  # noqa: TID251
+from s3.protocol.checksums import ALGORITHMS
+from s3.protocol.xml import Element, parse_xml  # noqa: TID251
 
 
 @attrs.frozen

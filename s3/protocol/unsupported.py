@@ -4,9 +4,9 @@ A request that changes something may only have those x-amz-* headers and precond
 feature that S3 gains later is refused without a change here. No request may ask for the extension of another server.
 """
 
-from s3.bodies.checksums import ALGORITHMS
 from s3.errors import S3Error
-from s3.messages import RequestHead
+from s3.protocol.checksums import ALGORITHMS
+from s3.protocol.messages import RequestHead
 
 _METADATA = "x-amz-meta-"
 

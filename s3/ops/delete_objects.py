@@ -8,16 +8,16 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Bucket, Precondition, Version
 from s3.authorization.arguments import deletion_needs
-from s3.conditions import match, size_condition, time_condition
-from s3.documents import parse_boolean, parse_document
 from s3.errors import S3Error
-from s3.messages import Response
-from s3.names import check_key
 from s3.ops.object_lock import remove
+from s3.protocol.documents import parse_boolean, parse_document
+from s3.protocol.error_mapping import Subject, translate
+from s3.protocol.messages import Response
+from s3.protocol.names import check_key
+from s3.protocol.preconditions import match, size_condition, time_condition
+from s3.protocol.version_ids import parse_version_id, version_text
+from s3.protocol.xml import Element, element, xml_response
 from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_long
-from s3.translate import Subject, translate
-from s3.versions import parse_version_id, version_text
-from s3.xml import Element, element, xml_response
 
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20

@@ -10,10 +10,10 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from s3.documents import parse_document
 from s3.errors import S3Error
-from s3.messages import Headers
-from s3.xml import Element, element
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Headers
+from s3.protocol.xml import Element, element
 
 Acl: TypeAlias = tuple[str, ...]
 

@@ -6,16 +6,16 @@ Format: docs/formats/records.md. Fields are encoded by position, so that the att
 import msgspec
 
 from cluster.objects.model import VersionOutline
-from s3.acl import Acl
-from s3.bodies.checksums import ALGORITHMS, Algorithm, Hasher, encode_value
 from s3.encryption.digests import DigestCipher
 from s3.encryption.master_keys import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
-from s3.messages import Headers, decode_header
-from s3.object_lock import Lock
-from s3.tags import parse_tagging_header
-from s3.xml import element
+from s3.objects.lock import Lock
+from s3.objects.tags import parse_tagging_header
+from s3.policies.acl import Acl
+from s3.protocol.checksums import ALGORITHMS, Algorithm, Hasher, encode_value
+from s3.protocol.messages import Headers, decode_header
+from s3.protocol.xml import element
 
 DEFAULT_CONTENT_TYPE = "binary/octet-stream"
 MAX_USER_METADATA_BYTES = 2048

@@ -16,9 +16,9 @@ from cluster.objects.model import (
     ValidatorNotIn,
     Version,
 )
-from s3.dates import parse_date
 from s3.errors import S3Error
-from s3.messages import Headers, http_date
+from s3.protocol.dates import parse_date
+from s3.protocol.messages import Headers, http_date
 
 
 def etags(header: str) -> list[str]:

@@ -4,9 +4,9 @@ import unicodedata
 from collections.abc import Iterable, Mapping
 from urllib.parse import unquote_to_bytes
 
-from s3.documents import parse_document
 from s3.errors import S3Error
-from s3.xml import Element, element
+from s3.protocol.documents import parse_document
+from s3.protocol.xml import Element, element
 
 MAX_OBJECT_TAGS, MAX_BUCKET_TAGS = 10, 50
 _MAX_KEY, _MAX_VALUE = 128, 256  # characters

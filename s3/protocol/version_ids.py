@@ -4,7 +4,7 @@ import re
 
 from cluster.objects.model import NULL_VERSION, Bucket, Version, Versioning
 from s3.errors import S3Error
-from s3.router import QueryString
+from s3.protocol.router import QueryString
 
 NULL = "null"
 VERSION_ID = b"x-amz-version-id"

@@ -16,7 +16,7 @@ import xxhash
 from awscrt import checksums as crc
 
 from s3.errors import S3Error
-from s3.messages import Headers
+from s3.protocol.messages import Headers
 
 COMPOSITE, FULL_OBJECT = "COMPOSITE", "FULL_OBJECT"
 _PREFIX = b"x-amz-checksum-"

@@ -1,0 +1,1 @@
+"""The S3 attributes of objects: metadata, tags, ETags, Object Lock and encryption."""

@@ -1,0 +1,144 @@
+"""Operations on a bucket's versioning, CORS, lifecycle and default encryption settings."""
+
+from msgspec.structs import replace
+
+from cluster.objects.model import Versioning
+from s3.buckets.cors import cors_xml, parse_cors
+from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
+from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
+from s3.buckets.settings import change_settings, settings_of
+from s3.errors import S3Error
+from s3.ops.updates import write_settings
+from s3.protocol.documents import parse_document
+from s3.protocol.messages import Response
+from s3.protocol.xml import element, xml_response
+from s3.request import Context, S3Request, find_bucket, parse_long
+
+_MAX_VERSIONING_BYTES = 4096
+_STATUS = {Versioning.ENABLED: "Enabled", Versioning.SUSPENDED: "Suspended"}
+_MAX_CORS_BYTES = 64 * 1024
+_MAX_ENCRYPTION_BYTES = 4096
+_MAX_LIFECYCLE_BYTES = 1 << 20
+# The size below which objects make no transition. It is kept and reported, and it holds: no rule has a transition.
+_MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
+_DEFAULT_MINIMUM = "all_storage_classes_128K"
+_MINIMUMS = frozenset({_DEFAULT_MINIMUM, "varies_by_storage_class"})
+
+
+def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
+    """Parses the mode in a VersioningConfiguration, and whether it says that MfaDelete is disabled. Raises S3Error."""
+    root = parse_document(body, "VersioningConfiguration")
+    mfa, status = root.get("MfaDelete"), root.get("Status")
+    if mfa not in {None, "Enabled", "Disabled"}:
+        raise S3Error("MalformedXML")
+    if (
+        mfa == "Enabled"
+    ):  # to ignore it would leave versions without the protection that was asked for
+        raise S3Error("NotImplemented", "MfaDelete is not supported.")
+    if status is None:
+        raise S3Error("IllegalVersioningConfigurationException")
+    for versioning, name in _STATUS.items():
+        if status == name:
+            return versioning, mfa is not None
+    raise S3Error("MalformedXML")
+
+
+async def put_bucket_versioning(context: Context, request: S3Request) -> Response:
+    """PutBucketVersioning. The new mode is in force on every node before the answer."""
+    body = await request.body().read_all(_MAX_VERSIONING_BYTES)
+    if not body:
+        raise S3Error("MissingRequestBodyError")
+    versioning, names_mfa = parse_versioning(body)
+    bucket = await find_bucket(request)
+    if settings_of(bucket).lock.enabled and versioning is not Versioning.ENABLED:
+        raise S3Error(
+            "InvalidBucketState",
+            "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.",
+        )
+    changed = await context.objects.set_versioning(bucket, versioning)
+    if settings_of(changed).lock.enabled and versioning is not Versioning.ENABLED:
+        # The lock was put there at the same time.
+        await context.objects.set_versioning(changed, Versioning.ENABLED)
+    if names_mfa and not settings_of(changed).shows_mfa_delete:
+        show = change_settings(lambda settings: replace(settings, shows_mfa_delete=True))
+        await context.objects.change_bucket(changed, show)
+    return Response(status=200)
+
+
+async def get_bucket_versioning(_context: Context, request: S3Request) -> Response:
+    """GetBucketVersioning. The answer is empty where the mode was never set."""
+    bucket = await find_bucket(request)
+    xml = element("Status", _STATUS.get(bucket.versioning))
+    xml += element("MfaDelete", "Disabled" if settings_of(bucket).shows_mfa_delete else None)
+    return xml_response("VersioningConfiguration", xml)
+
+
+async def get_bucket_cors(_context: Context, request: S3Request) -> Response:
+    """GetBucketCors."""
+    rules = settings_of(await find_bucket(request)).cors
+    if not rules:
+        raise S3Error("NoSuchCORSConfiguration", BucketName=request.bucket)
+    return xml_response("CORSConfiguration", cors_xml(rules))
+
+
+async def put_bucket_cors(context: Context, request: S3Request) -> Response:
+    """PutBucketCors."""
+    rules = parse_cors(await request.body().read_all(_MAX_CORS_BYTES))
+    return await write_settings(context, request, lambda s: replace(s, cors=rules), 200)
+
+
+async def delete_bucket_cors(context: Context, request: S3Request) -> Response:
+    """DeleteBucketCors."""
+    return await write_settings(context, request, lambda s: replace(s, cors=()), 204)
+
+
+async def get_bucket_encryption(_context: Context, request: S3Request) -> Response:
+    """GetBucketEncryption."""
+    settings = settings_of(await find_bucket(request))
+    if settings.encryption == BucketEncryption():
+        raise S3Error("ServerSideEncryptionConfigurationNotFoundError", BucketName=request.bucket)
+    xml = bucket_encryption_xml(settings.encryption)
+    return xml_response("ServerSideEncryptionConfiguration", xml)
+
+
+async def put_bucket_encryption(context: Context, request: S3Request) -> Response:
+    """PutBucketEncryption."""
+    rule = parse_bucket_encryption(await request.body().read_all(_MAX_ENCRYPTION_BYTES))
+    return await write_settings(context, request, lambda s: replace(s, encryption=rule), 200)
+
+
+async def delete_bucket_encryption(context: Context, request: S3Request) -> Response:
+    """DeleteBucketEncryption."""
+    return await write_settings(
+        context, request, lambda s: replace(s, encryption=BucketEncryption()), 204
+    )
+
+
+async def get_bucket_lifecycle(_context: Context, request: S3Request) -> Response:
+    """GetBucketLifecycleConfiguration."""
+    settings = settings_of(await find_bucket(request))
+    if not settings.lifecycle:
+        raise S3Error("NoSuchLifecycleConfiguration", BucketName=request.bucket)
+    minimum = (_MINIMUM_SIZE, settings.transition_minimum.encode())
+    return xml_response("LifecycleConfiguration", lifecycle_xml(settings.lifecycle), minimum)
+
+
+async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response:
+    """PutBucketLifecycleConfiguration."""
+    minimum = request.headers.get(_MINIMUM_SIZE) or _DEFAULT_MINIMUM
+    if minimum not in _MINIMUMS:
+        raise S3Error("InvalidArgument", ArgumentName=_MINIMUM_SIZE.decode(), ArgumentValue=minimum)
+    body = await request.body().read_all(_MAX_LIFECYCLE_BYTES)
+    rules = await parse_long(context, parse_lifecycle, body)
+    response = await write_settings(
+        context, request, lambda s: replace(s, lifecycle=rules, transition_minimum=minimum), 200
+    )
+    response.headers.append((_MINIMUM_SIZE, minimum.encode()))
+    return response
+
+
+async def delete_bucket_lifecycle(context: Context, request: S3Request) -> Response:
+    """DeleteBucketLifecycle."""
+    return await write_settings(
+        context, request, lambda s: replace(s, lifecycle=(), transition_minimum=""), 204
+    )

@@ -1,0 +1,1 @@
+"""The S3 wire protocol without I/O: messages, routing, XML documents, and the syntax of headers and names."""
