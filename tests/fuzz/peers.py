@@ -140,9 +140,10 @@ def decode_rpc(data):
 def join_seeds():
     token = Token(cluster=ID, authority=ID * 2, token_id=ID[:8], expires_ms=1, uses=1, mac=ID)
     request = join.JoinRequest(join.PROTOCOL, encode_token(token), b"csr", "h:1", "m", (ID,), 1)
-    welcome = join.Welcome(1, b"certificate", b"authority", b"key", ID * 2, b"layout")
+    accepted = join.JoinAccepted(1, b"certificate", b"authority", b"key", ID * 2, b"layout")
     return map(
-        join.encode_join_message, (request, join.Wait("soon"), join.Refuse("never"), welcome)
+        join.encode_join_message,
+        (request, join.JoinPending("soon"), join.JoinRefused("never"), accepted),
     )
 
 
