@@ -6,7 +6,10 @@ input again: `.venv/bin/python -m tests.fuzz TARGET --replay FILE`.
 
 import hashlib
 import multiprocessing
+import resource
 import sys
+import time
+import zlib
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -14,7 +17,7 @@ from random import Random
 import atheris
 import click
 
-from tests.fuzz.harness import repeat_slices, run_within_budget
+from tests.fuzz.harness import BASE_BYTES, BASE_SECONDS, repeat_slices, run_within_budget
 
 # Instrumenting a module is slow, so of the cluster only those are named that decode the bytes of peers.
 INSTRUMENTED = [
@@ -28,6 +31,8 @@ with atheris.instrument_imports(include=INSTRUMENTED):
 
 DIRECTORY = Path(".cache/fuzz")
 SLOWDOWN = 5  # of instrumented code
+MAX_CORPUS_BYTES = 2048  # longer inputs are made by repetition, so that the corpus stays quick
+REPEAT_ONE_IN = 32
 
 
 @click.command()
@@ -38,7 +43,7 @@ def main(names, seconds, replay):
     """Fuzzes the named targets, or all, one after the other."""
     assert set(INSTRUMENTED) <= set(sys.modules), "a module in INSTRUMENTED has moved"
     if replay is not None:
-        run_within_budget(TARGETS[names[0]], replay.read(), SLOWDOWN)
+        try_input(TARGETS[names[0]], replay.read(), always_measure=True)
         return
     failed = []
     for name in names or TARGETS:
@@ -59,19 +64,28 @@ def fuzz(name, seconds):
         (corpus / hashlib.sha1(seed).hexdigest()).write_bytes(seed)
     print(f"fuzzing {name} for {seconds} s", flush=True)
     options = [
-        f"-max_total_time={seconds}", f"-max_len={target.max_bytes}", f"-artifact_prefix={corpus}-",
+        f"-max_total_time={seconds}", f"-max_len={min(target.max_bytes, MAX_CORPUS_BYTES)}", f"-artifact_prefix={corpus}-",
         "-timeout=120", "-rss_limit_mb=2048", "-verbosity=0", "-print_final_stats=1",
     ]  # fmt: skip
-    run = partial(run_within_budget, target, slowdown=SLOWDOWN)
-    atheris.Setup([sys.argv[0], str(corpus), *options], run, custom_mutator=mutate)
+    atheris.Setup([sys.argv[0], str(corpus), *options], partial(try_input, target))
     atheris.Fuzz()
 
 
-def mutate(data, max_bytes, seed):
-    rng = Random(seed)
-    if rng.random() < 0.1:
-        data = repeat_slices(data, max_bytes, rng)
-    return atheris.Mutate(data, min(max_bytes, len(data) + 64))
+def try_input(target, data, always_measure=False):
+    """Runs an input. Tracing its memory is slow, so that is done for a sample, and for those that seem costly."""
+    began, peak = time.process_time(), peak_bytes()
+    target.run(data)
+    seems_costly = time.process_time() - began > BASE_SECONDS or peak_bytes() - peak > BASE_BYTES
+    checksum = zlib.crc32(data)
+    is_sampled = checksum % REPEAT_ONE_IN == 0
+    if seems_costly or is_sampled or always_measure:
+        run_within_budget(target, data, SLOWDOWN)
+    if is_sampled:
+        run_within_budget(target, repeat_slices(data, target.max_bytes, Random(checksum)), SLOWDOWN)
+
+
+def peak_bytes():
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10
 
 
 main()
