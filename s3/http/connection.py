@@ -1,9 +1,7 @@
 """Serves one HTTP/1.1 connection.
 
-guard.py checks the bytes of every request head, and splits its headers. h11 parses the request line and all headers
-that have a meaning for HTTP itself, and every chunked body. A body with Content-Length is received directly into the
-caller's buffer, and responses are built here, because h11's own writer costs more than the rest of a small GET. h11
-does not see these, so each request gets a new parser.
+guard.py parses each request head, body.py reads the body, and responses.py writes the head of the response. h11 does not
+see responses, because its writer costs more than the rest of a small GET, so each request gets a new parser.
 """
 
 import math
@@ -11,12 +9,12 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-import h11
 import msgspec
 import trio
 
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
+from s3.http.body import ConnectionBody
 from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
 from s3.http.lingering import linger
 from s3.http.progress import ClientProgress
@@ -26,7 +24,6 @@ from s3.protocol.messages import BodyError, EarlyStart, Handler, RequestHead, Re
 _RECEIVE_BYTES = 64 * 1024
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _IOV = 64
-_LITTLE_BYTES = 64 * 1024
 
 
 class ResponseBroken(msgspec.Struct, frozen=True, kw_only=True):
@@ -342,83 +339,6 @@ class Connection:
         del pending[:done]
         if rest:
             pending[0] = pending[0][rest:]
-
-
-class ConnectionBody:
-    """The body of one request. Implements s3.protocol.messages.RequestBody and CanStartEarly."""
-
-    def __init__(self, connection: Connection, head: RequestHead, parser: h11.Connection) -> None:
-        self._connection, self._parser = connection, parser
-        length = head.headers.raw(b"content-length")
-        self._chunked = b"transfer-encoding" in head.headers
-        self._left = 0 if length is None else int(length)
-        self.length: int | None = None if self._chunked else self._left
-        self._ended = not self._chunked and self._left == 0
-        self.wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
-        self._chunk = memoryview(b"")
-
-    @property
-    def is_read(self) -> bool:
-        """Whether the whole body has been read from the connection."""
-        return self._ended
-
-    @property
-    def is_worth_reading(self) -> bool:
-        """Whether reading the rest of the body costs less than a new connection."""
-        # A client that waits for "100 Continue" may or may not send its body after the answer.
-        is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self.wants_continue
-        return self._ended or is_little
-
-    def allow_early_start(self, start: EarlyStart) -> None:
-        """See CanStartEarly."""
-        self._connection.allow_early_start(start)
-
-    async def skip(self) -> None:
-        """Reads and discards the rest of the body."""
-        scratch = memoryview(bytearray(self._left))
-        while await self.readinto(scratch):
-            pass
-
-    async def readinto(self, buffer: memoryview) -> int:
-        """See RequestBody."""
-        if self._ended or not buffer:
-            return 0
-        if self.wants_continue:
-            await self._connection.send_continue()
-            self.wants_continue = False
-        if self._chunked:
-            return await self._read_chunked(buffer)
-        part = buffer[: self._left]
-        count = self._connection.take_received(part) or await self._connection.receive_into(part)
-        if not count:
-            raise BodyError("the client ended before its body did")
-        self._left -= count
-        self._ended = self._left == 0
-        return count
-
-    async def _read_chunked(self, buffer: memoryview) -> int:
-        while not self._chunk:
-            try:
-                event = self._parser.next_event()
-            except h11.RemoteProtocolError as error:
-                raise BodyError(str(error)) from error
-            if event is h11.NEED_DATA:
-                data = await self._connection.receive()
-                if not data:
-                    raise BodyError("the client ended before its body did")
-                self._parser.receive_data(data)
-            elif isinstance(event, h11.Data):
-                self._chunk = memoryview(event.data)
-            elif isinstance(event, h11.EndOfMessage):
-                self._ended = True
-                self._connection.give_back(self._parser.trailing_data[0])
-                return 0
-            else:
-                raise BodyError("the body is malformed")
-        count = min(len(buffer), len(self._chunk))
-        buffer[:count] = self._chunk[:count]
-        self._chunk = self._chunk[count:]
-        return count
 
 
 def _lost(error: OSError) -> BodyError:

@@ -2,31 +2,27 @@
 
 Source: "Signature Calculations for the Authorization Header", S3 API reference.
 
-Pure: `now` and the secret are passed in. S3 encodes a path once and normalises nothing. The work is proportional to
-the size of the request head, because it is done before the caller is known.
+Pure: `now` and the secret are passed in. The work is proportional to the size of the request head, because it is done
+before the caller is known.
 """
 
 import hmac
 import re
-import string
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from hashlib import sha256
-from operator import itemgetter
-from urllib.parse import quote, unquote_to_bytes
 
 import msgspec
 from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
-from s3.protocol.messages import Headers, RequestHead, decode_header
+from s3.protocol.messages import RequestHead
+from s3.signatures.canonical import canonical_request, canonical_variants
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
-_PLAIN = f"{string.ascii_letters}{string.digits}-_.~"  # characters that need no encoding
-_PLAIN_PATH = f"{_PLAIN}/".encode()
 MAX_SKEW_SECONDS = 15 * 60
 MAX_EXPIRES_SECONDS = 7 * 24 * 3600
 EMPTY_SHA256 = sha256(b"").hexdigest()
@@ -268,7 +264,7 @@ def verify(
     )
     equal = any(
         _has_signed(_string_to_sign(canonical, signed), key, signed)
-        for canonical in _canonical_requests(head, signed)
+        for canonical in canonical_variants(head, signed)
     )
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=signed.scope.access_key)
@@ -301,20 +297,6 @@ def _has_signed(to_sign: str, key: bytes, signed: Signed) -> bool:
     return hmac.compare_digest(
         expected.encode(), signed.signature.encode("utf-8", "surrogateescape")
     )
-
-
-def _canonical_requests(head: RequestHead, signed: Signed) -> Iterator[str]:
-    """Yields the canonical request, then up to three variants that clients are known to sign for the same request."""
-    yield canonical_request(head, signed)
-    # Python's clients sign header values as UTF-8, and then send them as Latin-1.
-    recoded = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
-    heads = [head]
-    if recoded != head.headers.items:
-        heads.append(replace(head, headers=Headers(recoded)))
-        yield canonical_request(heads[-1], signed)
-    # Go's url.Values, and so mc, sorts parameters by name alone.
-    if len(dict(head.parameters)) < len(head.parameters):
-        yield from (canonical_request(one, signed, sort_values=False) for one in heads)
 
 
 def hex_bytes(text: str) -> str:
@@ -378,48 +360,6 @@ def signing_key(secret: str, date: str, region: str) -> bytes:
     for part in (date, region, "s3", "aws4_request"):
         key = hmac.digest(key, part.encode(), "sha256")
     return key
-
-
-def canonical_request(head: RequestHead, signed: Signed, *, sort_values: bool = True) -> str:
-    """Writes the canonical request. For `sort_values`, see canonical_query."""
-    lines = []
-    for name in signed.signed_headers:
-        value = head.headers.raw(name.encode("latin-1", "replace"))
-        if value is None:
-            # A proxy answers Expect itself and removes it. RFC 9110, 10.1.1, defines only this value.
-            value = b"100-continue" if name == "expect" else b""
-        lines.append(f"{name}:{' '.join(value.decode('utf-8', 'surrogateescape').split())}\n")
-    return "\n".join(
-        (
-            head.method,
-            canonical_path(head.path),
-            canonical_query(head.parameters, sort_values=sort_values),
-            "".join(lines),
-            ";".join(signed.signed_headers),
-            signed.payload,
-        )
-    )
-
-
-def canonical_path(path: bytes) -> str:
-    """Encodes the path exactly once, whichever characters the client had encoded."""
-    if not path.strip(_PLAIN_PATH):
-        return path.decode()
-    return quote(unquote_to_bytes(path), safe="/-_.~")
-
-
-def canonical_query(parameters: Iterable[tuple[str, str]], *, sort_values: bool = True) -> str:
-    """Encodes and sorts the parameters, without the signature itself.
-
-    Without `sort_values`, the values of a repeated parameter stay in the client's order.
-    """
-    pairs = [(_encode(n), _encode(value)) for n, value in parameters if n != "X-Amz-Signature"]
-    pairs.sort(key=None if sort_values else itemgetter(0))
-    return "&".join(map("=".join, pairs))
-
-
-def _encode(part: str) -> str:
-    return quote(part, safe="", errors="surrogateescape") if part.strip(_PLAIN) else part
 
 
 def _string_to_sign(canonical: str, signed: Signed) -> str:

@@ -6,6 +6,7 @@ input again: `.venv/bin/python -m tests.fuzz TARGET --replay FILE`.
 
 import hashlib
 import multiprocessing
+import re
 import resource
 import sys
 import time
@@ -33,6 +34,11 @@ DIRECTORY = Path(".cache/fuzz")
 SLOWDOWN = 5  # of instrumented code
 MAX_CORPUS_BYTES = 2048  # longer inputs are made by repetition, so that the corpus stays quick
 REPEAT_ONE_IN = 32
+WORD = re.compile(rb"<\w{1,24}>[^<]{0,12}</\w{1,24}>|[\w:$-]{3,40}")
+AWKWARD_VALUES = [
+    b"-1", b"9" * 30, b"1e999", b"NaN", b"null", b"[]", b"{}", b"%ff", b"%00", b"%0d%0a", b"\\ud800", b"&#13;", b"&#10;",
+    b"${", b"*", b"0001-01-01T00:00:00+23:59", b"9999-12-31T23:59:59-23:59", "²".encode(), "٣".encode(),
+]  # fmt: skip
 
 
 @click.command()
@@ -62,13 +68,21 @@ def fuzz(name, seconds):
     corpus.mkdir(parents=True, exist_ok=True)
     for seed in target.seeds():
         (corpus / hashlib.sha1(seed).hexdigest()).write_bytes(seed)
+    dictionary = corpus.with_suffix(".dict")
+    words = {word for seed in target.seeds() for word in WORD.findall(seed)} | set(AWKWARD_VALUES)
+    dictionary.write_text("".join(map(dictionary_line, words)))
     print(f"fuzzing {name} for {seconds} s", flush=True)
     options = [
         f"-max_total_time={seconds}", f"-max_len={min(target.max_bytes, MAX_CORPUS_BYTES)}", f"-artifact_prefix={corpus}-",
-        "-timeout=120", "-rss_limit_mb=2048", "-verbosity=0", "-print_final_stats=1",
+        f"-dict={dictionary}", "-timeout=120", "-rss_limit_mb=2048", "-verbosity=0", "-print_final_stats=1",
     ]  # fmt: skip
     atheris.Setup([sys.argv[0], str(corpus), *options], partial(try_input, target))
     atheris.Fuzz()
+
+
+def dictionary_line(word):
+    escaped = "".join(rf"\x{byte:02x}" for byte in word)
+    return f'"{escaped}"\n'
 
 
 def try_input(target, data, always_measure=False):

@@ -14,6 +14,7 @@ from s3.gateway import Answered
 from s3.http.connection import Connection
 from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
+from s3.router import NOT_IMPLEMENTED
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS
 from tests.fuzz.store import FuzzedStore
@@ -126,7 +127,8 @@ def _verify(data, seeds, is_signed):
 
     async def scenario(store):
         await store.handle(head, Raw(b""))
-        return store.events[-1].access_key is not None
+        answered = store.events[-1]
+        return answered.access_key is not None and answered.operation != NOT_IMPLEMENTED
 
     is_authenticated = FuzzedStore.run(scenario)
     if is_authenticated:

@@ -1,5 +1,7 @@
 """Bucket names, keys, XML in and out."""
 
+import contextlib
+import tracemalloc
 import xml.etree.ElementTree as ET
 
 import pytest
@@ -127,3 +129,22 @@ def test_every_code_has_a_status_and_a_text() -> None:
         assert (error.status, error.message) == (status, message)
         assert 300 <= status < 600
         assert message
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b'<Delete xmlns="%b">%b</Delete>'
+        % (b"u" * 20_000, b"".join(b"<a%d/>" % n for n in range(2000))),
+        b"<Delete>%b</Delete>" % ((b"<a/>" + b"x" * 30_000) * 60),
+        b"<Delete %b/>" % b" ".join(b'a%d=""' % n for n in range(100_000)),
+    ],
+    ids=["long namespace", "text in pieces", "attributes"],
+)
+def test_memory_is_in_proportion_to_the_document(data: bytes) -> None:
+    tracemalloc.start()
+    with contextlib.suppress(S3Error):
+        parse_xml(data, "Delete")
+    peak = tracemalloc.get_traced_memory()[1]
+    tracemalloc.stop()
+    assert peak < (1 << 20) + 5 * len(data)

@@ -3,7 +3,7 @@
 import pytest
 
 from s3.protocol.messages import Headers, RequestHead
-from s3.signatures.sigv4 import canonical_path, canonical_query
+from s3.signatures.canonical import canonical_path, canonical_query
 
 
 @pytest.mark.parametrize(

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
+from s3.signatures.canonical import canonical_request
 from s3.signatures.sigv4 import (
     EMPTY_SHA256,
     Scope,
     Signed,
-    canonical_request,
     parse,
     sign_request,
     signing_key,

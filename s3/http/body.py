@@ -1,0 +1,106 @@
+"""Reads the body of an HTTP/1.1 request (RFC 9112, 6).
+
+A body with Content-Length is received directly into the caller's buffer. h11 parses a chunked one.
+"""
+
+from typing import Protocol
+
+import h11
+import trio
+
+from s3.protocol.messages import BodyError, EarlyStart, RequestHead
+
+_LITTLE_BYTES = 64 * 1024
+_EVENTS_PER_CHECKPOINT = 64  # one read of the socket can bring ten thousand tiny chunks
+
+
+class _Connection(Protocol):
+    """What a body needs of s3.http.connection.Connection."""
+
+    def take_received(self, buffer: memoryview) -> int: ...
+    async def receive_into(self, buffer: memoryview) -> int: ...
+    async def receive(self) -> bytes: ...
+    def give_back(self, data: bytes) -> None: ...
+    async def send_continue(self) -> None: ...
+    def allow_early_start(self, start: EarlyStart) -> None: ...
+
+
+class ConnectionBody:
+    """The body of one request. Implements s3.protocol.messages.RequestBody and CanStartEarly."""
+
+    def __init__(self, connection: _Connection, head: RequestHead, parser: h11.Connection) -> None:
+        self._connection, self._parser = connection, parser
+        length = head.headers.raw(b"content-length")
+        self._chunked = b"transfer-encoding" in head.headers
+        self._left = 0 if length is None else int(length)
+        self.length: int | None = None if self._chunked else self._left
+        self._ended = not self._chunked and self._left == 0
+        self.wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
+        self._chunk = memoryview(b"")
+        self._events = 0  # of the parser
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the whole body has been read from the connection."""
+        return self._ended
+
+    @property
+    def is_worth_reading(self) -> bool:
+        """Whether reading the rest of the body costs less than a new connection."""
+        # A client that waits for "100 Continue" may or may not send its body after the answer.
+        is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self.wants_continue
+        return self._ended or is_little
+
+    def allow_early_start(self, start: EarlyStart) -> None:
+        """See CanStartEarly."""
+        self._connection.allow_early_start(start)
+
+    async def skip(self) -> None:
+        """Reads and discards the rest of the body."""
+        scratch = memoryview(bytearray(self._left))
+        while await self.readinto(scratch):
+            pass
+
+    async def readinto(self, buffer: memoryview) -> int:
+        """See RequestBody."""
+        if self._ended or not buffer:
+            return 0
+        if self.wants_continue:
+            await self._connection.send_continue()
+            self.wants_continue = False
+        if self._chunked:
+            return await self._read_chunked(buffer)
+        part = buffer[: self._left]
+        count = self._connection.take_received(part) or await self._connection.receive_into(part)
+        if not count:
+            raise BodyError("the client ended before its body did")
+        self._left -= count
+        self._ended = self._left == 0
+        return count
+
+    async def _read_chunked(self, buffer: memoryview) -> int:
+        while not self._chunk:
+            self._events += 1
+            if not self._events % _EVENTS_PER_CHECKPOINT:
+                await trio.lowlevel.checkpoint()
+            try:
+                event = self._parser.next_event()
+            except h11.RemoteProtocolError as error:
+                raise BodyError(str(error)) from error
+            if event is h11.NEED_DATA:
+                data = await self._connection.receive()
+                if not data:
+                    raise BodyError("the client ended before its body did")
+                self._parser.receive_data(data)
+            elif isinstance(event, h11.Data):
+                self._chunk = memoryview(event.data)
+            elif isinstance(event, h11.EndOfMessage):
+                self._ended = True
+                self._connection.give_back(self._parser.trailing_data[0])
+                return 0
+            else:
+                raise BodyError("the body is malformed")
+        count = min(len(buffer), len(self._chunk))
+        buffer[:count] = self._chunk[:count]
+        self._chunk = self._chunk[count:]
+        return count

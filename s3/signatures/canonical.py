@@ -1,0 +1,83 @@
+"""Writes the canonical request of Signature Version 4. Pure.
+
+Source: "Signature Calculations for the Authorization Header", S3 API reference, task 1. Unlike other services of AWS,
+S3 encodes a path once and does not normalise it.
+"""
+
+import string
+from collections.abc import Iterable, Iterator
+from operator import itemgetter
+from typing import Protocol
+from urllib.parse import quote, unquote_to_bytes
+
+from msgspec.structs import replace
+
+from s3.protocol.messages import Headers, RequestHead, decode_header
+
+_PLAIN = f"{string.ascii_letters}{string.digits}-_.~"  # characters that need no encoding
+_PLAIN_PATH = f"{_PLAIN}/".encode()
+
+
+class _Signed(Protocol):
+    """What the canonical request takes from the signature."""
+
+    @property
+    def signed_headers(self) -> tuple[str, ...]: ...
+    @property
+    def payload(self) -> str: ...
+
+
+def canonical_variants(head: RequestHead, signed: _Signed) -> Iterator[str]:
+    """Yields the canonical request, then up to three variants that clients are known to sign for the same request."""
+    yield canonical_request(head, signed)
+    # Python's clients sign header values as UTF-8, and then send them as Latin-1.
+    recoded = tuple((name, decode_header(value).encode()) for name, value in head.headers.items)
+    heads = [head]
+    if recoded != head.headers.items:
+        heads.append(replace(head, headers=Headers(recoded)))
+        yield canonical_request(heads[-1], signed)
+    # Go's url.Values, and so mc, sorts parameters by name alone.
+    if len(dict(head.parameters)) < len(head.parameters):
+        yield from (canonical_request(one, signed, sort_values=False) for one in heads)
+
+
+def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool = True) -> str:
+    """Writes the canonical request. For `sort_values`, see canonical_query."""
+    lines = []
+    for name in signed.signed_headers:
+        value = head.headers.raw(name.encode("latin-1", "replace"))
+        if value is None:
+            # A proxy answers Expect itself and removes it. RFC 9110, 10.1.1, defines only this value.
+            value = b"100-continue" if name == "expect" else b""
+        lines.append(f"{name}:{' '.join(value.decode('utf-8', 'surrogateescape').split())}\n")
+    return "\n".join(
+        (
+            head.method,
+            canonical_path(head.path),
+            canonical_query(head.parameters, sort_values=sort_values),
+            "".join(lines),
+            ";".join(signed.signed_headers),
+            signed.payload,
+        )
+    )
+
+
+def canonical_path(path: bytes) -> str:
+    """Encodes the path exactly once, whichever characters the client had encoded."""
+    if not path.strip(_PLAIN_PATH):
+        return path.decode()
+    return quote(unquote_to_bytes(path), safe="/-_.~")
+
+
+def canonical_query(parameters: Iterable[tuple[str, str]], *, sort_values: bool = True) -> str:
+    """Encodes and sorts the parameters, without the signature itself.
+
+    Without `sort_values`, the values of a repeated parameter stay in the client's order.
+    """
+    pairs = [(_encode(n), _encode(value)) for n, value in parameters if n != "X-Amz-Signature"]
+    pairs.sort(key=None if sort_values else itemgetter(0))
+    return "&".join(map("=".join, pairs))
+
+
+def _encode(part: str) -> str:
+    return quote(part, safe="", errors="surrogateescape") if part.strip(_PLAIN) else part
