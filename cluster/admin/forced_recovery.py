@@ -5,18 +5,17 @@ layout, and the first node that reads the layout's register stores it there. So 
 begun, or restores the quorum by itself.
 """
 
+from functools import partial
+
 import trio
 
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveStatus
-from cluster.healing.gc.outdated_buckets import catch_up_with_fences
+from cluster.healing.gc.outdated_buckets import catch_up_with_fences, retry_while_unavailable
 from cluster.layout.document import EXCLUDED, DriveRef, encode_layout
 from cluster.node.core import Core, ask_status
 from cluster.topology.changes.forced_recovery import ForcedRecovery, Survivors, plan_recovery
-
-_STORE_SECONDS = 20.0  # for the survivors to adopt the forced layout, and to store it
-_RETRY_SECONDS = 0.2
 
 
 async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, DriveStatus]]:
@@ -55,18 +54,11 @@ async def finish_recovery(core: Core) -> None:
 
     It may be repeated at any time. Raises UnavailableError.
     """
-    problem = "the drives do not answer"
-    with trio.move_on_after(_STORE_SECONDS):
-        while True:
-            try:
-                await core.agreement.refresh(core.table)
-                await catch_up_with_fences(core.table, core.layout)
-            except UnavailableError as error:
-                problem = str(error)
-                await trio.sleep(_RETRY_SECONDS)
-            else:
-                return
-    raise UnavailableError(
-        f"the forced layout is in force on this node, but not on all survivors yet ({problem}). "
-        "Run `storectl cluster recover` again"
-    )
+    try:
+        await retry_while_unavailable(partial(core.agreement.refresh, core.table))
+        await catch_up_with_fences(core.table, core.layout)
+    except UnavailableError as error:
+        raise UnavailableError(
+            f"the forced layout is in force on this node, but not on all survivors yet ({error}). "
+            "Run `storectl cluster recover` again"
+        ) from error

@@ -181,6 +181,7 @@ class Recovery(_Document, frozen=True):
         NodeId, ...
     ]  # by this recovery or an earlier one; they never become members again
     gc_paused: bool = True
+    rolled_back: tuple[DriveId, ...] = ()  # drives whose loss of commits the operator has accepted
 
 
 class Layout(_Document, frozen=True):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cluster.admin import forced_recovery
 from cluster.erasure.profile import Profile
+from cluster.healing.gc import outdated_buckets
 from cluster.healing.settings import HealingSettings
 from cluster.layout import votes
 from cluster.layout.document import DriveRef, encode_layout
@@ -182,11 +183,13 @@ def test_no_garbage_is_collected_until_the_operator_resumes_it():
     simulate(garbage_waits, seed=1)
 
 
-async def buckets_were_undone(rng, trace):
+async def buckets_were_undone(rng, trace, others=0):
     """The only surviving system drive has missed two changes of buckets whose fences other survivors have."""
     async with filled_world(rng, trace, Plan()) as world:
         store = world.lives[2].store
         doomed = await store.create_bucket("doomed", "root", b"")
+        for number in range(others):
+            await store.create_bucket(f"a{number}", "root", b"")
         await world.propose(partial(begin_system_change, size=3))
         await trio.sleep(5)
         (behind,) = (
@@ -201,12 +204,26 @@ async def buckets_were_undone(rng, trace):
         behind.faults.hung = False
         planned, _ = await forced_recovery.prepare_recovery(world.core)
         await forced_recovery.force_recovery(world.core, planned)
-        assert [bucket.name for bucket in await world.core.store.list_buckets()] == ["bucket"]
+        assert [bucket.name for bucket in await world.core.store.list_buckets()][others:] == [
+            "bucket"
+        ]
         await world.check_all()
 
 
 def test_a_bucket_whose_record_was_undone_is_not_fenced_for_ever():
     simulate(buckets_were_undone, seed=1)
+
+
+def test_a_recovery_finishes_however_long_all_buckets_take(monkeypatch):
+    read_bucket = outdated_buckets.read_bucket
+
+    async def read_slowly(table, name):
+        await trio.sleep(8)
+        return await read_bucket(table, name)
+
+    monkeypatch.setattr(outdated_buckets, "read_bucket", read_slowly)
+    monkeypatch.setattr(outdated_buckets, "_AT_ONCE", 1)
+    simulate(partial(buckets_were_undone, others=2), seed=1)
 
 
 async def whole_set_lost(rng, trace):
@@ -260,9 +277,12 @@ def test_garbage_that_a_recovered_record_names_again_is_kept():
     simulate(replaced_body_is_named_again, seed=1)
 
 
-async def replaced_while_away(rng, trace):
-    """Long after a recovery, a drive is replaced while it is away, and a newer body needs its shard."""
+async def replaced_while_away(rng, trace, *, is_older, holders):
+    """Long after a recovery, a drive is replaced while it is away. Only the `holders` have shards of a body."""
     async with filled_world(rng, trace, Plan(profile=Profile(2, 2), nodes=4)) as world:
+        put = partial(world.core.store.put, world.bucket, b"k", put_request((1000, 20_000), rng))
+        version = await put() if is_older else None
+        await trio.sleep(1)
         world.crash(3)
         world.crash(4)
         await trio.sleep(3)
@@ -270,9 +290,12 @@ async def replaced_while_away(rng, trace):
         spare = world._drive(5, 0)
         await world.replace_lost_drives()
         await world.propose(resume_gc)
-        version = await world.core.store.put(world.bucket, b"new", put_request((1000, 20_000), rng))
+        version = version or await put()
         await trio.sleep(5)
-        for drive in world.new_drives:
+        damaged = [
+            d for node in (1, 2, NEW_NODE) if node not in holders for d in world.drives_on(node)
+        ]
+        for drive in damaged:
             for shard in [key for key in drive.disk.shards if key[0] == version.parts[0].data_id]:
                 del drive.disk.shards[shard], drive.disk.index.shards[shard]
         world.crash(2)
@@ -287,8 +310,13 @@ async def replaced_while_away(rng, trace):
         await trio.sleep(60)
         position = world.core.layout.sets[0].positions[1]
         assert position.voting
-        assert position.previous is not None
+        assert (position.previous is not None) == (len(holders) >= 2)
 
 
-def test_a_past_recovery_does_not_give_up_the_shards_of_newer_bodies():
-    simulate(replaced_while_away, seed=1)
+@pytest.mark.parametrize("is_older", [False, True])
+def test_a_past_recovery_gives_up_no_shard_that_a_body_needs(is_older):
+    simulate(partial(replaced_while_away, is_older=is_older, holders=(1, 2)), seed=1)
+
+
+def test_a_body_that_the_absent_drive_cannot_save_does_not_hold_up_its_successor():
+    simulate(partial(replaced_while_away, is_older=True, holders=(2,)), seed=1)

@@ -91,7 +91,11 @@ def restart_commits_at(data: bytes, drive: DriveId) -> int:
         layout = decode_layout(data)
     except LayoutError:
         return 0
-    return layout.recovery.floor_ms * 1000 if layout.recovery and layout.takes_back(drive) else 0
+    recovery = layout.recovery
+    # A drive that was only rebuilding refills, too. A jump would hide a later rollback of that drive.
+    if recovery is None or drive not in recovery.rolled_back or not layout.takes_back(drive):
+        return 0
+    return recovery.floor_ms * 1000
 
 
 def state_by_vote(state: DriveState, reason: str, *, voting: bool) -> tuple[DriveState, str]:

@@ -5,12 +5,17 @@ drives refuse every request for the bucket, for ever. The fences are read first,
 afterwards was really undone, and is not just being changed.
 """
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
+from typing import TypeVar
 
+import trio
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, PreconditionError, UnavailableError
 from cluster.base.ids import BucketId
+from cluster.base.supervision import run_together
 from cluster.healing.gc.fences import read_fences
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -27,16 +32,40 @@ from cluster.objects.buckets.records import (
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
 from cluster.register.mutations import DeleteVersion, HeadIs
 
+_STEP_SECONDS = (
+    20.0  # for each step; their number grows with the buckets, so the total has no limit
+)
+_RETRY_SECONDS = 0.2
+_AT_ONCE = 64  # buckets
+
+_T = TypeVar("_T")
+
+
+async def retry_while_unavailable(step: Callable[[], Awaitable[_T]]) -> _T:
+    """Repeats a step until it succeeds. Raises UnavailableError with the last reason after 20 seconds."""
+    reason = "the drives do not answer"
+    with trio.move_on_after(_STEP_SECONDS):
+        while True:
+            try:
+                return await step()
+            except UnavailableError as error:
+                reason = str(error)
+                await trio.sleep(_RETRY_SECONDS)
+    raise UnavailableError(reason)
+
 
 async def catch_up_with_fences(table: Table, layout: Layout) -> None:
     """Raises the epochs of buckets and the era to their fences, and removes the records of deleted buckets.
 
-    Raises UnavailableError unless the drives of all sets answer.
+    Raises UnavailableError if a step makes no progress for 20 seconds, for example because a drive does not answer.
     """
-    epochs, dead = await _collect_fences(table, layout)
-    while pack_bucket_epoch(await read_era(table), 0) < epochs.get(EVERY_BUCKET, 0):
-        await begin_era(table)
-    for name, _ in await recorded_names(table) if epochs else ():
+    epochs, dead = await retry_while_unavailable(partial(_collect_fences, table, layout))
+
+    async def raise_era() -> None:
+        while pack_bucket_epoch(await read_era(table), 0) < epochs.get(EVERY_BUCKET, 0):
+            await begin_era(table)
+
+    async def catch_up(name: str) -> None:
         with suppress(NotFoundError, PreconditionError):  # a client has changed it meanwhile
             record, stamp = await read_bucket(table, name)
             fence, unchanged = epochs.get(record.bucket_id, 0), HeadIs(stamp=stamp)
@@ -45,6 +74,12 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
             elif fence > record.epoch + record.deleting:  # a deletion fences the next epoch
                 current = replace(record, epoch=fence, deleting=False)
                 await write_bucket(table, name, current, unchanged)
+
+    await retry_while_unavailable(raise_era)
+    names = await retry_while_unavailable(partial(recorded_names, table)) if epochs else []
+    for first in range(0, len(names), _AT_ONCE):
+        steps = (partial(catch_up, name) for name, _ in names[first : first + _AT_ONCE])
+        await run_together(*(partial(retry_while_unavailable, step) for step in steps))
 
 
 async def _collect_fences(

@@ -150,14 +150,17 @@ class Completion:
 
         The drives that a forced recovery has given up never come back, so a body with too few shards is lost. It must
         not keep the position incomplete: it may be locked against deletion. A body that was written after the
-        recovery, at the hybrid time `recovered_ms`, is never given up: a former drive that is away may have its shard.
+        recovery, at the hybrid time `recovered_ms`, is never given up. Nor is an older one that the shards of former
+        drives could complete, as long as these drives are merely away.
         """
         layout, table = self._agreement.current, self._table
         positions = layout.erasure_set(copier.set_id).positions
         holders = {p.drive for p in positions if p.recovery != "lost"}
-        holders |= {
-            p.previous.drive for p in positions if p.previous
-        } - self._layout_drives.find_down()
+        former = {number: p.previous.drive for number, p in enumerate(positions) if p.previous}
+        down = self._layout_drives.find_down()
+        holders |= set(former.values()) - down
+        may_return = down - self._layout_drives.find_dropped()
+        absent = [number for number, former_drive in former.items() if former_drive in may_return]
         survey = Survey(table, layout, self._layout_drives, holders)
         after: DataId | None = _BEFORE_ALL
         while after is not None:
@@ -169,7 +172,7 @@ class Completion:
                 if debt.data_id in unnamed:
                     continue
                 is_newer = data_id_hlc(debt.data_id) > recovered_ms
-                if is_newer or not await survey.is_lost(debt, copier.set_id):
+                if is_newer or not await survey.is_lost(debt, copier.set_id, absent):
                     return True
             after = page.next
         return False

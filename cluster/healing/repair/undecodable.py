@@ -6,6 +6,7 @@ the shards that the indexes of the survivors list. Corruption that no read or sc
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import product
 
 import msgspec
 
@@ -76,17 +77,24 @@ class Survey:
                 found.append(Undecodable(owner, version.version_id, left, needed))
         return found, following
 
-    async def is_lost(self, debt: ShardDebt, set_id: int) -> bool:
-        """Whether a record refers to a body of a set that has too few shards. Unlike the rest, this needs a quorum."""
+    async def is_lost(self, debt: ShardDebt, set_id: int, absent: Collection[int]) -> bool:
+        """Whether a record refers to a body of a set that has too few shards. Unlike the rest, this needs a quorum.
+
+        The positions in `absent` are assumed to have their shards, on drives that cannot be asked now.
+        """
         ref = healing_ref(debt.owner, set_id if debt.home is None else debt.home)
         state = (await self._table.read(ref)).state
         parts = await read_parts(self._table, ref, state, {debt.data_id})
         parts += await read_open_parts(self._table, ref, state)
         part = next((part for part in parts if part.data_id == debt.data_id), None)
-        return part is not None and (await self._count_shards([part]))[part.data_id] < part.k
+        return (
+            part is not None and (await self._count_shards([part], absent))[part.data_id] < part.k
+        )
 
-    async def _count_shards(self, parts: Sequence[Part]) -> Mapping[DataId, int]:
-        """The number of positions at which a survivor has the shard of each part."""
+    async def _count_shards(
+        self, parts: Sequence[Part], assumed: Collection[int] = ()
+    ) -> Mapping[DataId, int]:
+        """Counts for each part the positions at which a survivor has its shard, and those in `assumed`."""
         counts, size = Counter[DataId](), self._settings.rows
         for erasure_set in self._layout.sets:
             wanted = list({part.data_id for part in parts if part.set_id == erasure_set.set_id})
@@ -97,7 +105,8 @@ class Survey:
                 if ref is not None and ref.drive in self._survivors
             ]
             for first in range(0, len(wanted), size):
-                held = await self._find_held(holders, wanted[first : first + size])
+                page = wanted[first : first + size]
+                held = await self._find_held(holders, page) | set(product(assumed, page))
                 counts.update(data_id for _, data_id in held)
         return counts
 

@@ -85,7 +85,12 @@ def plan_recovery(
         sets=tuple(
             replace(_force_set(layout, one, survivors, epoch), is_used=True) for one in layout.sets
         ),
-        recovery=Recovery(epoch, now_ms, (*layout.excluded, *lost)),
+        recovery=Recovery(
+            epoch,
+            now_ms,
+            (*layout.excluded, *lost),
+            rolled_back=tuple(sorted(survivors.rolled_back)),
+        ),
     )
     check_layout(forced)
     return ForcedRecovery(

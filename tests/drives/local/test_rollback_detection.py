@@ -2,18 +2,23 @@
 
 import copy
 
+import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.drives.drive import CommitWatermark, DriveState
+from cluster.layout.document import encode_layout
 from cluster.register.keys import object_row
 from cluster.register.messages import Accept, Accepted, Failed
+from cluster.topology.changes.forced_recovery import Survivors, plan_recovery
 from tests.contracts.benches import BUCKET, LocalBench, accept, ask, at, expect, live, query
 from tests.drives.memory.drive import MemoryDrive
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
+from tests.topology.layouts import make_layout
 from tests.transport.pair import ask as call, between_two_nodes
 
 
@@ -68,6 +73,31 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         reason = drive.reason
     async with bench.open() as drive:  # whoever has witnessed it may be gone
         assert (drive.state, drive.reason) == (DriveState.FAULTY, reason)
+
+
+@pytest.mark.parametrize("was_rolled_back", [False, True])
+async def test_a_forced_recovery_only_forgives_the_rollbacks_that_it_knew_of(
+    tmp_path, was_rolled_back
+):
+    """A drive that was rebuilding refills, too. If it forgets commits afterwards, that must still be noticed."""
+    bench, layout = LocalBench(tmp_path), make_layout(1, 6, 4, 2)
+    async with bench.open() as drive:
+        first, *others = layout.sets[0].positions
+        own = replace(
+            first, drive=drive.drive_id, voting=was_rolled_back, data_complete=was_rolled_back
+        )
+        layout = replace(layout, sets=(replace(layout.sets[0], positions=(own, *others)),))
+        survivors = Survivors(
+            nodes=frozenset(layout.members),
+            drives=frozenset({own.drive, others[0].drive}),
+            rolled_back=frozenset({own.drive} if was_rolled_back else ()),
+        )
+        forced = plan_recovery(layout, survivors, bench.started_ms, bench.started_ms).layout
+        await drive.layout.keep(forced.epoch, encode_layout(forced))
+        remembered = CommitWatermark(drive.watermark.incarnation, drive.watermark.durable + 100)
+    async with bench.open() as drive:
+        drive.check_rollback(remembered)
+        assert bool(drive.folder.rollback) is not was_rolled_back
 
 
 @between_two_nodes()
