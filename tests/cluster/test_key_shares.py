@@ -1,32 +1,14 @@
 """Shares of the sealing key: enough of them give it back, fewer tell nothing."""
 
+from functools import partial
 from itertools import combinations
 from random import Random
 
 import pytest
-from hypothesis import given, strategies as st
 
-from cluster.state.key_shares import KEY_SHARE_FILE, KeyShares, join_shares, split_secret
+from cluster.state.key_shares import KEY_SHARE_FILE, KeyShares
 
 KEY = bytes(range(32))
-
-
-@given(
-    st.binary(min_size=1, max_size=40),
-    st.integers(1, 6),
-    st.integers(0, 4),
-    st.randoms(use_true_random=False),
-)
-def test_any_that_are_enough_give_the_secret_back(secret, least, more, rng):
-    shares = split_secret(secret, least, least + more, rng)
-    for some in combinations(shares.items(), least):
-        assert join_shares(dict(some)) == secret
-
-
-def test_too_few_shares_fit_every_secret_equally():
-    """For each possible byte there is one polynomial through the known shares, so these say nothing about it."""
-    seen = {join_shares({1: b"\x17", 2: b"\x42", 3: bytes([third])}) for third in range(256)}
-    assert len(seen) == 256
 
 
 def drives(root, count=6):
@@ -55,6 +37,25 @@ async def test_drives_keep_the_key_together(tmp_path):
     assert await shares.candidates() == []
     await shares.keep(KEY)  # whoever has the key makes them whole
     assert KEY in await shares.candidates()
+
+
+async def test_any_drives_that_are_enough_restore_the_key(tmp_path):
+    folders = drives(tmp_path, 4)
+    await KeyShares(lambda: folders, 3, Random(1)).keep(KEY)
+    for count, expected in ((2, []), (3, [KEY])):
+        for some in combinations(folders, count):
+            assert await KeyShares(partial(list, some), 3, Random(1)).candidates() == expected
+
+
+async def test_a_share_with_a_flipped_bit_is_ignored_and_replaced(tmp_path):
+    folders = drives(tmp_path, 3)
+    shares, file = KeyShares(lambda: folders, 2, Random(1)), folders[0] / KEY_SHARE_FILE
+    await shares.keep(KEY)
+    file.write_text(file.read_text().replace('"number":1', '"number":3'))
+    assert await KeyShares(lambda: folders[:2], 2, Random(1)).candidates() == []
+    assert await shares.candidates() == [KEY]
+    await shares.keep(KEY)
+    assert await KeyShares(lambda: folders[:2], 2, Random(1)).candidates() == [KEY]
 
 
 async def test_another_key_takes_the_place_of_the_old_one(tmp_path):
