@@ -4,7 +4,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.faults import InjectClockError, InjectDriveFault, InjectPartition
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
-from cluster.drives.local.pretended_faults import PretendedFault
+from cluster.drives.running import PretendedFault
 
 
 async def _break_drive(context: AdminContext, request: InjectDriveFault) -> None:

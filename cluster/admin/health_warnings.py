@@ -32,7 +32,7 @@ def list_warnings(
         if one.is_full
     ]
     warnings += list_space_warnings(layout, drives)
-    settings = core.upkeep.switch.orders
+    settings = core.background.switch.settings
     if settings is not None and settings.is_paused:
         warnings.append("repair and scrubbing are paused: `storectl heal resume` resumes them")
     warnings += [f"{found.path}: {found.detail}" for found in node.plan.left_out]

@@ -40,7 +40,7 @@ class IndexRenewal:
         """Runs until cancelled."""
         while True:
             await trio.sleep(_CHECK_SECONDS)
-            await self._node.core.upkeep.switch.wait_running()
+            await self._node.core.background.switch.wait_running()
             for drive in self._node.slots.find_damaged():
                 if drive not in self._node.slots.by_id:
                     continue  # an operator has replaced it meanwhile

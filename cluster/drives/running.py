@@ -3,6 +3,7 @@
 Threads record the beginning and the end of a call, without a time. The task that watches them has the clock.
 """
 
+import enum
 import errno
 import itertools
 import math
@@ -12,6 +13,7 @@ import threading
 # Counts for the time between two looks, which are about 10 seconds apart. After a longer time the whole process had
 # stood still, for example in a suspended machine: that is no fault of a disk.
 _LONGEST_STEP = 15.0
+_SLOW_SECONDS = 0.2  # added to each call of a drive that pretends to be slow
 
 
 class Brake:
@@ -81,3 +83,20 @@ class RunningCalls:
             return 0.0, ""
         oldest = min(calls)
         return self._ages[oldest], calls[oldest]
+
+
+class PretendedFault(enum.Enum):
+    """What `storectl chaos drive` can do to a drive of a running node."""
+
+    NONE = "none"
+    HANG = "hang"  # no call returns
+    SLOW = "slow"
+    FULL = "full"
+    ERRORS = "errors"  # every commit fails with EIO, and so does opening the drive
+
+
+def apply_pretended_fault(brake: Brake, fault: PretendedFault) -> None:
+    """Set the delay and the errors of a drive's calls."""
+    delays = {PretendedFault.HANG: math.inf, PretendedFault.SLOW: _SLOW_SECONDS}
+    brake.fails_writes = fault is PretendedFault.ERRORS
+    brake.set(delays.get(fault, 0.0))

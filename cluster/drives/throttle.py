@@ -37,7 +37,7 @@ class Priority(enum.Enum):
     CLEANUP = (0.0, 1 / LEAST_SHARE - 1)  # removing garbage; operators cannot pause it
 
 
-class UpkeepOrders(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The settings of background work that operators choose for the whole cluster."""
 
     is_paused: bool = False
@@ -83,15 +83,15 @@ class CongestionControl:
         return 1 / self._share - 1
 
 
-class UpkeepSwitch:
+class BackgroundSwitch:
     """What the throttles of a node share: the operators' settings, and whether clients are active.
 
     Background work is paused until the settings are known. The node sets `count_requests` to a function that returns
     how many requests of clients it has begun.
     """
 
-    def __init__(self, orders: UpkeepOrders | None = None) -> None:
-        self.orders = orders
+    def __init__(self, settings: BackgroundSettings | None = None) -> None:
+        self.settings = settings
         self.count_requests: Callable[[], int] = lambda: 0
         self._changed = trio.Event()
         self._requests, self._active_until = 0, -math.inf
@@ -117,18 +117,18 @@ class UpkeepSwitch:
     @property
     def is_paused(self) -> bool:
         """Whether no new piece of work may begin."""
-        return self.orders is None or self.orders.is_paused
+        return self.settings is None or self.settings.is_paused
 
     @property
     def speed(self) -> float:
         """The bytes per second that background work may read or write on each drive; infinite without a limit."""
-        limit = self.orders.mib_per_second if self.orders is not None else 0.0
+        limit = self.settings.mib_per_second if self.settings is not None else 0.0
         return limit * (1 << 20) if limit else math.inf
 
     @property
     def scrub_request(self) -> int:
         """The number of the last request for a scrub."""
-        return 0 if self.orders is None else self.orders.scrub_request
+        return 0 if self.settings is None else self.settings.scrub_request
 
     async def wait_running(self) -> None:
         """Waits until background work is not paused."""
@@ -144,10 +144,10 @@ class UpkeepSwitch:
         with trio.move_on_after(max(seconds, 0.0)):
             await self._changed.wait()
 
-    def obey(self, orders: UpkeepOrders) -> None:
+    def apply(self, settings: BackgroundSettings) -> None:
         """Applies these settings from now on."""
-        if orders != self.orders:
-            self.orders = orders
+        if settings != self.settings:
+            self.settings = settings
             self.wake()
 
     def wake(self) -> None:
@@ -159,7 +159,7 @@ class UpkeepSwitch:
 class Throttle:
     """Paces all background work on one drive. An open local drive sets `load` to a function that measures it."""
 
-    def __init__(self, switch: UpkeepSwitch) -> None:
+    def __init__(self, switch: BackgroundSwitch) -> None:
         self.switch = switch
         self.load: Callable[[], DriveLoad] = DriveLoad
         self._congestion = {p: CongestionControl() for p in (Priority.SCRUB, Priority.CLEANUP)}
@@ -192,13 +192,13 @@ class Throttle:
             await trio.sleep(delay)
             return
         self._charge(moved, begun)
-        paid_at, orders = self._paid_at, switch.orders
+        paid_at, settings = self._paid_at, switch.settings
         if priority is Priority.SCRUB and delay:
             async with switch.scrub_delays:
                 await switch.sleep(delay)
         elif delay:
             await switch.sleep(delay)
-        if moved and switch.orders == orders:
+        if moved and switch.settings == settings:
             await switch.sleep(paid_at - trio.current_time())
         await switch.wait_running()
 

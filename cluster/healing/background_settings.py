@@ -1,4 +1,4 @@
-"""Keeps the cluster's orders for upkeep in one document, and this node's switch equal to it."""
+"""Keeps the cluster's settings of background work in one document, and this node's switch equal to it."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -10,25 +10,25 @@ from cluster.base.errors import (
     ClusterError,
     OutcomeUnknownError,
 )
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 
-UPKEEP_DOCUMENT = b"upkeep"
+BACKGROUND_DOCUMENT = b"background"
 _MAGIC = b"SCUP\x01"  # with the version of the format
 _RETRY_SECONDS = 1.0  # after a read that failed
 _TELL_SECONDS = 2.0
 
-_decoder = msgspec.msgpack.Decoder(UpkeepOrders)
+_decoder = msgspec.msgpack.Decoder(BackgroundSettings)
 
 
-class UpkeepControl:
-    """Changes the orders, and follows changes of other nodes while `run` is running."""
+class BackgroundControl:
+    """Changes the settings, and follows changes of other nodes while `run` is running."""
 
     def __init__(
         self,
         table: Table,
-        switch: UpkeepSwitch,
+        switch: BackgroundSwitch,
         notify: Callable[[Sequence[bytes]], Awaitable[None]],
         read_seconds: float,
     ) -> None:
@@ -36,7 +36,9 @@ class UpkeepControl:
 
         `read_seconds`: between two reads of the document, in case that no peer told of a change.
         """
-        self._document = Document(table, UPKEEP_DOCUMENT, _decoder, UpkeepOrders(), _MAGIC)
+        self._document = Document(
+            table, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), _MAGIC
+        )
         self.switch, self._notify = switch, notify
         self._read_seconds = read_seconds
         self._outdated = trio.Event()
@@ -47,32 +49,34 @@ class UpkeepControl:
             self._outdated = trio.Event()  # before the read: a change during it is read again
             pause = _RETRY_SECONDS
             with suppress(ClusterError):
-                self.switch.obey(await self._document.read())
+                self.switch.apply(await self._document.read())
                 pause = self._read_seconds
             with trio.move_on_after(pause):
                 await self._outdated.wait()
 
     def invalidate(self, names: Sequence[bytes]) -> None:
         """Read the document again if it is among those that have changed."""
-        if UPKEEP_DOCUMENT in names:
+        if BACKGROUND_DOCUMENT in names:
             self._outdated.set()
 
-    async def change(self, change: Callable[[UpkeepOrders], UpkeepOrders]) -> UpkeepOrders:
-        """Change the orders of the whole cluster. Peers that answer obey when this returns; the others, once they can.
+    async def change(
+        self, change: Callable[[BackgroundSettings], BackgroundSettings]
+    ) -> BackgroundSettings:
+        """Change the settings of the whole cluster. Peers that answer obey when this returns; the others, once they can.
 
         Raises QuorumError (nothing has changed), OutcomeUnknownError, ConfigError if another version wrote the
-        orders.
+        settings.
         """
         try:
-            orders = await self._document.update(change)
+            settings = await self._document.update(change)
         except OutcomeUnknownError:
             await self._tell()
             raise
-        self.switch.obey(orders)
+        self.switch.apply(settings)
         await self._tell()
-        return orders
+        return settings
 
     async def _tell(self) -> None:
         self._outdated.set()
         with trio.move_on_after(_TELL_SECONDS):
-            await self._notify([UPKEEP_DOCUMENT])
+            await self._notify([BACKGROUND_DOCUMENT])

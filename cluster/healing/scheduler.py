@@ -1,6 +1,6 @@
-"""Runs the background upkeep of a node's drives, each kind in a loop of its own.
+"""Runs the background work of a node's drives, each kind in a loop of its own.
 
-Each loop does one bounded round after the other: upkeep is not urgent, and must not slow down requests.
+Each loop does one bounded round after the other: background work is not urgent, and must not slow down requests.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,7 +19,7 @@ from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.layout_drives import LayoutDrives
 from cluster.drives.throttle import Priority, Throttle
 from cluster.healing.anti_entropy.missing_rows import deliver_hints, fill_missing_rows
-from cluster.healing.anti_entropy.scan import RowWalk
+from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.gc.fences import (
     VanishedBuckets,
     copy_fences,
@@ -28,9 +28,9 @@ from cluster.healing.gc.fences import (
     find_vanished_buckets,
     mark_deleted_buckets,
 )
-from cluster.healing.rebalance.growth import GrowthDriver
-from cluster.healing.rebalance.layout_changes import LayoutDriver
-from cluster.healing.rebalance.spares import SparesDriver
+from cluster.healing.rebalance.growth import ClusterGrowth
+from cluster.healing.rebalance.layout_changes import LayoutChanger
+from cluster.healing.rebalance.spares import SpareAssigner
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import SYSTEM, DriveRef, Layout, LayoutError
@@ -78,12 +78,12 @@ class Healing:
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
         self._throttle, self._count_outages = throttle, count_outages
-        self.layout_driver = LayoutDriver(
+        self.layout_changer = LayoutChanger(
             me, agreement, table, layout_drives, is_routable, settings
         )
-        self.growth = GrowthDriver(me, agreement, table, layout_drives, is_routable, settings)
-        self.spares = SparesDriver(agreement, table, layout_drives, self.growth, settings)
-        self._walks: dict[tuple[DriveId, int], RowWalk] = {}
+        self.growth = ClusterGrowth(me, agreement, table, layout_drives, is_routable, settings)
+        self.spares = SpareAssigner(agreement, table, layout_drives, self.growth, settings)
+        self._walks: dict[tuple[DriveId, int], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
         self._vanished: dict[int, VanishedBuckets] = {}
 
@@ -111,7 +111,7 @@ class Healing:
 
     async def _change_layout(self) -> None:
         """Goes on at once while rows are copied, and soon after a change, which other drives have to adopt first."""
-        driver, longest = self.layout_driver, self._settings.layout_change_seconds
+        driver, longest = self.layout_changer, self._settings.layout_change_seconds
         pause = longest
         while True:
             with trio.move_on_after(pause) as waiting:
@@ -191,7 +191,9 @@ class Healing:
             copier = Copier(self._table, set_id, self._settings)
             walk = self._walks.get((drive.drive_id, set_id))
             if walk is None:
-                walk = RowWalk(drive.drive_id, self._settings.cleanup_seconds, self._count_outages)
+                walk = AntiEntropyScan(
+                    drive.drive_id, self._settings.cleanup_seconds, self._count_outages
+                )
                 self._walks[drive.drive_id, set_id] = walk
             is_first = self._is_first(layout, set_id, drive.drive_id)
             after_ms = self._settings.purge_after_ms * (1 if is_first else 2)

@@ -17,8 +17,8 @@ from cluster.drives.drive import Drive, DriveState, DriveStatus
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.server import DriveServer
-from cluster.drives.throttle import UpkeepSwitch
-from cluster.healing.background_settings import UpkeepControl
+from cluster.drives.throttle import BackgroundSwitch
+from cluster.healing.background_settings import BackgroundControl
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.healing.rebalance.full_sets import FullSets
 from cluster.healing.repair.completion import Completion
@@ -54,12 +54,12 @@ class Core(Coordinator):
         nursery: trio.Nursery,
         settings: CoreSettings | None = None,
         addresses: AddressBook | None = None,
-        upkeep: UpkeepSwitch | None = None,
+        background: BackgroundSwitch | None = None,
         writes: WriteCounts | None = None,
     ) -> None:
         """`layout`: known at the start; `own` gives this node's drives, in a new mapping after each change.
 
-        `upkeep`: the switch that these drives obey. `writes` must be told of the writes of all these drives; None: they
+        `background`: the switch that these drives obey. `writes` must be told of the writes of all these drives; None: they
         are not counted.
         """
         settings = settings if settings is not None else CoreSettings()
@@ -72,13 +72,13 @@ class Core(Coordinator):
         self.clock_watch = ClockWatch(
             me, lambda: self.layout, lambda node: self.peers.node(node).wall_clock, runtime
         )
-        switch = upkeep or UpkeepSwitch()
+        switch = background or BackgroundSwitch()
         switch.count_requests = lambda: self.store.requests + self.gateways.count_requests()
         self.reference_checks = ReferenceCheckWorker(
             table=self.table, drives_of=self.layout_drives.drives_of, own=own, layout=lambda: self.layout,
             runtime=runtime, settings=settings.healing, throttle=switch.throttle(),
         )  # fmt: skip
-        self.upkeep = UpkeepControl(
+        self.background = BackgroundControl(
             self.table, switch, self._notify, settings.healing.layout_seconds
         )
         self.healing = Healing(
@@ -96,10 +96,10 @@ class Core(Coordinator):
             runtime,
             settings.healing,
             after_round=completion.step,
-            switch=self.upkeep.switch,
+            switch=self.background.switch,
         )
         self.full_sets = FullSets(
-            me, self.store, lambda: self.layout, settings.healing, self.upkeep.switch
+            me, self.store, lambda: self.layout, settings.healing, self.background.switch
         )
         self.stop_gate = StopGate(
             self.store.context, self.peers, self.layout_drives, own, settings.healing, self.gateways
@@ -152,7 +152,7 @@ class Core(Coordinator):
     async def _invalidate(self, names: Sequence[bytes]) -> None:
         """Drops what the processes of this node remember of system documents that another node has changed."""
         self.credentials.invalidate(names)
-        self.upkeep.invalidate(names)
+        self.background.invalidate(names)
         await self._tell_gateways(names)
 
     async def _tell_gateways(self, names: Sequence[bytes]) -> None:
@@ -178,7 +178,7 @@ class Core(Coordinator):
         A forced recovery may have undone a legal hold or the removal of a lifecycle rule, so nothing expires until the
         operator has checked the store.
         """
-        await self.upkeep.switch.wait_running()
+        await self.background.switch.wait_running()
         while self.layout.is_gc_paused:
             await self.agreement.wait_changed()
 
@@ -218,7 +218,7 @@ class Core(Coordinator):
                 "repair": partial(self.repair.run, self.agreement.wait_changed),
                 "maintenance": self.maintenance.run,
                 "full sets": self.full_sets.run,
-                "orders for upkeep": self.upkeep.run,
+                "settings of background work": self.background.run,
                 "transport": partial(self._transport.serve, self.server.handle),
             },
             self.runtime.emit,

@@ -25,7 +25,7 @@ from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.slots.slots import DriveSlots, open_slots
 from cluster.drives.slots.start_plan import Plan, mark_formed
-from cluster.drives.throttle import UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.erasure.codec import CODEC, codec_for
 from cluster.erasure.profile import parse_profile
 from cluster.healing.scrubber.scan import Scrubber
@@ -254,8 +254,10 @@ async def open_node(
     profile = parse_profile(plan.code)
     codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
-        upkeep, counted = UpkeepSwitch(), WriteCounts(plan.node, write_counters)
-        settings = await runtime.offload(partial(_drive_settings, config, plan, upkeep, counted))
+        background, counted = BackgroundSwitch(), WriteCounts(plan.node, write_counters)
+        settings = await runtime.offload(
+            partial(_drive_settings, config, plan, background, counted)
+        )
         slots = await stack.enter_async_context(
             open_slots(plan, runtime, settings=settings, files=files, state=state.path)
         )
@@ -271,7 +273,7 @@ async def open_node(
             plan.node, layout, own=lambda: slots.by_id, addresses=addresses,
             transport=port.transport if port is not None else NoTransport(),
             runtime=runtime, nursery=nursery, settings=core_settings(config, write_locks, is_restart=not plan.is_new),
-            upkeep=upkeep, writes=counted,
+            background=background, writes=counted,
         )  # fmt: skip
         await _open_core(core, state)
         nursery.start_soon(core.run)
@@ -373,7 +375,7 @@ async def _open_core(core: Core, state: StateFolder) -> None:
 
 
 def _drive_settings(
-    config: Config, plan: Plan, upkeep: UpkeepSwitch, writes: WriteCounts
+    config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts
 ) -> DriveSettings:
     """The settings of all drives. Blocking: reads the state of the file systems."""
     return DriveSettings(
@@ -384,7 +386,7 @@ def _drive_settings(
         ballast_bytes=ballast_bytes(slot.path for slot in plan.slots),
         hung_seconds=config.drive_timeout_seconds,
         scrubber=partial(Scrubber, period_seconds=config.scrub_days * 86400),
-        upkeep=upkeep,
+        background=background,
         on_write=writes.add,
     )
 

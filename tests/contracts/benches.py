@@ -25,7 +25,7 @@ from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.files import shard_path
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.drives.succeeding_drive import SucceedingDrive
-from cluster.drives.throttle import UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.erasure.shard_format import SHARD_HEADER_BYTES, ShardHeader
 from cluster.healing.scrubber.scan import Scrubber
 from cluster.register.age_rule import Limits
@@ -85,7 +85,7 @@ class LocalBench:
             min_free_bytes=0, min_free_ratio=0.0, ballast_bytes=0,
             limits=Limits(ceiling_lease_ms=1000),
             scrubber=partial(Scrubber, period_seconds=7 * 86400),
-            upkeep=UpkeepSwitch(),  # without orders the scrubber changes nothing behind a test's back
+            background=BackgroundSwitch(),  # without orders the scrubber changes nothing behind a test's back
         )  # fmt: skip
         self.plan = plan_drives(
             [inspect_folder(self.root)],

@@ -13,11 +13,11 @@ from cluster.drives.throttle import (
     LATE_SECONDS,
     LEAST_SHARE,
     TARGET_QUEUE_SECONDS,
+    BackgroundSettings,
+    BackgroundSwitch,
     CongestionControl,
     DriveLoad,
     Priority,
-    UpkeepOrders,
-    UpkeepSwitch,
 )
 
 PIECE = 64  # bodies of garbage in a piece of work
@@ -108,7 +108,7 @@ class BusyNode:
     """A drive on a node whose clients never pause, and whose commits are slow after the first one."""
 
     def __init__(self, **settings):
-        self.switch = UpkeepSwitch(UpkeepOrders(**settings))
+        self.switch = BackgroundSwitch(BackgroundSettings(**settings))
         self.throttle, counter = self.switch.throttle(b"drive"), itertools.count(1)
         self.switch.count_requests = lambda: next(counter)
         self.throttle.load = lambda: DriveLoad(
@@ -156,7 +156,7 @@ async def test_all_kinds_of_work_share_the_speed_limit(autojump_clock):
 
 async def test_the_scrubbers_of_a_busy_node_serve_their_delays_in_turn(autojump_clock):
     """Otherwise the work of many drives would add up."""
-    switch = UpkeepSwitch(UpkeepOrders())
+    switch = BackgroundSwitch(BackgroundSettings())
     async with trio.open_nursery() as nursery:
         for drive in (b"one", b"two"):
             switch.throttle(drive).load = lambda: DriveLoad(reads=1)
@@ -183,7 +183,7 @@ async def most_at_once(throttle, size):
 
 
 async def test_repairs_are_only_limited_while_clients_are_active(autojump_clock):
-    switch = UpkeepSwitch(UpkeepOrders())
+    switch = BackgroundSwitch(BackgroundSettings())
     throttle = switch.throttle(b"drive")
     assert await most_at_once(throttle, MIB) == 10
     switch.count_requests = lambda: 1
@@ -198,6 +198,6 @@ async def test_lifting_the_speed_limit_ends_the_wait_for_it(autojump_clock):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(partial(node.throttle.pause, Priority.REBALANCE, 0.0, moved=MIB))
         await trio.sleep(5)
-        node.switch.obey(UpkeepOrders())
+        node.switch.apply(BackgroundSettings())
     async with node.throttle.repair_slot(MIB, MIB):
         assert trio.current_time() == 5

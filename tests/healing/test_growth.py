@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveState
-from cluster.healing.rebalance.growth import GrowthDriver
+from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.topology.growth import set_auto_grow
@@ -24,7 +24,7 @@ async def growing():
         world = World(nursery)
         await world.table.write_document(b"layout", encode_layout(world.layout))
         settings = HealingSettings(round_seconds=0.5)
-        driver = GrowthDriver(
+        driver = ClusterGrowth(
             ME, world.agreement, world.table, world.layout_drives, ME.__eq__, settings
         )
         yield world, driver, nursery

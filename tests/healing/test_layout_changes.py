@@ -9,7 +9,7 @@ from cluster.base.clock import HybridClock
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.healing.rebalance.layout_changes import LayoutDriver
+from cluster.healing.rebalance.layout_changes import LayoutChanger
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import encode_layout
 from cluster.metadata.commit import TableSettings
@@ -51,7 +51,7 @@ class World:
             settings=TableSettings(round_seconds=0.5),
         )  # fmt: skip
         nursery.start_soon(self.table.run)
-        self.layout_driver = LayoutDriver(
+        self.layout_changer = LayoutChanger(
             ME, self.agreement, self.table, self.layout_drives, ME.__eq__, HealingSettings(round_seconds=0.5)
         )  # fmt: skip
 
@@ -87,10 +87,10 @@ async def test_a_drive_takes_anothers_place_and_votes_when_it_knows_what_was_pro
         # Rows of two would do; the ceilings have to be those of three.
         missing = w.layout.sets[0].positions[2].ref
         w.drives[missing.drive].faults.hung = True
-        await w.layout_driver.step()
+        await w.layout_changer.step()
         assert not w.layout.sets[0].positions[3].voting
         w.drives[missing.drive].faults.hung = False
-        await w.layout_driver.step()
+        await w.layout_changer.step()
         assert w.layout.sets[0].positions[3].voting
         assert new.state is DriveState.ACTIVE
         others = [w.control(p.ref).ceiling_ms for p in w.layout.sets[0].positions[:3]]
@@ -103,7 +103,7 @@ async def test_a_system_set_grows_to_its_end_and_forgets_no_promise(autojump_clo
         await w.change(lambda layout: begin_system_change(layout, 3))
         promised = w.control(old).ceiling_ms
         for _ in range(2):
-            await w.layout_driver.step()
+            await w.layout_changer.step()
         assert len(w.layout.system) == 3
         assert w.layout.system_previous == ()
         for one in w.layout.system:
@@ -115,14 +115,14 @@ async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(auto
     async with world() as w:
         await w.change(lambda layout: begin_system_change(layout, 3))
         for _ in range(2):
-            await w.layout_driver.step()
+            await w.layout_changer.step()
         old, new = w.layout.system[1], drive_ref(1, 9)
         place = find_place(w.layout, old.drive)
         del w.drives[old.drive]  # its node has let it go
         await w.change(lambda layout: begin_replacement(layout, place, new))
         assert position_at(w.layout, place).learner == new
         for _ in range(8):
-            await w.layout_driver.step()
+            await w.layout_changer.step()
         assert old not in w.layout.system_drives
         assert (position_at(w.layout, place).ref, position_at(w.layout, place).voting) == (
             new,

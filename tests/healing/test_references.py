@@ -3,7 +3,7 @@
 import trio
 
 from cluster.drives.index.rows import CheckKind
-from cluster.drives.throttle import UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.gc.reference_checks import ReferenceCheckWorker
 from cluster.metadata.table import Table
 from cluster.register.records import encode_parts
@@ -16,7 +16,7 @@ def make_worker(w):
     return ReferenceCheckWorker(
         table=w.table, drives_of=lambda _: w.drives, own=lambda: {d.drive_id: d for d in w.drives},
         layout=lambda: w.layout, runtime=w.runtime, settings=w.copier.settings,
-        throttle=UpkeepSwitch().throttle(),
+        throttle=BackgroundSwitch().throttle(),
     )  # fmt: skip
 
 

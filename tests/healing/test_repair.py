@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.drives.drive import DriveError
 from cluster.drives.local.shards.files import list_shards
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import Bucket, PartChoice, Seal
@@ -33,7 +33,7 @@ class World:
     drives: list[FaultyDrive]
     bucket: Bucket
     repair: ShardRepair
-    switch: UpkeepSwitch
+    switch: BackgroundSwitch
 
     def set(self, mode: str, *positions: int) -> None:
         for position, drive in enumerate(self.drives):
@@ -72,7 +72,7 @@ async def world(root: Path) -> AsyncIterator[World]:
 
     async with open_store(root, settings=PATIENT, wrap=wrap) as local:
         bucket = await local.store.create_bucket("bucket", "me", b"")
-        switch = UpkeepSwitch(UpkeepOrders())
+        switch = BackgroundSwitch(BackgroundSettings())
         repair = ShardRepair(
             NodeId(1), local.store, local.store.context.layout, local.runtime, HealingSettings(), switch=switch
         )  # fmt: skip
@@ -117,12 +117,12 @@ async def test_a_pause_stops_repair_until_it_is_over(tmp_path):
         w.set("broken-stages", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
         w.set("fine")
-        w.switch.obey(UpkeepOrders(is_paused=True))
+        w.switch.apply(BackgroundSettings(is_paused=True))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(w.repair_all)
             await trio.sleep(0.5)
             assert await w.debt() == 1
-            w.switch.obey(UpkeepOrders())
+            w.switch.apply(BackgroundSettings())
         assert await w.debt() == 0
 
 
@@ -131,7 +131,7 @@ async def test_repair_is_no_faster_than_its_speed(tmp_path):
         w.set("broken-stages", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(4 << 20)))
         w.set("fine")
-        w.switch.obey(UpkeepOrders(mib_per_second=1.0))
+        w.switch.apply(BackgroundSettings(mib_per_second=1.0))
         begun = trio.current_time()
         await w.repair_all()  # a shard of 1 MiB
         assert trio.current_time() - begun >= 1

@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from cluster.healing.anti_entropy.scan import RowWalk
+from cluster.healing.anti_entropy.scan import AntiEntropyScan
 from cluster.healing.anti_entropy.schedule import ScanSchedule
 from tests.healing.world import world
 
@@ -41,7 +41,7 @@ async def test_trouble_makes_the_walk_hurry(autojump_clock, trouble):
         for number in range(9):
             await w.put(b"%d" % number)
         outages = []
-        rows = RowWalk(bytes(16), 60.0, lambda: len(outages))
+        rows = AntiEntropyScan(bytes(16), 60.0, lambda: len(outages))
         assert await rows.step(w.copier, w.drives[0], w.layout, 10**6) > 50
         if trouble == "outage":
             outages.append("a peer")

@@ -9,7 +9,7 @@ import trio
 from cluster.base.ids import RowKey
 from cluster.drives.index.sqlite import Index
 from cluster.drives.local.shards.files import shard_path
-from cluster.drives.throttle import Priority, UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch, Priority
 from cluster.register.anti_entropy import ListMissing, MissingRow, MissingRows, Sync, SyncPage
 from cluster.register.messages import Accepted, Body, Done, NeedBodies, ReadBody, Value
 from cluster.register.records import BodyId
@@ -41,8 +41,8 @@ def bench(tmp_path):
 
 async def scrub(bench, drive):
     """Ask for a check of everything, as operators do, and wait for its end. Returns how many flaws it found."""
-    switch, plan = bench.settings.upkeep, drive._scrubber._plan
-    switch.obey(UpkeepOrders(scrub_request=switch.scrub_request + 1))
+    switch, plan = bench.settings.background, drive._scrubber._plan
+    switch.apply(BackgroundSettings(scrub_request=switch.scrub_request + 1))
     await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
     return status_of(drive).flaws
 
@@ -222,35 +222,35 @@ def count_reads(bench):
 
 
 async def test_a_restart_goes_on_where_the_check_was(bench):
-    opened, switch = count_reads(bench), bench.settings.upkeep
-    switch.obey(UpkeepOrders(is_paused=True))
+    opened, switch = count_reads(bench), bench.settings.background
+    switch.apply(BackgroundSettings(is_paused=True))
     async with bench.open() as drive:
         for number in range(1, 13):
             await stage(drive, header(number), [bytes(BLOCK)])
         # Slow enough that a restart comes in between: three or four files a second.
-        switch.obey(UpkeepOrders(scrub_request=1, mib_per_second=0.25))
+        switch.apply(BackgroundSettings(scrub_request=1, mib_per_second=0.25))
         await until(lambda: len(opened) >= 4)
     before = len(opened)
     assert before < 12
-    switch = UpkeepSwitch()  # as in a node that has not read the orders yet
-    bench.settings = attrs.evolve(bench.settings, upkeep=switch)
+    switch = BackgroundSwitch()  # as in a node that has not read the orders yet
+    bench.settings = attrs.evolve(bench.settings, background=switch)
     async with bench.open() as drive:
         await trio.sleep(0.2)
         assert len(opened) == before
-        switch.obey(UpkeepOrders(scrub_request=1))
+        switch.apply(BackgroundSettings(scrub_request=1))
         await until(lambda: status_of(drive).share == 1)
     assert len(set(opened)) == 12
     assert len(opened) <= 13  # the one that was being read is read again
 
 
 async def test_a_pause_stops_the_check(bench):
-    opened, switch = count_reads(bench), bench.settings.upkeep
-    switch.obey(UpkeepOrders(is_paused=True, scrub_request=1))
+    opened, switch = count_reads(bench), bench.settings.background
+    switch.apply(BackgroundSettings(is_paused=True, scrub_request=1))
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         await trio.sleep(0.5)
         assert not opened
-        switch.obey(UpkeepOrders(scrub_request=1))
+        switch.apply(BackgroundSettings(scrub_request=1))
         await until(lambda: opened)
 
 
@@ -259,7 +259,7 @@ async def test_without_a_request_the_check_takes_its_time(bench):
     async with bench.open() as drive:
         for number in range(1, 13):
             await stage(drive, header(number), [bytes(BLOCK)])
-        bench.settings.upkeep.obey(UpkeepOrders())
+        bench.settings.background.apply(BackgroundSettings())
         await until(lambda: status_of(drive) is not None)
         await trio.sleep(0.5)
         assert len(opened) <= 1
@@ -280,7 +280,7 @@ async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_
         await stage(drive, header(1), LARGE)
 
         def rest():
-            return bench.settings.upkeep.throttle(drive.drive_id).delay(Priority.SCRUB, 1.0)
+            return bench.settings.background.throttle(drive.drive_id).delay(Priority.SCRUB, 1.0)
 
         rest()
         drive._commits.seconds = 5.0  # the last client has felt a busy disk, long ago

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
-from cluster.drives.throttle import UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch
 from cluster.healing.row_repair import for_each
 from cluster.healing.scheduler import Healing
 from cluster.healing.settings import HealingSettings
@@ -33,7 +33,7 @@ async def healing_world():
         events = []
         healing = Healing(
             ME, w.agreement, w.table, w.layout_drives, ME.__eq__, lambda: w.drives, events.append,
-            settings, UpkeepSwitch().throttle(),
+            settings, BackgroundSwitch().throttle(),
         )  # fmt: skip
         nursery.start_soon(healing.run)
         yield w, events

@@ -4,7 +4,7 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.drives.drive import DriveState
-from cluster.healing.rebalance.spares import Absences, SparesDriver, find_gone, without_outages
+from cluster.healing.rebalance.spares import Absences, SpareAssigner, find_gone, without_outages
 from cluster.healing.settings import HealingSettings
 from cluster.topology.changes.members import set_node_state
 from tests.healing.test_growth import add_drives, growing
@@ -34,7 +34,7 @@ async def test_a_spare_takes_the_place_of_a_drive_that_is_gone(autojump_clock):
         layout = world.layout
         old = layout.sets[0].positions[3].ref
         settings = HealingSettings(auto_replace=True, round_seconds=0.5)
-        spares = SparesDriver(world.agreement, world.table, world.layout_drives, growth, settings)
+        spares = SpareAssigner(world.agreement, world.table, world.layout_drives, growth, settings)
         nursery.start_soon(spares.run)
         await trio.sleep(100)
         assert world.layout is layout

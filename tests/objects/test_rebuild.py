@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.shards.files import shard_path
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.repair.reconstruction import Rebuilder
 from tests.objects.local_store import noise, put_request
 from tests.objects.test_cached_chunks import MI, open_cached
@@ -32,7 +32,7 @@ async def lose_and_rebuild(cached, ref, part, files, lost):
     before = [files[position].read_bytes() for position in lost]
     for position in lost:
         files[position].unlink()
-    rebuilder = Rebuilder(cached.local.store.context, UpkeepSwitch(UpkeepOrders()))
+    rebuilder = Rebuilder(cached.local.store.context, BackgroundSwitch(BackgroundSettings()))
     assert await rebuilder.rebuild(ref.row, ref.set_id, part, lost) == set(lost)
     assert [files[position].read_bytes() for position in lost] == before
 

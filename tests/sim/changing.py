@@ -271,7 +271,7 @@ class ChangingWorld(ClusterWorld):
             await trio.sleep(self.rng.uniform(0.2, 1))
             layout = self.follow()
             for process in self.processes.values():
-                process.core.healing.layout_driver.gone |= self.gone
+                process.core.healing.layout_changer.gone |= self.gone
             for place in places_of(layout):
                 position = position_at(layout, place)
                 if position.learner is not None:

@@ -14,7 +14,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ClusterError, ConfigError
 from cluster.drives.drive import ANSWERING
 from cluster.drives.local.drive import LocalDrive
-from cluster.drives.throttle import UpkeepOrders
+from cluster.drives.throttle import BackgroundSettings
 from cluster.healing.repair.lost_data import LostData, find_lost_data
 from cluster.healing.row_repair import Copier
 from cluster.healing.settings import HealingSettings
@@ -31,7 +31,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS) if any(counts) else ([], True)
     return api.RepairReport(
-        **asdict(_describe_settings(core.upkeep.switch.orders)),
+        **asdict(_describe_settings(core.background.switch.settings)),
         missing_shards=None if None in counts else sum(count or 0 for count in counts),
         drives=[
             api.DriveRepairs(one.drive, one.node, one.node_name, one.path, one.missing_shards)
@@ -80,7 +80,7 @@ async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.Unreadab
     return found, is_complete
 
 
-def _describe_settings(settings: UpkeepOrders | None) -> api.BackgroundState:
+def _describe_settings(settings: BackgroundSettings | None) -> api.BackgroundState:
     if settings is None:
         return api.BackgroundState(paused=None, mib_per_second=None)
     return api.BackgroundState(settings.is_paused, settings.mib_per_second or None)
@@ -90,18 +90,18 @@ async def _pause_or_resume(
     context: AdminContext, request: api.PauseBackgroundWork | api.ResumeBackgroundWork
 ) -> api.BackgroundState:
     change = partial(replace, is_paused=isinstance(request, api.PauseBackgroundWork))
-    return _describe_settings(await context.node.core.upkeep.change(change))
+    return _describe_settings(await context.node.core.background.change(change))
 
 
 async def _throttle(
     context: AdminContext, request: api.ThrottleBackgroundWork
 ) -> api.BackgroundState:
     change = partial(replace, mib_per_second=request.mib_per_second or 0.0)
-    return _describe_settings(await context.node.core.upkeep.change(change))
+    return _describe_settings(await context.node.core.background.change(change))
 
 
 async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.BackgroundState:
-    node, control = context.node, context.node.core.upkeep
+    node, control = context.node, context.node.core.background
     if not request.drive:
         settings = await control.change(
             lambda old: replace(old, scrub_request=old.scrub_request + 1)
@@ -116,14 +116,14 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
             f"{found.name} is out of service, so it cannot be scrubbed: {found.status.reason}"
         )
     drive.start_scrub()
-    return _describe_settings(control.switch.orders)
+    return _describe_settings(control.switch.settings)
 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
     core, drives = context.node.core, await _drives_in_sets(context.node)
     return api.ScrubReport(
         **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
-        **asdict(_describe_settings(core.upkeep.switch.orders)),
+        **asdict(_describe_settings(core.background.switch.settings)),
         drives=[
             api.DriveScrub(one.drive, one.node, one.node_name, one.path, **asdict(one.scrub))
             for one in drives

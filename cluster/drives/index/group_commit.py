@@ -76,7 +76,7 @@ class GroupCommit:
         self.seq = durable + 1
         self._incarnation, self._opened_at = incarnation, durable
         self.durable = durable
-        self.last_with_work = 0  # the last batch that has brought work for upkeep
+        self.last_with_work = 0  # the last batch that has brought background work
         self.failed = ""
         self.on_durable: Callable[[], None] = lambda: None
         self._idle = trio.lowlevel.ParkingLot()  # tasks that have nothing to do until a commit
@@ -223,3 +223,25 @@ class GroupCommit:
         self.when_durable(seq, call)
         await known.wait()
         return answers[0]
+
+
+class KnownEmpty:
+    """Remembers that one of a drive's work queues is empty, so that background work need not read it again."""
+
+    def __init__(self, commits: GroupCommit) -> None:
+        self._commits = commits
+        self._seen = -1  # the last batch that a read has seen which found the table empty
+
+    @property
+    def is_known(self) -> bool:
+        """Whether a read would find nothing."""
+        return self._seen >= self._commits.last_with_work and not self._commits.failed
+
+    def begin_read(self) -> Callable[[bool], None]:
+        """Call it before a read, and its result afterwards: with whether the table was empty."""
+        durable = self._commits.durable
+
+        def end(is_empty: bool) -> None:
+            self._seen = durable if is_empty else -1
+
+        return end

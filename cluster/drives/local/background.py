@@ -25,7 +25,7 @@ Chore: TypeAlias = Callable[[], Awaitable[None]]
 _LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
 
 
-class Upkeep:
+class DriveTasks:
     """`run` it beside the drive."""
 
     def __init__(

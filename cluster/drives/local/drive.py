@@ -32,7 +32,7 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
-from cluster.drives.local.background import Upkeep
+from cluster.drives.local.background import DriveTasks
 from cluster.drives.local.directory import NO_ROOM, DriveFolder
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
@@ -40,7 +40,6 @@ from cluster.drives.local.format import NodeDrive
 from cluster.drives.local.free_space import FreeSpace
 from cluster.drives.local.garbage import GarbageCollector
 from cluster.drives.local.health import DriveHealth
-from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.reconciler import Reconciler
 from cluster.drives.local.scrubbing import ScrubTarget
 from cluster.drives.local.settings import DriveSettings
@@ -56,7 +55,7 @@ from cluster.drives.rows.layout_copy import (
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
-from cluster.drives.running import Brake
+from cluster.drives.running import Brake, PretendedFault, apply_pretended_fault
 from cluster.drives.throttle import DriveLoad
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
@@ -125,7 +124,7 @@ class LocalDrive:
         )  # fmt: skip
         # Shards that have a writer, or are being removed again:
         self._writing: set[ShardKey] = set()
-        throttle = settings.upkeep.throttle(member.drive)
+        throttle = settings.background.throttle(member.drive)
         throttle.load = self._measure_load
         self._reconciler = Reconciler(
             self.root, cluster, self._rows, self._commits, threads, files,
@@ -140,7 +139,7 @@ class LocalDrive:
             commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
         )  # fmt: skip
         self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
-        self.upkeep = Upkeep(
+        self.tasks = DriveTasks(
             folder, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
             space=self._space, runtime=runtime, settings=settings, writing=self._writing,
             chores=[
@@ -281,7 +280,7 @@ class LocalDrive:
             raise DriveFullError("the object does not fit")
         return LocalStage(
             self.root, self._cluster, header, health=self.health, rows=self._rows, threads=self._threads,
-            files=self._files, discard_later=self.upkeep.discard_later, writing=self._writing, states=states,
+            files=self._files, discard_later=self.tasks.discard_later, writing=self._writing, states=states,
         )  # fmt: skip
 
     async def read_blocks(
@@ -334,9 +333,9 @@ class LocalDrive:
         debt, has_hints = None, False
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
-                await self.upkeep.guard_folder()
+                await self.tasks.guard_folder()
                 debt, has_hints = await self._rows.count_debt(self._forgiven)
-                await self.upkeep.measure()
+                await self.tasks.measure()
         return DriveStatus(
             drive=self.drive_id,
             path=str(self.root),
@@ -399,7 +398,7 @@ class LocalDrive:
             return False
         with trio.move_on_after(2) as scope:
             try:
-                await self.upkeep.remove_discarded()
+                await self.tasks.remove_discarded()
             except OSError:
                 return False
             await self._threads.wait_idle()
@@ -457,9 +456,9 @@ async def open_local_drive(
         if folder.rollback:
             drive.health.fail(folder.rollback)
         else:
-            await drive.upkeep.measure()
+            await drive.tasks.measure()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(drive.upkeep.run)
+            nursery.start_soon(drive.tasks.run)
             yield drive
             nursery.cancel_scope.cancel()
     finally:

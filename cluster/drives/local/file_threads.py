@@ -4,8 +4,11 @@ A system call on a dying disk may never return, and a thread cannot be stopped. 
 its thread. Each drive has its own limit of threads: threads that hang on one disk take none from other drives.
 """
 
+import ctypes
+import platform
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TypeVar
 
 import trio
@@ -16,6 +19,11 @@ from cluster.drives.running import Brake, RunningCalls
 
 _T = TypeVar("_T")
 THREADS = 8  # of one drive: enough for a disk to sort its requests
+_IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see ioprio_set(2)
+_THIS_THREAD = (1, 0)
+_LOWEST = 2 << 13 | 7  # of the best-effort class: the idle class could starve on a busy disk
+_USUAL = 0
+_libc = ctypes.CDLL(None)
 
 
 class FileThreads:
@@ -87,3 +95,16 @@ class FileThreads:
         """Wait until no thread runs, abandoned ones included. Nothing can be run afterwards."""
         for _ in range(THREADS):
             await self._limiter.acquire_on_behalf_of(object())
+
+
+@contextmanager
+def low_priority() -> Iterator[None]:
+    """Let the disk serve other threads first. Has no effect where the kernel's I/O scheduler knows no priorities."""
+    if _IOPRIO_SET is None:
+        yield
+        return
+    _libc.syscall(_IOPRIO_SET, *_THIS_THREAD, _LOWEST)
+    try:
+        yield
+    finally:
+        _libc.syscall(_IOPRIO_SET, *_THIS_THREAD, _USUAL)

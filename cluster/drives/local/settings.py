@@ -6,7 +6,7 @@ import attrs
 
 from cluster.base.ids import RowKey
 from cluster.drives.local.scrubbing import DriveScrubber, ScrubTarget
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.register.age_rule import Limits
 
 
@@ -34,5 +34,7 @@ class DriveSettings:
     bad_shards_allowed: int = 3  # distinct shards with read errors before the drive is taken out
     scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # makes that of an open drive
     limits: Limits = attrs.field(factory=Limits)
-    upkeep: UpkeepSwitch = attrs.field(factory=lambda: UpkeepSwitch(UpkeepOrders()))
+    background: BackgroundSwitch = attrs.field(
+        factory=lambda: BackgroundSwitch(BackgroundSettings())
+    )
     on_write: Callable[[RowKey], None] = lambda _: None  # see cluster.objects.write_counts

@@ -196,7 +196,7 @@ class RowComparison:
     ) -> None:
         """Call `handle_row` with each row when it is read, and `conclude` after the last.
 
-        Where one cannot be read, only `reply` is called. Upkeep names all rows in turn, so they are not cached for it.
+        Where one cannot be read, only `reply` is called. Background work names all rows in turn, so they are not cached for it.
         """
         left, is_over = len(request.rows), False
 

@@ -9,10 +9,9 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DataId, RowKey
 from cluster.drives.drive import DriveError
-from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads, ShardRow
-from cluster.drives.rows.no_work import NoWork
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.keys import AFTER_SYSTEM
@@ -35,7 +34,7 @@ class ShardRows:
         reads: GroupRead,
     ) -> None:
         self._registers, self._commits, self._reads = registers, commits, reads
-        self._no_garbage = NoWork(commits)
+        self._no_garbage = KnownEmpty(commits)
         self._removing: set[ShardKey] = set()
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:

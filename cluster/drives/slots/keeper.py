@@ -293,7 +293,7 @@ class SlotKeeper:
             self._stay_out()
             while drive.state in ANSWERING and not drive.is_taken_back:
                 await trio.sleep(owner.search_seconds)
-                await drive.upkeep.guard_folder()
+                await drive.tasks.guard_folder()
             is_taken_back = drive.is_taken_back
             if is_taken_back:
                 await owner.forget_rollback(self.drive_id)

@@ -21,8 +21,8 @@ from cluster.drives.drive import DriveState
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import store_fault
-from cluster.drives.local.pretended_faults import PretendedFault, apply_pretended_fault
 from cluster.drives.local.settings import DriveSettings
+from cluster.drives.running import PretendedFault, apply_pretended_fault
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.drive_list import drop_from_list, take_in_folder
 from cluster.drives.slots.fault_marks import FaultKind, FaultMarks

@@ -49,7 +49,7 @@ class Walked(msgspec.Struct, frozen=True):
     next: RowKey | None = None  # where to go on; None: from the start
 
 
-class RowWalk:
+class AntiEntropyScan:
     """The walk over the rows of one set on one drive."""
 
     def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:

@@ -12,7 +12,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.base.ids import NodeId, RowKey
 from cluster.drives.drive import ANSWERING, FULL, Drive, DriveError, DriveUsage
-from cluster.drives.throttle import Priority, Throttle, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch, Priority, Throttle
 from cluster.healing.rebalance.data_moves import Mover
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import HealingSettings, healing_ref, span_of
@@ -51,7 +51,7 @@ class FullSets:
         store: ObjectStore,
         layout: Callable[[], Layout],
         settings: HealingSettings,
-        switch: UpkeepSwitch,
+        switch: BackgroundSwitch,
     ) -> None:
         self._me, self._context = me, store.context
         self._layout, self._settings, self._switch = layout, settings, switch

@@ -37,7 +37,7 @@ _CHECK_SECONDS = 2.0  # between two checks for free drives
 _ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # until both nodes have the same layout
 
 
-class GrowthDriver:
+class ClusterGrowth:
     """Grows the cluster from one node. `run` must be running."""
 
     def __init__(

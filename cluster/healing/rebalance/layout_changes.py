@@ -79,7 +79,7 @@ def system_change_leader(layout: Layout, is_routable: Callable[[NodeId], bool]) 
     return next((node for node in nodes if is_routable(node)), None)
 
 
-class LayoutDriver:
+class LayoutChanger:
     """Continues changes of the layout on one node. `step` is called after every change, and periodically."""
 
     def __init__(

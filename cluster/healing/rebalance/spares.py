@@ -20,7 +20,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.layout_drives import LayoutDrives
-from cluster.healing.rebalance.growth import GrowthDriver
+from cluster.healing.rebalance.growth import ClusterGrowth
 from cluster.healing.settings import HealingSettings
 from cluster.layout.document import DriveRef, Layout, Position
 from cluster.layout.quorum import Quorum
@@ -94,7 +94,7 @@ def _retired_positions(layout: Layout) -> list[Position]:
     ]
 
 
-class SparesDriver:
+class SpareAssigner:
     """Uses the free drives of the cluster. `run` must be running."""
 
     def __init__(
@@ -102,7 +102,7 @@ class SparesDriver:
         agreement: LayoutAgreement,
         table: Table,
         layout_drives: LayoutDrives,
-        growth: GrowthDriver,
+        growth: ClusterGrowth,
         settings: HealingSettings,
     ) -> None:
         self._agreement, self._table = agreement, table

@@ -18,7 +18,7 @@ from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
 from cluster.drives.local.shards.files import room_for_pages
-from cluster.drives.throttle import Throttle, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import ShardHeader
@@ -49,7 +49,7 @@ class _LostShard:
 class Rebuilder:
     """Rebuilds shards for one node."""
 
-    def __init__(self, context: StoreContext, switch: UpkeepSwitch) -> None:
+    def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
         self._context, self._switch = context, switch
         self._threads = FileThreads()  # not those of clients: a hung disk may keep them for ever
 

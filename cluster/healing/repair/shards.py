@@ -20,7 +20,7 @@ from cluster.base.errors import ClusterError, StaleBucketError
 from cluster.base.ids import DataId, NodeId, RowKey
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import ANSWERING, FULL, STAGING, Drive
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.references import decide_bodies, read_open_parts, read_parts
 from cluster.healing.repair.reconstruction import Rebuilder
 from cluster.healing.row_repair import Copier, for_each
@@ -132,13 +132,13 @@ class ShardRepair:
         runtime: Runtime,
         settings: HealingSettings,
         after_round: AfterRound | None = None,
-        switch: UpkeepSwitch | None = None,
+        switch: BackgroundSwitch | None = None,
     ) -> None:
         """`after_round` gets the bodies that no record names yet."""
         self._me, self._store, self._context = me, store, store.context
         self._layout, self._runtime, self._settings = layout, runtime, settings
         self._after_round = after_round
-        self._switch = switch or UpkeepSwitch(UpkeepOrders())
+        self._switch = switch or BackgroundSwitch(BackgroundSettings())
         self._unnamed: set[DataId] = (
             set()
         )  # owed by drives that accepted a state which may never be chosen

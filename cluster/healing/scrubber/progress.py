@@ -1,7 +1,7 @@
-"""Plans a drive's walks over all of its data: how fast each goes, and since when all data has been checked. Pure.
+"""Tracks the progress of a drive's scrub, and spreads it evenly over the scrub period. Pure.
 
-A walk goes over the rows of registers, then over the shards in the order in which they were written. It begins in the
-middle of them, at a random one that stays the same, so that the drives of a cluster read different objects at a time.
+A scan covers the rows of registers, and then the shards in the order in which they were written. It starts at a random
+shard, which stays the same from scan to scan, so that the drives of a cluster read different objects at any time.
 """
 
 from random import Random
@@ -12,35 +12,35 @@ import msgspec
 from cluster.base.ids import DataId
 from cluster.drives.drive import ScrubStatus
 
-ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the legs of a walk, in order
-Place: TypeAlias = tuple[int, bytes]  # leg, and where to go on in it
-_START: Place = (ROWS, b"")
+ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
+ScrubCursor: TypeAlias = tuple[int, bytes]  # phase, and where to go on in it
+_START: ScrubCursor = (ROWS, b"")
 _NO_DATA = DataId(bytes(16))
-_MARKS = 16  # of a walk
-_SHARE = 0.9  # of the period that a walk takes: the rest is for what delays it
-_LEAST_SHARE = 1 / 16  # of the period between the beginnings of two walks over little data
+_MARKS = 16  # of a scan
+_SHARE = 0.9  # of the period that a scan takes: the rest is for what delays it
+_LEAST_SHARE = 1 / 16  # of the period between the beginnings of two scans over little data
 
 
-class ScrubPlan(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """The present walk, as the drive's index keeps it. `period_ms`: the time within which all data is to be checked."""
+class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
+    """The present scan, as the drive's index keeps it. `period_ms`: the time within which all data is to be checked."""
 
     begun_ms: int = 0
-    request: int = 0  # the operators' request that the walk answers
+    request: int = 0  # the operators' request that the scan answers
     is_urgent: bool = False  # it goes as fast as clients allow
-    origin: DataId = _NO_DATA  # the shard at which a walk begins
-    place: Place = (OVER, b"")
+    origin: DataId = _NO_DATA  # the shard at which a scan begins
+    cursor: ScrubCursor = (OVER, b"")
     done: int = 0  # bytes
     total: int = 0
     flaws: int = 0
-    marks: list[tuple[Place, int]] = []  # places that this walk has passed, and when
-    before: list[tuple[Place, int]] = []  # the same of the last complete walk
+    marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
+    before: list[tuple[ScrubCursor, int]] = []  # the same of the last complete scan
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
-        """Begin a walk from the start. `ends`: the oldest and the newest shard."""
+        """Begin a scan from the start. `ends`: the oldest and the newest shard."""
         self.is_urgent, self.request = request != self.request, request
-        self.begun_ms, self.place, self.done, self.total, self.flaws = now_ms, _START, 0, 0, 0
+        self.begun_ms, self.cursor, self.done, self.total, self.flaws = now_ms, _START, 0, 0, 0
         self.marks = [(_START, now_ms)]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
@@ -48,32 +48,32 @@ class ScrubPlan(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
             first, last = (int.from_bytes(end, "big") for end in ends)
             self.origin = DataId(rng.randint(first, last).to_bytes(16, "big"))
 
-    def reach(self, place: Place, now_ms: int) -> bool:
-        """Note that everything before this place was checked. True: count again what is left."""
-        is_next_leg, self.place = place[0] != self.place[0], place
+    def reach(self, cursor: ScrubCursor, now_ms: int) -> bool:
+        """Note that everything before this cursor was checked. True: count again what is left."""
+        is_next_phase, self.cursor = cursor[0] != self.cursor[0], cursor
         is_marked = self.done * _MARKS >= self.total * len(self.marks)
         if is_marked and len(self.marks) < 2 * _MARKS:
-            self.marks.append((place, now_ms))
-        return is_next_leg or is_marked or self.done >= self.total
+            self.marks.append((cursor, now_ms))
+        return is_next_phase or is_marked or self.done >= self.total
 
     def finish(self) -> None:
         """Note that everything was checked."""
-        self.place, self.before, self.marks = (OVER, b""), self.marks, []
+        self.cursor, self.before, self.marks = (OVER, b""), self.marks, []
 
     def limit_to(self, now_ms: int) -> None:
         """Replace times in the future, which a wrong clock has left: the plan would wait for them."""
         latest = self.marks or self.before
         if self.begun_ms > now_ms or (latest and latest[-1][1] > now_ms):
             self.begun_ms = min(self.begun_ms, now_ms)
-            self.marks = [(place, min(at_ms, now_ms)) for place, at_ms in self.marks]
-            self.before = [(place, min(at_ms, now_ms)) for place, at_ms in self.before]
+            self.marks = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.marks]
+            self.before = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.before]
 
     def next_ms(self, period_ms: int) -> int:
-        """When the next walk begins at the earliest, unless operators ask for it."""
+        """When the next scan begins at the earliest, unless operators ask for it."""
         return self.begun_ms + int(_LEAST_SHARE * period_ms)
 
-    def rest_seconds(self, moved: int, now_ms: int, period_ms: int) -> float:
-        """The time for a piece of work, so that the walk ends when it should, and not much earlier."""
+    def spacing_seconds(self, moved: int, now_ms: int, period_ms: int) -> float:
+        """The time for a piece of work, so that the scan ends when it should, and not much earlier."""
         left = self.total - self.done
         if self.is_urgent or left <= 0:
             return 0.0
@@ -81,12 +81,12 @@ class ScrubPlan(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
         return max(0.0, left_ms / 1000 * moved / (left + moved))
 
     def late_seconds(self, now_ms: int, period_ms: int) -> float:
-        """For how long the walk should have been over."""
+        """For how long the scan should have been over."""
         return max(0.0, (now_ms - self.begun_ms - period_ms) / 1000)
 
     def status(self, now_ms: int, period_ms: int) -> ScrubStatus:
-        """The state of the walk, for people."""
-        is_over = self.place[0] == OVER
+        """The state of the scan, for people."""
+        is_over = self.cursor[0] == OVER
         share = 1.0 if is_over else min(self.done / max(self.total, 1), 0.999)
         end_ms = None
         if not is_over and self.is_urgent:
@@ -100,9 +100,9 @@ class ScrubPlan(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     def _checked_ms(self) -> int | None:
         """Since when all data was checked or written; None: some was never checked.
 
-        What this walk has yet to reach was checked by the last one.
+        What this scan has yet to reach was checked by the last one.
         """
-        passed = [at_ms for place, at_ms in self.before if tuple(place) <= tuple(self.place)]
-        if self.place[0] == OVER and self.before:
+        passed = [at_ms for cursor, at_ms in self.before if tuple(cursor) <= tuple(self.cursor)]
+        if self.cursor[0] == OVER and self.before:
             return self.before[0][1]
         return passed[-1] if passed else None

@@ -17,7 +17,7 @@ from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingErr
 from cluster.drives.index.check import IndexCheck
 from cluster.drives.index.rows import ShardRow
 from cluster.drives.local.directory import SCRUB
-from cluster.drives.local.io_priority import low_priority
+from cluster.drives.local.file_threads import low_priority
 from cluster.drives.local.scrubbing import ScrubTarget
 from cluster.drives.throttle import Priority
 from cluster.healing.scrubber.progress import (
@@ -25,8 +25,8 @@ from cluster.healing.scrubber.progress import (
     LATE_SHARDS,
     OVER,
     ROWS,
-    Place,
-    ScrubPlan,
+    ScrubCheckpoint,
+    ScrubCursor,
 )
 from cluster.register.keys import bucket_of
 
@@ -37,11 +37,11 @@ _SAVE_SECONDS = 60.0  # between two commits of the plan
 _BEFORE_ALL = DataId(bytes(16))
 
 _T = TypeVar("_T")
-_decoder = msgspec.msgpack.Decoder(ScrubPlan)
+_decoder = msgspec.msgpack.Decoder(ScrubCheckpoint)
 
 
 class _RequestedError(Exception):
-    """Operators want a new walk now."""
+    """Operators want a new scan now."""
 
 
 class Scrubber:
@@ -53,7 +53,7 @@ class Scrubber:
         self._commits, self._threads, self._runtime = drive.commits, drive.threads, drive.runtime
         self._throttle, self._switch = drive.throttle, drive.throttle.switch
         self._period_ms = int(period_seconds * 1000)
-        self._plan = ScrubPlan() if drive.saved is None else _decoder.decode(drive.saved)
+        self._plan = ScrubCheckpoint() if drive.saved is None else _decoder.decode(drive.saved)
         self._saved_at = trio.current_time()
 
     def status(self) -> ScrubStatus | None:
@@ -73,10 +73,10 @@ class Scrubber:
         while True:
             try:
                 await self._wait(0)
-                if self._plan.place[0] == OVER:
+                if self._plan.cursor[0] == OVER:
                     await self._wait_for_next()
                     await self._begin()
-                await self._walk()
+                await self._scan()
             except _RequestedError:
                 await self._begin()
 
@@ -91,16 +91,16 @@ class Scrubber:
         await self._count()
         self.save()
 
-    async def _walk(self) -> None:
+    async def _scan(self) -> None:
         plan = self._plan
-        while plan.place[0] == ROWS:
-            await self._check_rows(RowKey(plan.place[1]))
-        while plan.place[0] != OVER:
-            await self._check_shards(*plan.place)
+        while plan.cursor[0] == ROWS:
+            await self._check_rows(RowKey(plan.cursor[1]))
+        while plan.cursor[0] != OVER:
+            await self._check_shards(*plan.cursor)
         plan.finish()
         self.save()
 
-    # -- the parts of a walk
+    # -- the parts of a scan
 
     async def _check_rows(self, start: RowKey) -> None:
         """Check a page of registers."""
@@ -118,18 +118,18 @@ class Scrubber:
         if lacking:
             self._rows.add_lacking(lacking, position)
         self._plan.flaws += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
-        await self._rest(page.size, begun)
+        await self._pause(page.size, begun)
         is_last = page.next is None
         await self._reach((LATE_SHARDS, self._plan.origin) if is_last else (ROWS, page.next or b""))
 
-    async def _check_shards(self, leg: int, after: bytes) -> None:
+    async def _check_shards(self, phase: int, after: bytes) -> None:
         """Check the shards of some bodies, in the order in which they were written."""
-        begun, is_early = trio.current_time(), leg == EARLY_SHARDS
+        begun, is_early = trio.current_time(), phase == EARLY_SHARDS
         stop = DataId(self._plan.origin + b"\0") if is_early else None
         found = await self._read(
             lambda index: index.check_shards(DataId(after), stop, _SHARDS_AT_A_TIME)
         )
-        # At once, and not after a rest: by then a repair may have written the row anew.
+        # At once, and not after a delay: by then a repair may have written the row anew.
         for row in (row for row, is_sound in found if not is_sound):
             self._plan.flaws += 1
             self._rows.withdraw(row, "the shard's row fails its checksum")
@@ -141,8 +141,8 @@ class Scrubber:
             if row.body is None:
                 await self._check_file(row)
             else:
-                await self._rest(row.payload_bytes, begun)
-            await self._reach((leg, row.data_id))
+                await self._pause(row.payload_bytes, begun)
+            await self._reach((phase, row.data_id))
             begun = trio.current_time()
         if not found:
             # The findings must be in the index before the status says that the check is over.
@@ -153,10 +153,10 @@ class Scrubber:
         begun, check = trio.current_time(), self._shards.begin_check(row)
         try:
             while (moved := await check()) is not None:
-                await self._rest(moved, begun)
+                await self._pause(moved, begun)
                 begun = trio.current_time()
         except (ShardCorruptError, ShardMissingError):
-            # It is heal debt now, unless it was collected meanwhile.
+            # It is in the repair queue now, unless it was collected meanwhile.
             self._plan.flaws += await self._rows.find(row.data_id, row.position) is not None
 
     async def _read(self, work: Callable[[IndexCheck], _T]) -> _T:
@@ -174,25 +174,25 @@ class Scrubber:
         self._plan.limit_to(now_ms)
         return now_ms
 
-    async def _reach(self, place: Place) -> None:
-        if self._plan.reach(place, self._now_ms()):
+    async def _reach(self, cursor: ScrubCursor) -> None:
+        if self._plan.reach(cursor, self._now_ms()):
             await self._count()
         if trio.current_time() > self._saved_at + _SAVE_SECONDS:
             self.save()
 
     async def _count(self) -> None:
-        """Count the bytes that the walk has yet to read."""
-        (leg, key), origin = self._plan.place, self._plan.origin
+        """Count the bytes that the scan has yet to read."""
+        (phase, key), origin = self._plan.cursor, self._plan.origin
 
         def count(index: IndexCheck) -> int:
-            if leg == ROWS:
+            if phase == ROWS:
                 return index.file_bytes() + index.shard_bytes(_BEFORE_ALL, None)
-            if leg == LATE_SHARDS:
+            if phase == LATE_SHARDS:
                 early = index.shard_bytes(_BEFORE_ALL, DataId(origin + b"\0"))
                 return index.shard_bytes(DataId(key), None) + early
             return index.shard_bytes(DataId(key), DataId(origin + b"\0"))
 
-        if leg != OVER and (leg != ROWS or not self._plan.total):
+        if phase != OVER and (phase != ROWS or not self._plan.total):
             self._plan.total = self._plan.done + await self._read(count)
 
     def save(self) -> None:
@@ -201,23 +201,23 @@ class Scrubber:
         self._commits.batch.ctl[SCRUB] = msgspec.msgpack.encode(self._plan)
         self._commits.schedule()
 
-    async def _rest(self, moved: int, begun: float) -> None:
+    async def _pause(self, moved: int, begun: float) -> None:
         """Waits after reading `moved` bytes: as long as the throttle requires, and until the next piece is due."""
         plan, now_ms = self._plan, self._now_ms()
         plan.done += moved
-        due = begun + plan.rest_seconds(moved, now_ms, self._period_ms)
+        due = begun + plan.spacing_seconds(moved, now_ms, self._period_ms)
         late = plan.late_seconds(now_ms, self._period_ms)
         await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
         await self._wait(due - trio.current_time())
 
     async def _wait(self, seconds: float) -> None:
-        """Wait so long, unless the orders change, and until upkeep is not paused. Raises _RequestedError."""
-        self._check_request()  # the orders may have changed since the last wait
+        """Wait so long, unless the settings change, and until background work is not paused. Raises _RequestedError."""
+        self._check_request()  # the settings may have changed since the last wait
         await self._switch.sleep(seconds)
         await self._switch.wait_running()
         self._check_request()
 
     def _check_request(self) -> None:
-        is_known = self._switch.orders is not None
+        is_known = self._switch.settings is not None
         if is_known and self._switch.scrub_request != self._plan.request:
             raise _RequestedError

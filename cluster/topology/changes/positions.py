@@ -91,7 +91,7 @@ def begin_replacement(
 ) -> Layout:
     """Replaces a dead drive; if it holds system registers, names its successor, which takes over after these moved.
 
-    See replace_drive, and topology.moves for what follows.
+    See replace_drive, and moves.py for what follows.
     """
     _check_replacement(layout, place, new, accept_data_loss=accept_data_loss, force=force)
     old = position_at(layout, place)

@@ -306,11 +306,11 @@ async def test_an_admitted_shard_may_use_half_of_the_reserve(bench):
     bench.tools.free_bytes = lambda _: (100 * gib, room["free"])
     async with bench.open() as drive:
         begun, room["free"] = drive.open_stage(header(), 0), gib
-        await drive.upkeep.measure()
+        await drive.tasks.measure()
         assert drive.state is DriveState.READONLY
         await begun.write([bytes(BLOCK)])
         room["free"] = gib // 2
-        await drive.upkeep.measure()
+        await drive.tasks.measure()
         with pytest.raises(DriveFullError):
             await begun.write([bytes(BLOCK)])
         begun.abort()
@@ -633,7 +633,7 @@ async def test_garbage_goes_before_its_time_where_the_drive_would_soon_be_full(b
         await drive.collect()
         assert await drive._rows.read(lambda index: index.count("shard")) == 3
         room["free"] = 3 * gib
-        await drive.upkeep.measure()
+        await drive.tasks.measure()
         assert drive.state is DriveState.ACTIVE
         await drive.collect()
         assert await drive._rows.read(lambda index: index.count("shard")) == 0

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import FULL, DriveFullError, DriveState
-from cluster.drives.local.pretended_faults import PretendedFault
+from cluster.drives.running import PretendedFault
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
 
 LARGE = [bytes(BLOCK), b"the rest"]
@@ -47,12 +47,12 @@ async def test_a_full_drive_refuses_data_and_has_room_again(bench):
     async with bench.open() as drive:
         drive._space._min_free_bytes = 1 << 20
         drive.pretend(PretendedFault.FULL)
-        await drive.upkeep.measure()
+        await drive.tasks.measure()
         assert drive.state in FULL
         with pytest.raises(DriveFullError):
             drive.open_stage(header(), 100)
         drive.pretend(PretendedFault.NONE)
-        await drive.upkeep.measure()
+        await drive.tasks.measure()
         assert drive.state is DriveState.ACTIVE
 
 

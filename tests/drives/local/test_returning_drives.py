@@ -12,7 +12,7 @@ from cluster.base.ids import BucketId, DriveId
 from cluster.drives.drive import DriveState
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.pretended_faults import PretendedFault
+from cluster.drives.running import PretendedFault
 from cluster.drives.slots.fault_marks import FaultKind, FaultMarks
 from cluster.drives.slots.keeper import DriveHeldOut
 from cluster.drives.slots.readmission import readmit_running

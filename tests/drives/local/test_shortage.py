@@ -68,11 +68,11 @@ async def test_a_drive_without_files_left_fails_requests_and_stays(tmp_path):
             with pytest.raises(DriveError):
                 await drive.read_blocks(header(1), 0, [BLOCK])
             for work in (
-                drive.upkeep.guard_folder,
-                drive.upkeep._checkpoint,
-                drive.upkeep.measure,
+                drive.tasks.guard_folder,
+                drive.tasks._checkpoint,
+                drive.tasks.measure,
             ):
-                await drive.upkeep._run_chore(work)
+                await drive.tasks._run_chore(work)
         assert drive.state is DriveState.ACTIVE
         assert [bytes(block) for block in await drive.read_blocks(header(1), 0, [BLOCK])] == LARGE[
             :1

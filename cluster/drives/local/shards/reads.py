@@ -8,8 +8,7 @@ from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import DriveError, ShardCorruptError, ShardMissingError
 from cluster.drives.index.rows import IndexReads, ShardRow
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.file_threads import FileThreads
-from cluster.drives.local.io_priority import low_priority
+from cluster.drives.local.file_threads import FileThreads, low_priority
 from cluster.drives.local.shards.check import check_shard
 from cluster.drives.local.shards.files import read_blocks, read_footer, shard_path
 from cluster.drives.local.shards.stage import is_row_shard

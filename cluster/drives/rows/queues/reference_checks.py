@@ -16,11 +16,10 @@ import msgspec
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import DataId, RowKey, UploadId, data_id_hlc
 from cluster.drives.drive import DriveError
-from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, CheckRow, IndexReads, ShardRow
 from cluster.drives.rows.drive_clock import DriveClock
-from cluster.drives.rows.no_work import NoWork
 from cluster.register.acceptor import Acceptor, WriteRow
 from cluster.register.keys import bucket_of, is_object, spills_from
 from cluster.register.messages import CHOSEN
@@ -70,7 +69,7 @@ class ReferenceChecks:
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._clock, self._grace_ms = clock, grace_ms
-        self._no_checks = {kind: NoWork(commits) for kind in CheckKind}
+        self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
         self._unnamed: set[DataId] = set()  # by their last verdict
 
     # -- outgoing checks: written with the registers' changes

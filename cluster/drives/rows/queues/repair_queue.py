@@ -6,10 +6,9 @@ from functools import partial
 import msgspec
 
 from cluster.base.ids import DataId
-from cluster.drives.index.group_commit import GroupCommit
+from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import CheckKind, IndexReads
-from cluster.drives.rows.no_work import NoWork
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
     CheckPage,
@@ -39,7 +38,7 @@ class ShardDebts:
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._reply_when_durable = reply_when_durable
-        self._no_debt = NoWork(commits)
+        self._no_debt = KnownEmpty(commits)
 
     def handle(
         self, request: ListDebts | FindLacking | DropDebts | ListChecks, reply: ReplyTo

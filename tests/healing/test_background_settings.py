@@ -1,4 +1,4 @@
-"""Orders for upkeep count on every node at once, and survive restarts of all of them."""
+"""The settings of background work count on every node at once, and survive restarts of all of them."""
 
 import pytest
 import trio
@@ -6,17 +6,17 @@ from msgspec.structs import replace
 
 from cluster.access.directory import tell_nobody
 from cluster.base.errors import ConfigError, QuorumError
-from cluster.drives.throttle import UpkeepOrders, UpkeepSwitch
-from cluster.healing.background_settings import UPKEEP_DOCUMENT, UpkeepControl
+from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
+from cluster.healing.background_settings import BACKGROUND_DOCUMENT, BackgroundControl
 from tests.access.world import over_drives, refuse_drives, restore_drives
 
 
-def pause(orders):
-    return replace(orders, is_paused=True)
+def pause(settings):
+    return replace(settings, is_paused=True)
 
 
-def slow_down(orders):
-    return replace(orders, mib_per_second=5.0)
+def slow_down(settings):
+    return replace(settings, mib_per_second=5.0)
 
 
 class Nodes:
@@ -25,7 +25,8 @@ class Nodes:
     def __init__(self, make, nursery, count=2, *, is_heard=True):
         self.is_heard = is_heard
         self.controls = [
-            UpkeepControl(make().table, UpkeepSwitch(), self.notify, 10.0) for _ in range(count)
+            BackgroundControl(make().table, BackgroundSwitch(), self.notify, 10.0)
+            for _ in range(count)
         ]
         for control in self.controls:
             nursery.start_soon(control.run)
@@ -73,19 +74,19 @@ async def test_changes_of_two_nodes_at_once_both_count(world, make):
             changes.start_soon(one.change, pause)
             changes.start_soon(other.change, slow_down)
         await trio.sleep(1)
-        wanted = UpkeepOrders(is_paused=True, mib_per_second=5.0)
-        assert (one.switch.orders, other.switch.orders) == (wanted, wanted)
+        wanted = BackgroundSettings(is_paused=True, mib_per_second=5.0)
+        assert (one.switch.settings, other.switch.settings) == (wanted, wanted)
         nursery.cancel_scope.cancel()
 
 
 @over_drives()
 async def test_a_pause_outlives_all_nodes(world, make):
-    await UpkeepControl(make().table, UpkeepSwitch(), tell_nobody, 10.0).change(pause)
+    await BackgroundControl(make().table, BackgroundSwitch(), tell_nobody, 10.0).change(pause)
     async with trio.open_nursery() as nursery:
         (later,) = Nodes(make, nursery, 1).controls
         with trio.fail_after(8):
             await later.switch.wait_changed()
-        assert later.switch.orders == UpkeepOrders(is_paused=True)
+        assert later.switch.settings == BackgroundSettings(is_paused=True)
         nursery.cancel_scope.cancel()
 
 
@@ -108,11 +109,11 @@ async def test_without_a_quorum_nothing_changes(world, make):
 @over_drives()
 async def test_the_document_has_this_form_and_no_other(world, make):
     table = make().table
-    control = UpkeepControl(table, UpkeepSwitch(), tell_nobody, 10.0)
-    await control.change(lambda _: UpkeepOrders(True, mib_per_second=2.5, scrub_request=7))
-    data, _ = await table.read_document(UPKEEP_DOCUMENT)
+    control = BackgroundControl(table, BackgroundSwitch(), tell_nobody, 10.0)
+    await control.change(lambda _: BackgroundSettings(True, mib_per_second=2.5, scrub_request=7))
+    data, _ = await table.read_document(BACKGROUND_DOCUMENT)
     assert data == b"SCUP\x01\x93\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"
     for other in (data.replace(b"\x01", b"\x02"), data[:-1], data[5:], b"SCUP\x01\x91\xa1\xff"):
-        await table.write_document(UPKEEP_DOCUMENT, other)
+        await table.write_document(BACKGROUND_DOCUMENT, other)
         with pytest.raises(ConfigError, match="does not know"):
             await control.change(pause)
