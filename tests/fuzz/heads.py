@@ -14,7 +14,7 @@ from s3.gateway import Answered
 from s3.http.connection import Connection
 from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
-from s3.router import NOT_IMPLEMENTED
+from s3.protocol.router import NOT_IMPLEMENTED
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS
 from tests.fuzz.store import FuzzedStore
