@@ -107,7 +107,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         drive=drive.ref.drive.hex(),
         node=drive.ref.node,
         node_name=drive.node_name,
-        machine=layout.machines.get(drive.ref.node, ""),
+        machine=layout.machines[drive.ref.node],
         path=status.path,
         set=at.set_id if at is not None else None,
         position=at.position if at is not None else None,

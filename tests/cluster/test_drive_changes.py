@@ -10,9 +10,11 @@ import pytest
 import trio
 
 from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.service import AdminService
+from cluster.drives.remote.messages import Forward
 from cluster.node.running import open_node
 from cluster.state.config import Config
-from tests.cluster.test_admin_operations import call_admin
+from tests.cluster.test_admin_operations import OPERATIONS, call_admin
 from tests.e2e.node import lose_folder
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
 
@@ -273,3 +275,20 @@ async def test_a_spare_is_let_go_at_once(machine):
         assert len(await machine.ask("/drives")) == 6
         status, content = await machine.call("POST", "/drive/add", directory=str(machine.folder(7)))
         assert (status, "has left this node" in content["error"]) == (400, True)
+
+
+async def test_a_peer_may_forward_only_operations_that_are_meant_for_that(machine):
+    machine.drives = 1
+    async with machine.running():
+        service = AdminService(machine.node, OPERATIONS, print)
+        for route, body, status in (
+            ("POST /key/rotate-root", b"{}", 400),
+            ("POST /chaos/node", b'{"cut_off": true}', 400),
+            ("POST /drive/readmit", b"\xff", 400),
+            ("POST /nothing", b"{}", 404),
+            ("POST /drive/readmit", b"{}", 200),
+        ):
+            reply = await service.answer_peer(2, Forward(route, body, "local", "uid=7", epoch=1))
+            assert reply.status == status, reply
+        (row,) = await machine.ask("/drives")
+        assert row["machine"] == f"node {row['node']}"

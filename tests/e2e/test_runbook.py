@@ -257,7 +257,7 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         (tmp_path / "pulled5").replace(node.drive(5))  # one disk works again after all
         node.start()
         cluster.wait_ready()
-        assert [row["state"] for row in ask(node, "drive", "list")].count("lost") == 6
+        assert [row["state"] for row in ask(node, "drive", "list")].count("lost") == 3
         for command in replace:
             runbook.run_command(command)
         report = json.loads((tmp_path / "usb/recovery.json").read_text())
