@@ -1,1 +1,1 @@
-"""Users, access keys and policies: their registers in the system set, and a cache with a lease."""
+"""Accounts, users, access keys and policies: their system registers, and a cache of them with leases."""

@@ -1,4 +1,4 @@
-"""Looks up access keys: in memory within the lease, and by one round of quorum reads after it."""
+"""Looks up access keys, from memory while their lease lasts and otherwise by quorum reads (ADR 9)."""
 
 import hmac
 from collections.abc import Iterable
@@ -25,9 +25,9 @@ from cluster.base.supervision import Background
 from cluster.metadata.table import Table
 from cluster.state.secrets import KeyPair, Vault
 
-_MAX_ROUNDS = 8  # of reads: key, user, policies, and again what changes meanwhile
+_MAX_ROUNDS = 8  # rounds of reads: key, user, policies, and retries after concurrent changes
 MAX_ANSWERS = 10_000
-MAX_UNKNOWN = 32  # concurrent reads for key ids that are probably made up
+MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
 
 
 @attrs.define(eq=False)
@@ -40,9 +40,9 @@ class _Read:
 
 
 class AccessKeyLookup:
-    """Finds the holder of an access key.
+    """Resolves access keys to their holders.
 
-    `nursery` lives as long as the server, because several requests share a read.
+    `nursery` must live as long as the server, because a read is shared by several requests and may outlive them.
     """
 
     def __init__(
@@ -51,18 +51,19 @@ class AccessKeyLookup:
     ) -> None:  # fmt: skip
         self._table, self._vault, self._nursery = table, vault, nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
-        self._answers: dict[str, Resolved] = {}  # by access key, as long as no record changes
+        self._answers: dict[str, Resolved] = {}  # by access key; cleared when any record changes
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
-        self._unknown = 0  # reads among them that MAX_UNKNOWN limits
+        self._unknown = 0  # reads in progress that count against MAX_UNKNOWN
         self.root: KeyPair | None = None  # as last read
-        self.root_changed = trio.Event()  # replaced after each change
+        self.root_changed = trio.Event()  # set and replaced whenever `root` changes
 
     async def find(self, access_key: str) -> Holder | None:
-        """Finds the holder of a key; None: the key does not exist, or must not be used.
+        """Returns the holder of an access key, or None if the key does not exist or is disabled.
 
-        Raises UnavailableError where no quorum answers and nothing recent enough is known, OverloadedError where too
-        many unknown keys are being looked up.
+        Raises:
+            UnavailableError: No quorum responds, and the cached records are too old.
+            OverloadedError: Too many unknown keys are being looked up.
         """
         since = trio.current_time()
         answer = self._find_answer(access_key)
@@ -81,14 +82,14 @@ class AccessKeyLookup:
         raise UnavailableError("the records of this access key change faster than they can be read")
 
     def _find_answer(self, access_key: str) -> Resolved | None:
-        """Finds the last answer for a key, if all records are as they were then."""
+        """Returns the cached result for a key, unless any record has changed since it was computed."""
         if self._answers_as_of != self.leases.changes or len(self._answers) > MAX_ANSWERS:
             self._answers.clear()
             self._answers_as_of = self.leases.changes
         return self._answers.get(access_key)
 
     def invalidate(self, names: Iterable[bytes]) -> None:
-        """Has these registers read again before their next use, because they have changed."""
+        """Marks these registers as changed, so that they are read again before their next use."""
         for name in names:
             self.leases.invalidate([name])
             read = self._reads.pop(name, None)
@@ -111,7 +112,7 @@ class AccessKeyLookup:
         return read
 
     def _looks_made_up(self, name: bytes) -> bool:
-        """Whether a register is that of a key id which was not issued under the current master key."""
+        """Returns whether the register belongs to a key id that was not issued under the current master key."""
         if not name.startswith(KEYS):
             return False  # only the record of a real key leads to users and policies
         key_id = name.removeprefix(KEYS).decode()

@@ -1,8 +1,8 @@
-"""The cluster's data keys, with which the keys of encrypted objects are encrypted. Sealed with the sealing key.
+"""The cluster's key-encryption keys, which encrypt the per-object keys of encrypted objects.
 
-They are one document of the system set. A key has a name and any number of secrets: new objects use the newest, the
-others stay for the objects that need them. The keys of `AUTOMATIC` are made when they are first used, others by
-operators, who may disable them.
+They are stored in one system register, encrypted with the master key. A key has a name and any number of secrets. New
+objects use the newest secret, and older secrets are kept for existing objects. The keys in `AUTOMATIC` are created on
+first use. All others are created by operators, who can also disable them.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -26,8 +26,8 @@ from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 from cluster.state.secrets import KeyPair, Vault, unseal
 
-PLAIN = ""  # the key of objects whose clients name none
-AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # the second is what S3 calls its own key of a KMS
+PLAIN = ""  # the key used when the client does not specify one
+AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # "aws/s3" is the alias of S3's default KMS key
 KIND = "encryption key"  # for NotFoundError
 DATA_KEYS_DOCUMENT = b"data-keys"
 _MOST_KEYS = 1000
@@ -35,19 +35,19 @@ _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
 class _Secret(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """`sealed`: as cluster.state.secrets.seal makes it, with the id in place of the access key."""
+    """One secret of a key, encrypted by cluster.state.secrets.seal with its id in place of the access key."""
 
     secret_id: bytes
     sealed: bytes
 
 
 class DataKey(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A key of the cluster."""
+    """A named key-encryption key with all of its secrets."""
 
     name: str
     disabled: bool
     created_ms: int
-    secrets: tuple[_Secret, ...]  # the newest last
+    secrets: tuple[_Secret, ...]  # oldest first
 
 
 _Keys: TypeAlias = dict[str, DataKey]
@@ -55,7 +55,7 @@ _decoder = msgspec.msgpack.Decoder(tuple[DataKey, ...])
 
 
 class DataKeys:
-    """Finds, makes and changes data keys. Secrets that were opened once are remembered."""
+    """Looks up, creates and modifies key-encryption keys. Decrypted secrets are cached."""
 
     def __init__(self, table: Table, vault: Vault, runtime: Runtime) -> None:
         self._document: Document[tuple[DataKey, ...]] = Document(
@@ -70,10 +70,13 @@ class DataKeys:
     # -- for requests
 
     async def current(self, name: str = PLAIN) -> tuple[bytes, bytes]:
-        """The id and the secret of a key for new objects.
+        """Returns the id and the value of the secret with which a key encrypts new objects.
 
-        Raises NotFoundError(KIND), DisabledError, SealedError where its secrets were sealed with a key that is lost,
-        UnavailableError.
+        Raises:
+            NotFoundError: There is no such key.
+            DisabledError: The key is disabled.
+            SealedError: Its secrets were encrypted with a master key that is lost.
+            UnavailableError: The keys cannot be read or written now.
         """
         newest = await self._newest(name)
         if newest is None and name in AUTOMATIC:
@@ -86,9 +89,9 @@ class DataKeys:
         return newest, self._opened[newest]
 
     async def default_secrets(self) -> Sequence[bytes]:
-        """All usable secrets of the key PLAIN, the newest first. Raises like `current`.
+        """Returns all usable secrets of the default key, newest first. Raises the errors of `current`.
 
-        There is exactly one, unless a master key was lost and has been found again.
+        There is exactly one, unless a master key was lost and later recovered.
         """
         await self.current()
         secrets = reversed(self._keys[PLAIN].secrets)
@@ -100,9 +103,9 @@ class DataKeys:
         return next((s.secret_id for s in reversed(secrets) if self._open(s)), None)
 
     async def find(self, secret_id: bytes, name: str = PLAIN) -> bytes:
-        """The secret of that id. Raises like `current`."""
+        """Returns the secret with this id. Raises the errors of `current`."""
         if not await self._has_secret(secret_id, name):
-            await self._read()  # another node may have made it just now
+            await self._read()  # another node may have just created it
             if not await self._has_secret(secret_id, name):
                 raise SealedError(
                     "the data key of this object was sealed with a sealing key that is lost"
@@ -116,12 +119,12 @@ class DataKeys:
         )
 
     def draw(self, count: int) -> bytes:
-        """Random bytes for keys."""
+        """Returns `count` random bytes for use as a key."""
         return self._runtime.rng.randbytes(count)
 
     async def _find_key(self, name: str) -> DataKey | None:
-        """A key that may be used; None: it is one that is made at its first use."""
-        is_known = name == PLAIN and name in self._keys  # nobody can disable that one
+        """Returns an enabled key, or None for an automatic key that has not been created yet."""
+        is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
         if not is_known and trio.current_time() >= self._read_at + _FRESH_SECONDS:
             async with self._reading:
                 if trio.current_time() >= self._read_at + _FRESH_SECONDS:
@@ -134,7 +137,7 @@ class DataKeys:
         return key
 
     def _open(self, secret: _Secret) -> bool:
-        """Whether the secret can be opened. It is remembered."""
+        """Decrypts and caches a secret, and returns whether that succeeded."""
         if secret.secret_id not in self._opened and self._vault.can_open(secret.sealed):
             opened = self._vault.unseal(secret.sealed).secret_key
             self._opened[secret.secret_id] = bytes.fromhex(opened)
@@ -143,12 +146,12 @@ class DataKeys:
     # -- for operators
 
     async def list(self) -> Sequence[DataKey]:
-        """All named keys, in order."""
+        """Returns all keys except the default key, sorted by name."""
         await self._read()
         return [self._keys[name] for name in sorted(self._keys) if name != PLAIN]
 
     async def create(self, name: str) -> None:
-        """Makes a key. Raises ConfigError, ExistsError, UnavailableError."""
+        """Creates a key. Raises ConfigError, ExistsError or UnavailableError."""
         check_name("encryption key", name)
 
         def add(keys: _Keys) -> _Keys:
@@ -161,11 +164,11 @@ class DataKeys:
         await self._change(add)
 
     async def rotate(self, name: str) -> None:
-        """Gives a key a new secret for new objects. Raises NotFoundError(KIND), UnavailableError."""
+        """Adds a secret to a key, which new objects then use. Raises NotFoundError or UnavailableError."""
         await self._change(lambda keys: self._with_secret(_require(keys, name), name))
 
     async def set_disabled(self, name: str, *, disabled: bool) -> None:
-        """Lets nobody use a key, or everybody again. Raises NotFoundError(KIND), UnavailableError."""
+        """Disables or enables a key. Raises NotFoundError or UnavailableError."""
 
         def turn(keys: _Keys) -> _Keys:
             return keys | {name: replace(_require(keys, name)[name], disabled=disabled)}
@@ -173,7 +176,7 @@ class DataKeys:
         await self._change(turn)
 
     def _with_first_secret(self, keys: _Keys, name: str) -> _Keys:
-        """Adds a secret, unless another node was faster: all nodes must encrypt an ETag in the same way."""
+        """Adds a secret unless another node already has, because all nodes must encrypt ETags identically."""
         if name in keys and any(map(self._open, keys[name].secrets)):
             return keys
         return self._with_secret(keys, name)
@@ -203,7 +206,7 @@ def _by_name(keys: Sequence[DataKey]) -> _Keys:
 
 
 def open_secrets(document: bytes, master_keys: Collection[bytes]) -> dict[bytes, bytes]:
-    """Returns all secrets of the stored document that one of these master keys decrypts, by their ids."""
+    """Returns, by id, all secrets in the stored document that one of these master keys can decrypt."""
     opened = {}
     for secret in (secret for key in _decoder.decode(document) for secret in key.secrets):
         for master_key in master_keys:

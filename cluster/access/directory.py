@@ -1,7 +1,7 @@
-"""Changes accounts, users, access keys and policies, and tells the peers of each change.
+"""Manages accounts, users, access keys and policies, and notifies the peers of each change.
 
-A change is one compare-and-set on one register. It has no effect if no quorum accepts it. An acknowledged change is
-obeyed at once by each node that is told of it, and by every other node within the lease.
+A change is one compare-and-set on one register. Once it is acknowledged, it takes effect immediately on every node that
+received the notification, and on all other nodes when their lease expires (ADR 9).
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -58,13 +58,13 @@ Notify = Callable[[Sequence[bytes]], Awaitable[None]]
 
 
 async def tell_nobody(_names: Sequence[bytes]) -> None:
-    """Does nothing: the `notify` of a node without peers."""
+    """Does nothing. It is the `notify` callback of a node without peers."""
 
 
 def tell_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
-    """Makes the `notify` of a node with peers: it tells all that answer, at once.
+    """Returns a `notify` callback that invalidates the registers on all reachable peers concurrently.
 
-    Other peers read again after the lease.
+    Unreachable peers read the registers again when their lease expires.
     """
 
     async def notify(names: Sequence[bytes]) -> None:
@@ -82,16 +82,16 @@ async def _tell_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
 
 
 class AccessChanged(msgspec.Struct, frozen=True):
-    """Event: an account, a user, an access key or a policy was changed. Holds no secret."""
+    """The event that an account, user, access key or policy was changed. It contains no secrets."""
 
     register: str
-    certain: bool  # False: the change may have failed
+    certain: bool  # False if the outcome of the change is unknown
 
 
 class Directory:
-    """Creates, changes, lists and removes.
+    """The operations that create, modify, list and remove accounts, users, access keys and policies.
 
-    All methods raise QuorumError (nothing has changed) and OutcomeUnknownError.
+    Every asynchronous method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class Directory:
     # -- accounts
 
     async def create_account(self, name: str) -> None:
-        """Creates an account. Raises ConfigError, ExistsError."""
+        """Creates an account. Raises ConfigError for an invalid name, and ExistsError for one that is taken."""
         exists = f"account {name} exists"
         if name == DEFAULT_ACCOUNT:
             raise ExistsError(exists)
@@ -116,15 +116,15 @@ class Directory:
         await self._create(account, exists)
 
     async def accounts(self) -> Sequence[Account]:
-        """Lists the accounts that were created, by name."""
+        """Returns all accounts except the built-in one, sorted by name."""
         return await list_records(self._table, ACCOUNTS, Account)
 
     async def has_account(self, name: str) -> bool:
-        """Finds out whether there is an account of that name."""
+        """Returns whether an account with this name exists."""
         return await self.find_id(name, "") is not None
 
     async def find_id(self, account: str, user: str) -> str | None:
-        """Returns the id of an account's user ("": of the account itself), or None if there is none."""
+        """Returns the id of an account's user, or of the account itself if `user` is empty, or None if not found."""
         if not is_name(user or account):
             return None
         if user:
@@ -138,10 +138,14 @@ class Directory:
         return None if found is None else principal_id(account, found[0].account_id)
 
     async def remove_account(self, name: str) -> None:
-        """Removes an account, which the caller has seen to have no bucket. Raises NotFoundError("account"), ConfigError.
+        """Removes an account. The caller must have checked that it has no buckets.
 
-        What comes into the account at the same moment keeps working. It can be removed after the account was created
-        again.
+        A user or bucket that is added to the account concurrently keeps working, and can be removed after the account
+        has been created again.
+
+        Raises:
+            NotFoundError: There is no such account.
+            ConfigError: The account is built in, or still has users.
         """
         if name == DEFAULT_ACCOUNT:
             raise ConfigError(f"account {name} is built in")
@@ -155,9 +159,12 @@ class Directory:
     async def add_user(
         self, name: str, policies: Sequence[str] = (), account: str = DEFAULT_ACCOUNT
     ) -> User:
-        """Creates a user, whose name no other account has. Raises ConfigError, ExistsError, NotFoundError.
+        """Creates a user. User names are unique across all accounts.
 
-        The kinds of NotFoundError are "policy" and "account".
+        Raises:
+            ConfigError: The name is invalid, or there are too many policies.
+            ExistsError: The name is taken.
+            NotFoundError: The account or one of the policies does not exist.
         """
         account_id = b""
         if account != DEFAULT_ACCOUNT:
@@ -181,7 +188,7 @@ class Directory:
         await self._change(user_name(name), User, lambda user: replace(user, disabled=disabled))
 
     async def attach(self, name: str, policy: str) -> None:
-        """Gives a user a policy. Raises NotFoundError("user", "policy"), ConfigError."""
+        """Attaches a policy to a user. Raises NotFoundError if either is missing, or ConfigError at MAX_POLICIES."""
         await self._require_policy(policy)
         await self._change(
             user_name(name), User,
@@ -189,7 +196,7 @@ class Directory:
         )  # fmt: skip
 
     async def detach(self, name: str, policy: str) -> None:
-        """Takes a policy from a user. Raises NotFoundError("user", or "policy" where the user does not have it)."""
+        """Detaches a policy from a user. Raises NotFoundError if the user is missing or does not have the policy."""
 
         def without(user: User) -> User:
             if policy not in user.policies:
@@ -199,9 +206,10 @@ class Directory:
         await self._change(user_name(name), User, without)
 
     async def remove_user(self, name: str) -> None:
-        """Removes a user, then its keys, which are refused as soon as the user is gone.
+        """Removes a user and then its access keys, which stop working as soon as the user is removed.
 
-        Raises NotFoundError("user").
+        Raises:
+            NotFoundError: There is no such user.
         """
         user = await self._remove(user_name(name), User)
         try:
@@ -217,7 +225,7 @@ class Directory:
     # -- access keys
 
     async def create_key(self, user: str) -> KeyPair:
-        """Creates a key pair, whose secret is never shown again. Raises NotFoundError("user")."""
+        """Creates a key pair for a user. Its secret cannot be retrieved later. Raises NotFoundError("user")."""
         found, _ = await self._read(user_name(user), User)
         pair = draw_key_pair(self._runtime.rng)
         pair = KeyPair(
@@ -239,7 +247,7 @@ class Directory:
         return pair
 
     def has_secret(self, key: AccessKey) -> bool:
-        """Decides whether the secret can be unsealed: not if it was sealed with a key that is lost."""
+        """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""
         return self._vault.can_open(key.sealed)
 
     async def keys(self) -> Sequence[AccessKey]:
@@ -257,13 +265,13 @@ class Directory:
     # -- the root key pair
 
     async def rotate_root(self) -> KeyPair:
-        """Draws a new root key pair. The old one is refused like a removed key."""
+        """Replaces the root key pair with a random one. The old pair stops working like a removed key."""
         pair = draw_key_pair(self._runtime.rng)
         await self.write_root(self._vault.seal(pair, self._runtime.rng))
         return pair
 
     async def write_root(self, sealed: bytes) -> None:
-        """Replaces the root key pair, also where another node has changed it meanwhile."""
+        """Stores an encrypted root key pair, overwriting any concurrent change."""
         try:
             await self._table.write_document(ROOT, sealed)
         except OutcomeUnknownError:
@@ -274,7 +282,11 @@ class Directory:
     # -- policies
 
     async def set_policy(self, name: str, document: str) -> None:
-        """Writes or replaces a policy whose document the caller has checked. Raises ConfigError."""
+        """Creates or replaces a policy. The caller must have validated the document.
+
+        Raises:
+            ConfigError: The name is invalid or built in, or the document exceeds MAX_DOCUMENT bytes.
+        """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
         if len(document.encode()) > MAX_DOCUMENT:
@@ -298,10 +310,14 @@ class Directory:
         return await list_records(self._table, POLICIES, Policy)
 
     async def remove_policy(self, name: str) -> None:
-        """Removes a policy. Raises NotFoundError("policy"), ConfigError while users have it.
+        """Removes a policy.
 
-        A user that gets the policy at the same moment is allowed nothing until it is detached, because the policy may
-        have denied something.
+        A user to whom the policy is attached concurrently is denied everything until it is detached, because the
+        missing policy may have contained a Deny.
+
+        Raises:
+            NotFoundError: There is no such policy.
+            ConfigError: The policy is built in, or still attached to users.
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
@@ -339,7 +355,7 @@ class Directory:
         raise UnavailableError(f"{name.decode()} is being changed by others")
 
     async def _remove(self, name: bytes, kind: type[R], *, tell: bool = True) -> R:
-        """Removes a record. The peers need not be told (`tell`) where the record has no effect any more."""
+        """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
         for _ in range(_MAX_TRIES):
             record, stamp = await self._read(name, kind)
             try:

@@ -1,6 +1,7 @@
-"""Makes the cluster's sealing key and root key pair at the first start, and reads them at later ones.
+"""Creates the cluster's master key and root key pair at the first start, and loads them at later starts.
 
-The sealing key encrypts the secrets of access keys, not objects: if it is lost, only these secrets are lost.
+The master key encrypts the secrets of access keys and the key-encryption keys. If it is lost, so are those secrets and
+the objects encrypted with those keys. Unencrypted objects are not affected.
 """
 
 from collections.abc import Callable
@@ -22,24 +23,25 @@ from cluster.state.directory import KEY_BYTES, StateFolder
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
 
-HANDED_ON = b"sealing-key"  # for nodes that lack it, sealed with the secret of the members
+# The system register that holds the master key for nodes that lack it, encrypted with the members' shared secret.
+HANDED_ON = b"sealing-key"
 
 
 class SealingKeyMade(msgspec.Struct, frozen=True):
-    """Event: a new sealing key was written to the state folder."""
+    """The event that a new master key was written to the state directory."""
 
     path: str
     advice: str
 
 
 class SealingKeyRecovered(msgspec.Struct, frozen=True):
-    """Event: the sealing key was gone or wrong in the state folder, and was found on the drives."""
+    """The event that a missing or wrong master key in the state directory was restored from the drives."""
 
     path: str
 
 
 def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
-    """The event, with advice for the operator."""
+    """Returns the event for a new master key, with advice for the operator."""
     advice = (
         "back this up: storectl cluster backup FILE. Without it all access keys lose their secrets"
     )
@@ -48,7 +50,7 @@ def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
 
 @attrs.define(eq=False)
 class ClusterKeys:
-    """The keys of the cluster. `given` is the root key pair that the operator set for this start, if any."""
+    """The cluster's master key and root key pair. `given` is the pair that the operator supplied, if any."""
 
     folder: StateFolder
     given: KeyPair | None
@@ -57,21 +59,26 @@ class ClusterKeys:
     _credentials: AccessKeyLookup
     _directory: Directory
     _runtime: Runtime
-    _shares: KeyShares | None = None  # of the sealing key, on this node's drives
+    _shares: KeyShares | None = None  # shares of the master key on this node's drives
+    # Returns a secret that all members share. It may block.
     _members_secret: Callable[[], bytes | None] = lambda: (
         None
-    )  # a key that all nodes have; blocking
+    )
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _shared: bytes | None = attrs.field(default=None, init=False, repr=False)
 
     async def open(self, *, may_make: bool = True, has_peers: bool = False) -> None:
-        """Reads the sealing key and the root key pair; makes them where the cluster has none.
+        """Loads the master key and the root key pair, creating them if the cluster has none and `may_make` is true.
 
-        `has_peers`: other state directories hold the key, too, and get it back from the cluster if they lose it.
-        Raises SealedError where the sealing key is missing or wrong, ConfigError where the operator set another root
-        key pair, and QuorumError.
+        With `has_peers`, the master key is also stored in the cluster, so that a node that loses its copy can recover
+        it.
+
+        Raises:
+            SealedError: The master key is missing or wrong.
+            ConfigError: The operator supplied a root key pair that is not the cluster's.
+            UnavailableError: There is no quorum, or the keys do not exist yet and `may_make` is false.
         """
         known = await self._table.read_document(ROOT)
         if known is None and not may_make:
@@ -89,19 +96,19 @@ class ClusterKeys:
         await self._save(pair)
         await self._share(key)
         if has_peers:
-            with suppress(ClusterError):  # then another node does it, or the next start
+            with suppress(ClusterError):  # another node or the next start will retry
                 await self._hand_on_unless_done(key)
 
     async def rotate_root(self) -> KeyPair:
-        """Replaces the root key pair, also in the state folder. Raises like Directory."""
+        """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
         pair = await self._directory.rotate_root()
         await self._save(pair)
         return pair
 
     async def replace_key(self) -> KeyPair | None:
-        """Replaces a lost sealing key, and with it the root key pair. None: the sealing key is not lost.
+        """Replaces a lost master key, and returns the new root key pair. Returns None if the key is not lost.
 
-        Secrets of users stay sealed with the lost key until `Directory.rotate_key` replaces them.
+        The secrets of access keys remain encrypted with the lost key until `Directory.rotate_key` replaces them.
         """
         known = await self._table.read_document(ROOT)
         if known is None:
@@ -121,10 +128,7 @@ class ClusterKeys:
         return None
 
     async def follow(self) -> None:
-        """Updates the state folder's copy of the root key pair whenever another node replaces the pair.
-
-        Runs until cancelled.
-        """
+        """Updates the root key pair in the state directory whenever another node rotates it. Runs until cancelled."""
         while True:
             changed = self._credentials.root_changed
             if self._credentials.root not in {None, self._saved}:
@@ -168,29 +172,29 @@ class ClusterKeys:
             ) from error
 
     async def _find_keys(self) -> list[bytes]:
-        """Finds candidates for the master key: in shares on this node's drives, and where another node left it."""
+        """Returns candidates for the master key, from the shares on this node's drives and from the escrow register."""
         found = await self._shares.candidates() if self._shares is not None else []
         left, _ = await self._read_handed_on()
         return found if left is None else [*found, left]
 
     async def _read_handed_on(self) -> tuple[bytes | None, HeadIs]:
-        """Returns the key that another node has left, if this one can open it, and the state of its register."""
+        """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
         secret = await self._runtime.offload(self._members_secret)
         left = await self._table.read_document(HANDED_ON) if secret is not None else None
         unchanged = HeadIs(stamp=None if left is None else left[1].stamp)
         if secret is not None and left is not None:
-            with suppress(SealedError):  # the cluster had another secret then
+            with suppress(SealedError):  # it was encrypted with an earlier shared secret
                 return bytes.fromhex(unseal(left[0], secret).secret_key), unchanged
         return None, unchanged
 
     async def _hand_on_unless_done(self, key: bytes) -> None:
-        """Never replaces a key that can be opened: another node may be replacing the master key right now."""
+        """Escrows the key unless a readable one exists, which another node may just have written as a replacement."""
         left, unchanged = await self._read_handed_on()
         if left is None:
             await self._hand_on(key, unchanged)
 
     async def _hand_on(self, key: bytes, *expect: HeadIs) -> None:
-        """Leaves the master key for the other nodes."""
+        """Stores the master key in the escrow register, for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
             pair = KeyPair(access_key=HANDED_ON.decode(), secret_key=key.hex())

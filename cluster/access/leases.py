@@ -1,8 +1,8 @@
-"""Decides how long the content of a register may be used before it is read again. Pure.
+"""A cache of register contents that decides how long an entry may be used before it must be read again (ADR 9).
 
-That is a lease, or longer while no quorum answers. The lease counts from the moment when the read *began*, because the
-read shows every change that was acknowledged before. So each decision that is made later than a revocation's
-acknowledgement plus the lease obeys the revocation.
+An entry may be used for one lease, or longer while no quorum responds. The lease counts from the *start* of the read,
+because a read reflects every change that was acknowledged before it started. Outside an outage, a revocation therefore
+takes effect at most one lease after it was acknowledged.
 """
 
 from collections.abc import Iterable
@@ -18,7 +18,7 @@ NEVER = float("-inf")
 
 @attrs.frozen(kw_only=True)
 class KnownKey:
-    """An access key as it is kept in memory, with its secret in the clear."""
+    """A cached access key, with its secret decrypted."""
 
     user: str
     user_id: bytes
@@ -26,47 +26,47 @@ class KnownKey:
     secret: str = attrs.field(repr=False)
 
 
-KnownRecord = User | KnownKey | Policy | KeyPair  # a KeyPair is root's
+KnownRecord = User | KnownKey | Policy | KeyPair  # KeyPair is the root key pair
 
 
 @attrs.frozen(kw_only=True)
 class LeaseSettings:
-    """Seconds, and the sizes of the tables."""
+    """The lease durations in seconds, and the cache's capacity in entries."""
 
-    lease: float = 2.0  # use without another read
-    outage: float = 60.0  # use while no quorum answers, since the last read that succeeded
+    lease: float = 2.0  # how long an entry is used without reading it again
+    outage: float = 60.0  # maximum age of an entry that is used while no quorum responds
     max_known: int = 10_000
     max_absent: int = 4_096
 
 
 @attrs.define
 class Kept:
-    """The content of a register when it was last read."""
+    """A cache entry: the content of a register at its last read."""
 
-    known: KnownRecord | None  # None: the register is empty
+    known: KnownRecord | None  # None if the register is empty
     stamp: Ballot | None
     began: float  # time when the read began
-    failed_at: float = NEVER  # time when no quorum answered a later read
+    failed_at: float = NEVER  # when a later read last failed for lack of a quorum
 
 
 class Leases:
-    """The registers that were read, by name.
+    """The cached registers, by name.
 
-    Empty ones have a table of their own, so that many unknown keys displace no known one.
+    Empty registers are cached separately, so that a flood of unknown keys cannot evict known ones.
     """
 
     def __init__(self, settings: LeaseSettings) -> None:
         self.settings = settings
         self._known: dict[bytes, Kept] = {}
         self._absent: dict[bytes, Kept] = {}
-        self.changes = 0  # rises when content is replaced by other content, or dropped
+        self.changes = 0  # incremented when an entry changes or is invalidated
 
     def find(self, name: bytes) -> Kept | None:
-        """Finds the last content, however old."""
+        """Returns the cached entry regardless of its age, or None."""
         return self._known.get(name) or self._absent.get(name)
 
     def is_usable(self, kept: Kept, *, now: float, since: float) -> bool:
-        """Decides whether a request that came at `since` may use the content at `now`."""
+        """Returns whether a request that arrived at `since` may use the entry at `now`."""
         if kept.began >= min(since, now - self.settings.lease):
             return True
         return now - kept.failed_at <= self.settings.lease and self._lasts_in_outage(kept, now)
@@ -77,7 +77,7 @@ class Leases:
     def keep(
         self, name: bytes, known: KnownRecord | None, stamp: Ballot | None, began: float
     ) -> None:
-        """Keeps the answer to a read that began at `began`."""
+        """Caches the result of a read that started at `began`."""
         before = self._known.pop(name, None) or self._absent.pop(name, None)
         self.changes += before is not None and before.known is not known
         table, limit = (
@@ -90,7 +90,7 @@ class Leases:
         table[name] = Kept(known, stamp, began)
 
     def extend_in_outage(self, name: bytes, now: float) -> bool:
-        """Extends the use of the content after no quorum has answered; False: it is too old for that."""
+        """Extends an entry's lease after a read found no quorum. Returns False if it is missing or too old."""
         kept = self._known.get(name)
         if kept is None or not self._lasts_in_outage(kept, now):
             return False
@@ -98,7 +98,7 @@ class Leases:
         return True
 
     def invalidate(self, names: Iterable[bytes]) -> None:
-        """Drops the content of registers that may have changed."""
+        """Drops the entries of registers that may have changed."""
         self.changes += 1
         for name in names:
             self._known.pop(name, None)

@@ -1,7 +1,4 @@
-"""The records of accounts, users, access keys and policies, and the names of their registers. Pure.
-
-Format: docs/formats/access.md.
-"""
+"""The stored records of accounts, users, access keys and policies (docs/formats/access.md), and their registers."""
 
 import base64
 import hmac
@@ -15,13 +12,14 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 
 _MAGIC = b"SCAC"
 _VERSION = 1
-MAX_DOCUMENT = 20_480  # bytes of a policy; a bucket policy of AWS may be as long
-MAX_POLICIES = 16  # of one user
+MAX_DOCUMENT = 20_480  # maximum bytes of a policy, as for bucket policies in AWS
+MAX_POLICIES = 16  # per user
+# These are never stored. The S3 front end defines their documents.
 BUILT_IN_POLICIES = frozenset(
     {"readonly", "readwrite"}
-)  # never stored; the front end has their documents
+)
 
-ROOT = b"root-key"  # holds only the sealed root key pair, in the form of `AccessKey.sealed`
+ROOT = b"root-key"  # holds the encrypted root key pair, in the format of `AccessKey.sealed`
 USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
 ACCOUNTS = b"access/account/"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
@@ -31,7 +29,7 @@ R = TypeVar("R", bound="Record")
 
 
 class RecordError(ClusterError):
-    """A register holds bytes that are no record known to this program."""
+    """A register's content is not a valid record."""
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -39,30 +37,27 @@ class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
 
 class Account(_Record, frozen=True, tag="account"):
-    """An account, to which users and buckets belong. DEFAULT_ACCOUNT has no record: it is always there."""
+    """An account, which owns users and buckets. DEFAULT_ACCOUNT always exists, and has no record."""
 
     name: str
     created_ms: int
-    account_id: bytes  # new at every creation, so that a name used again is another account
+    account_id: bytes  # random, so that a reused name denotes a different account
 
 
 class User(_Record, frozen=True, tag="user"):
-    """A user, who may hold access keys.
-
-    `user_id` is new at every creation, so that a name used again is another user.
-    """
+    """A user, who may hold access keys. `user_id` is random, so that a reused name denotes a different user."""
 
     name: str
     user_id: bytes
     disabled: bool
-    policies: tuple[str, ...]  # names, in order
+    policies: tuple[str, ...]  # sorted names
     created_ms: int
     account: str = DEFAULT_ACCOUNT
     account_id: bytes = b""  # empty for DEFAULT_ACCOUNT
 
 
 class AccessKey(_Record, frozen=True, tag="key"):
-    """An access key of a user. Its secret is sealed with the cluster's key (cluster.state.secrets)."""
+    """An access key of a user. Its secret is encrypted with the master key (see cluster.state.secrets)."""
 
     key_id: str
     sealed: bytes
@@ -73,7 +68,7 @@ class AccessKey(_Record, frozen=True, tag="key"):
 
 
 class Policy(_Record, frozen=True, tag="policy"):
-    """A document that says what is allowed. The cluster stores it without reading it."""
+    """A named policy document, which is opaque to the cluster layer."""
 
     name: str
     document: str
@@ -87,45 +82,45 @@ _PREFIXES: dict[type[Record], bytes] = {
 
 
 def account_name(name: str) -> bytes:
-    """Names the register of an account."""
+    """Returns the register name of an account."""
     return ACCOUNTS + name.encode()
 
 
 def user_name(name: str) -> bytes:
-    """Names the register of a user."""
+    """Returns the register name of a user."""
     return USERS + name.encode()
 
 
 def key_name(key_id: str) -> bytes:
-    """Names the register of an access key."""
+    """Returns the register name of an access key."""
     return KEYS + key_id.encode()
 
 
 def policy_name(name: str) -> bytes:
-    """Names the register of a policy."""
+    """Returns the register name of a policy."""
     return POLICIES + name.encode()
 
 
 def document_name(record: Record) -> bytes:
-    """Names the register of a record."""
+    """Returns the register name of a record."""
     own = record.key_id if isinstance(record, AccessKey) else record.name
     return _PREFIXES[type(record)] + own.encode()
 
 
 def is_name(text: str) -> bool:
-    """Whether a text can be the name of a user, a policy or an account."""
+    """Returns whether the text is a valid name for a user, a policy or an account."""
     return _NAME.fullmatch(text) is not None
 
 
 def check_name(what: str, name: str) -> str:
-    """Returns the name of a user, policy or account unchanged. Raises ConfigError for one that cannot be used."""
+    """Returns the name of a user, policy or account unchanged. Raises ConfigError if it is invalid."""
     if not is_name(name):
         raise ConfigError(f"{what} {name!r}: 1 to 64 letters, digits and ._+=@-")
     return name
 
 
 def check_account_name(name: str) -> str:
-    """Returns the name of a new account unchanged. Raises ConfigError for one that cannot be used."""
+    """Returns the name of a new account unchanged. Raises ConfigError if it is invalid or all digits."""
     if name.isdecimal():
         raise ConfigError(
             f"account {name!r}: at least one letter; policies that name a number mean the account {DEFAULT_ACCOUNT}"
@@ -134,15 +129,15 @@ def check_account_name(name: str) -> str:
 
 
 def is_key_id(text: str) -> bool:
-    """Decides whether a text can be a user's access key. No register is read for others."""
+    """Returns whether the text has the format of a user's access key id. Other ids are never looked up."""
     return _KEY_ID.fullmatch(text) is not None
 
 
 def tag_key_id(key_id: str, master_key: bytes) -> str:
-    """Replaces the last 8 characters of a key id by a MAC of the others (HMAC-SHA256, truncated to 40 bits).
+    """Replaces the last 8 characters of a key id with a MAC of the others (HMAC-SHA256, truncated to 40 bits).
 
-    A node can thus tell a made-up id from one that the cluster has issued, without a read. The tag gives a lookup
-    priority during a flood of made-up ids; it authenticates nobody.
+    This lets a node distinguish forged ids from issued ones without a read. The tag only gives a lookup priority during
+    a flood of forged ids, and is not used for authentication.
     """
     stem = key_id[:-8]
     tag = hmac.digest(master_key, b"access key id " + stem.encode(), "sha256")
@@ -155,7 +150,7 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_record(name: bytes, data: bytes, kind: type[R]) -> R:
-    """Decodes the record of the register of that name. Raises RecordError on anything else."""
+    """Decodes the content of the register `name`. Raises RecordError unless it is that register's valid record."""
     if data[: len(_MAGIC)] != _MAGIC:
         raise RecordError(f"{name.decode()} is no record of users, keys or policies")
     version = data[len(_MAGIC) : len(_MAGIC) + 1]

@@ -1,4 +1,4 @@
-"""Reads, writes and lists the records of users, keys and policies: documents in registers of the system set."""
+"""Reads, writes and lists the records of accounts, users, access keys and policies in their system registers."""
 
 from collections.abc import Sequence
 
@@ -15,33 +15,36 @@ _PAGE = 1000
 
 
 async def read_record(table: Table, name: bytes, kind: type[R]) -> tuple[R, Ballot] | None:
-    """Reads a record and its stamp; None: there is none. Raises QuorumError, RecordError."""
+    """Returns a record and its version ballot, or None if there is none. Raises QuorumError or RecordError."""
     found = await table.read_document(name)
     return None if found is None else (decode_record(name, found[0], kind), found[1].stamp)
 
 
 async def read_stamp(table: Table, name: bytes) -> Ballot | None:
-    """Reads only the stamp, by one quorum read that transfers no document. None: there is no record."""
+    """Returns a record's version ballot, or None if there is no record, without transferring the document."""
     live = (await table.read(table.system_ref(name))).state.live
     return None if live is None else live.stamp
 
 
 async def write_record(table: Table, record: Record, over: Ballot | None) -> None:
-    """Replaces the record of that stamp, or writes the first one (None).
+    """Writes a record if its current version ballot is `over`, or if it does not exist and `over` is None.
 
-    Raises PreconditionError, QuorumError, OutcomeUnknownError.
+    Raises:
+        PreconditionError: The record was changed concurrently.
+        QuorumError: No quorum responded, and nothing was written.
+        OutcomeUnknownError: The write may or may not take effect.
     """
     expect = Absent() if over is None else HeadIs(stamp=over)
     await table.write_document(document_name(record), encode_record(record), expect=(expect,))
 
 
 async def remove_record(table: Table, name: bytes, over: Ballot) -> None:
-    """Removes the record of that stamp. Raises like write_record."""
+    """Removes a record if its current version ballot is `over`. Raises the errors of write_record."""
     await table.commit(table.system_ref(name), DeleteVersion(), expect=(HeadIs(stamp=over),))
 
 
 async def list_records(table: Table, prefix: bytes, kind: type[R]) -> Sequence[R]:
-    """Lists all records below a prefix by name. Raises QuorumError, RecordError."""
+    """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
     low = system_row(prefix)
     high = successor(low)
     assert high is not None

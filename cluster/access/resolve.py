@@ -1,4 +1,4 @@
-"""Finds the holder of an access key in what is known of the registers, or names the registers to read first. Pure."""
+"""Resolves an access key to its holder from cached registers, or lists the registers that must be read first."""
 
 import attrs
 import msgspec
@@ -22,25 +22,25 @@ from cluster.state.secrets import KeyPair
 class Holder:
     """The user of an access key, with its secret and its policies. Without any policy nothing is allowed."""
 
-    user: str  # empty: the root key pair's, which may do everything
+    user: str  # empty for the root key pair, which may do everything
     account: str = DEFAULT_ACCOUNT
     user_id: str = ""  # see principal_id
     account_id: str = DEFAULT_ACCOUNT
     secret: str = attrs.field(repr=False)
-    documents: tuple[str, ...] = ()  # of the policies that are stored
-    built_in: tuple[str, ...] = ()  # names of the others
-    lacks_policy: bool = False  # one is gone, which may have denied anything
+    documents: tuple[str, ...] = ()  # the documents of the stored policies
+    built_in: tuple[str, ...] = ()  # the names of the built-in policies
+    lacks_policy: bool = False  # an attached policy is missing, and may have contained a Deny
 
 
 class Resolved(msgspec.Struct, frozen=True):
-    """The answer. None: the key does not exist, or must not be used."""
+    """The result of a lookup. `holder` is None if the key does not exist or is disabled."""
 
     holder: Holder | None
-    began: float  # when the oldest of the reads began that it rests on
+    began: float  # the start time of the oldest read that the result is based on
 
 
 class ReadFirst(msgspec.Struct, frozen=True):
-    """The registers that have to be read before there is an answer, all at once."""
+    """The registers that must be read before the lookup can continue. They can be read concurrently."""
 
     names: tuple[bytes, ...]
 
@@ -48,9 +48,10 @@ class ReadFirst(msgspec.Struct, frozen=True):
 def resolve_key(
     access_key: str, leases: Leases, *, now: float, since: float
 ) -> Resolved | ReadFirst:
-    """Goes from the access key to its user and on to the policies, as far as they are known.
+    """Follows an access key to its user and the user's policies, as far as they are cached.
 
-    Content that is too old still tells which registers follow, so that all of them are read again in one round.
+    Expired entries are still followed to find the registers that depend on them, so that all can be refreshed in one
+    round.
     """
     holder, found = _follow(access_key, leases)
     names = tuple(
@@ -64,7 +65,7 @@ def resolve_key(
 
 
 def _follow(access_key: str, leases: Leases) -> tuple[Holder | None, dict[bytes, Kept | None]]:
-    """Finds the holder as far as it is known, and the registers on the way with their content."""
+    """Returns the holder according to the cache, and the entries of all registers that were consulted."""
     found: dict[bytes, Kept | None] = {}
 
     def find(name: bytes) -> KnownRecord | None:
@@ -77,7 +78,7 @@ def _follow(access_key: str, leases: Leases) -> tuple[Holder | None, dict[bytes,
     key = find(key_name(access_key)) if is_key_id(access_key) else None
     if not isinstance(key, KnownKey):
         return None, found
-    del found[ROOT]  # root never has the key of a user, so that register need not be fresh
+    del found[ROOT]  # A user's key is never the root key, so the root register need not be fresh.
     if key.disabled:
         return None, found
     user = find(user_name(key.user))

@@ -1,1 +1,1 @@
-"""What every part of the store uses: errors, ids, clocks, the interface to the machine, and task supervision."""
+"""Foundations for all parts of the store: errors, ids, clocks, the runtime interface, and task supervision."""

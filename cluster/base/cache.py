@@ -73,7 +73,7 @@ def memoize(budget: int) -> Callable[[Callable[_P, _V]], Callable[_P, _V]]:
 
 
 def _deep_size(objects: list[object], limit: int) -> int:
-    """Estimates the bytes of objects and of all data that they refer to. It stops counting above `limit`."""
+    """Estimates the size in bytes of the objects and everything they refer to. It stops counting above `limit`."""
     size = 0
     while objects and size <= limit:
         size += sum(map(sys.getsizeof, objects))

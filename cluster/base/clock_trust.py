@@ -10,37 +10,38 @@ import msgspec
 
 from cluster.base.clock import MAX_SKEW_MS
 
-SETTLING_MS = 3_600_000  # after which a harmless jump is accepted
-HARMLESS_MS = 15 * 60_000  # S3 lets the clocks of client and server differ by as much
+SETTLING_MS = 3_600_000  # a harmless jump is accepted after this time
+HARMLESS_MS = 15 * 60_000  # the clock skew that S3 allows between client and server
 _UNITS = (("days", 86_400_000), ("hours", 3_600_000), ("minutes", 60_000))
 
 
 class ClockReading(msgspec.Struct, frozen=True):
-    """What is known of one node's wall clock."""
+    """An observation of one node's wall clock."""
 
     offset_ms: int  # from this process's steady clock
     jumped_ms: int = (
-        0  # by how much it has jumped forward (negative: back) since it was last trusted
+        # How far it has jumped since it was last trusted. The value is negative for a backward jump.
+        0
     )
 
     def agrees_with(self, other: "ClockReading") -> bool:
-        """Whether both clocks show the same time, within MAX_SKEW_MS."""
+        """Returns whether both clocks show the same time, within MAX_SKEW_MS."""
         return abs(self.offset_ms - other.offset_ms) <= MAX_SKEW_MS
 
 
 class JumpDetector:
-    """Compares this node's wall clock with the time that it should show."""
+    """Detects jumps of this node's wall clock, by comparing its offset with the last trusted one."""
 
     def __init__(self, trusted_ms: int, now_ms: int) -> None:
-        """`trusted_ms`: the offset of a correct wall clock. `now_ms` is steady time, here and below."""
+        """Starts with `trusted_ms` as the offset of a correct wall clock. In all methods, `now_ms` is steady time."""
         self._trusted_ms = self._stable_ms = trusted_ms
         self._stable_since_ms = now_ms
 
     def read(self, offset_ms: int, now_ms: int) -> ClockReading:
-        """Judge the present offset of the wall clock.
+        """Returns the reading for the wall clock's current offset.
 
-        A jump ends when the clock is set back to the trusted time. A jump back, which only delays expiry, and one of at
-        most HARMLESS_MS also end when the clock has run for SETTLING_MS without another.
+        A jump is reported until the clock returns to the trusted time. A backward jump, which only delays expiry, and a
+        forward jump of at most HARMLESS_MS are also accepted once the clock has been stable for SETTLING_MS.
         """
         if abs(offset_ms - self._stable_ms) > MAX_SKEW_MS:
             self._stable_ms, self._stable_since_ms = offset_ms, now_ms
@@ -51,16 +52,16 @@ class JumpDetector:
         return ClockReading(offset_ms, jumped_ms if abs(jumped_ms) > MAX_SKEW_MS else 0)
 
     def accept(self, offset_ms: int, now_ms: int) -> None:
-        """Trust this offset from now on."""
+        """Trusts this offset from now on."""
         self._trusted_ms = self._stable_ms = offset_ms
         self._stable_since_ms = now_ms
 
 
 def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: int) -> bool:
-    """Whether the other nodes show that a jump was a correction. `nodes`: of the cluster, heard or not.
+    """Returns whether the other nodes' clocks confirm that a jump was a correction.
 
-    A majority of all nodes must agree with the clock, and so must most of the clocks that have not jumped: a bad time
-    server moves all clocks together.
+    A majority of the cluster's `nodes`, reachable or not, must agree with the clock. So must most of the clocks that
+    have not jumped themselves, because a bad time server moves all of its clients together.
     """
     agreeing = 1 + sum(clock.agrees_with(other) for other in others)
     witnesses = [clock.agrees_with(other) for other in others if not other.jumped_ms]
@@ -68,7 +69,10 @@ def is_confirmed(clock: ClockReading, others: Collection[ClockReading], nodes: i
 
 
 def describe_problem(clock: ClockReading, heard: Collection[ClockReading]) -> str:
-    """Complete the sentence "The clock ..."; empty: it can be trusted. `heard`: all known clocks, this one included."""
+    """Returns the end of the sentence "The clock ...", or "" if the clock can be trusted.
+
+    `heard` holds the readings of all known clocks, including this one.
+    """
     differences = sorted(
         clock.offset_ms - other.offset_ms for other in heard if not clock.agrees_with(other)
     )

@@ -1,39 +1,40 @@
-"""Defines the errors of the store. Each class tells who caused the error, and whether a retry can help.
+"""The errors of the store. The class of an error indicates its cause, and whether a retry can help.
 
 ClusterError
-  UnavailableError        a retry may succeed; nothing of the request is half visible
-    QuorumError           fewer drives answered than the quorum asks for
-    OutcomeUnknownError   the write may or may not have taken effect; it is never half applied
-    MovedError            the version is in another register, or on its way there: look for it again
-    SupersededError       the version was replaced or deleted while it was read: read the key again
-    StaleBucketError      the bucket was fenced after it was looked up: look it up again
+  UnavailableError        a retry may succeed; the request is never partially visible
+    QuorumError           too few drives responded
+    OutcomeUnknownError   the write may or may not have taken effect
+    MovedError            the version is in, or is moving to, another register
+    SupersededError       the version was replaced or deleted while it was being read
+    StaleBucketError      the bucket was fenced after it was looked up
     OverloadedError       a bounded queue or budget is full
-    SealedError           the key that opens a secret is missing, or is another one
-  StorageFullError        the drives have no room; deletes still work
-  NotFoundError           bucket, key, version or upload does not exist
-    DeleteMarkerError     the named version is a delete marker
-  DisabledError           an operator has disabled the named key
-  ExistsError             a bucket of that name exists
-  NotEmptyError           a bucket that is not empty cannot be deleted
+    SealedError           the master key is missing or wrong
+  StorageFullError        the drives are out of space; deletes still work
+  NotFoundError           a bucket, key, version, upload or other named resource does not exist
+    BucketDeletedError    the bucket was deleted during the operation
+    DeleteMarkerError     the version is a delete marker
+  DisabledError           an operator has disabled the encryption key
+  ExistsError             the name is already taken
+  NotEmptyError           the bucket cannot be deleted because it is not empty
   PreconditionError       the state did not meet the caller's precondition
-  QuotaExceededError      a bucket or an account would hold more than it may
-  TooManyUploadsError     the key has no room for one more open upload
-  TooManyVersionsError    the key has no room for one more version
-  CorruptError            bytes at rest do not match their checksum and cannot be rebuilt
-  ConfigError             the operator's input cannot be used; the message says what to do
+  QuotaExceededError      a bucket or an account would exceed its quota
+  TooManyUploadsError     the key has reached the limit on open uploads
+  TooManyVersionsError    the key has reached the limit on versions
+  CorruptError            stored bytes fail their checksum and cannot be reconstructed
+  ConfigError             the operator's input is invalid; the message says what to do
 """
 
 
 class ClusterError(Exception):
-    """Base of all errors that the store raises on purpose. Any other error is a bug."""
+    """The base class of all errors that the store raises deliberately. Any other exception is a bug."""
 
 
 class UnavailableError(ClusterError):
-    """The store cannot answer now. A retry may succeed; nothing is half visible."""
+    """The store cannot serve the request now. A retry may succeed, and the request is never partially visible."""
 
 
 class QuorumError(UnavailableError):
-    """Fewer drives answered than the quorum asks for."""
+    """Fewer drives responded than the quorum requires."""
 
     def __init__(self, needed: int, answered: int, what: str = "answered") -> None:
         super().__init__(f"{answered} of {needed} needed drives {what}")
@@ -41,21 +42,21 @@ class QuorumError(UnavailableError):
 
 
 class OutcomeUnknownError(UnavailableError):
-    """The write may have taken effect, or may still do so. A read will tell."""
+    """The write may have taken effect, or may still do so. Read the key to find out."""
 
 
 class MovedError(UnavailableError):
-    """Another register decides on the version that was to be changed, or will soon: look for it again."""
+    """The version to be changed is in, or is moving to, another register. The caller must locate it again."""
 
 
 class SupersededError(UnavailableError):
-    """The version was replaced or deleted while it was read, and its bytes are gone: read the key again."""
+    """The version was replaced or deleted during the read, and its data is gone. The key must be read again."""
 
 
 class StaleBucketError(UnavailableError):
     """The bucket was fenced after it was looked up.
 
-    Nothing took effect. Look the bucket up again: its epoch may be higher.
+    The operation had no effect. The caller must look the bucket up again to get its new epoch.
     """
 
     def __init__(self) -> None:
@@ -63,22 +64,22 @@ class StaleBucketError(UnavailableError):
 
 
 class OverloadedError(UnavailableError):
-    """A bounded queue or budget is full: retry after a pause."""
+    """A bounded queue or budget is full. The caller should retry after a delay."""
 
 
 class SealedError(UnavailableError):
-    """The sealing key is missing, or is another one. A retry succeeds after the right key is restored."""
+    """The master key is missing or wrong. A retry succeeds once the correct key has been restored."""
 
 
 class StorageFullError(ClusterError):
-    """Too few drives have room for this object. Deletes still work."""
+    """Too few drives have free space for this object. Deletes still work."""
 
 
 class NotFoundError(ClusterError):
-    """A named thing does not exist.
+    """A named resource does not exist.
 
-    `kind` is "bucket", "key", "version", "upload", "part", "account", "user", "access key", "policy" or
-    "encryption key".
+    `kind` is "bucket", "key", "version", "upload", "part", "account", "user", "access key", "policy", "encryption key"
+    or "node".
     """
 
     def __init__(self, kind: str, name: str = "") -> None:
@@ -94,7 +95,7 @@ class BucketDeletedError(NotFoundError):
 
 
 class DeleteMarkerError(NotFoundError):
-    """The version is a delete marker. `asked`: the caller named it by its id; otherwise it is the current version."""
+    """The version is a delete marker. `asked` is true if it was requested by id, not as the current version."""
 
     def __init__(self, version_id: bytes | None, mtime_ms: int, *, asked: bool) -> None:
         super().__init__("key")
@@ -102,11 +103,11 @@ class DeleteMarkerError(NotFoundError):
 
 
 class DisabledError(ClusterError):
-    """An operator has disabled the named key."""
+    """An operator has disabled the encryption key."""
 
 
 class ExistsError(ClusterError):
-    """A bucket of that name exists already."""
+    """A bucket, account, user or key with that name already exists."""
 
 
 class NotEmptyError(ClusterError):
@@ -114,7 +115,7 @@ class NotEmptyError(ClusterError):
 
 
 class PreconditionError(ClusterError):
-    """The state did not meet the caller's precondition. `absent`: there was no live object."""
+    """The state did not meet the caller's precondition. `absent` is true if there was no live object."""
 
     def __init__(
         self, message: str = "the precondition does not hold", *, absent: bool = False
@@ -128,14 +129,14 @@ class QuotaExceededError(ClusterError):
 
 
 class TooManyUploadsError(ClusterError):
-    """The key has as many open uploads as it may have: some must be completed or aborted before another begins."""
+    """The key has reached the limit on open uploads. Some must be completed or aborted first."""
 
     def __init__(self, uploads: int) -> None:
         super().__init__(f"the object has {uploads} open uploads: complete or abort some first")
 
 
 class TooManyVersionsError(ClusterError):
-    """The key has as many versions as its record can hold: some must be deleted before another is put."""
+    """The key's record cannot hold another version. Some must be deleted first."""
 
     def __init__(self, versions: int) -> None:
         super().__init__(
@@ -148,4 +149,4 @@ class CorruptError(ClusterError):
 
 
 class ConfigError(ClusterError):
-    """The operator's input cannot be used. The message tells how to correct it."""
+    """The operator's input is invalid. The message says how to correct it."""

@@ -13,23 +13,23 @@ _E = TypeVar("_E")
 
 
 class EventBus:
-    """Calls all consumers of an event in the order of their subscription. Call the bus itself to publish an event."""
+    """A dispatcher that calls an event's consumers in order of subscription. Call the bus to publish an event."""
 
     def __init__(self) -> None:
         self._subscriptions: list[tuple[type, Callable[[Any], None]]] = []
         self._consumers: dict[type, tuple[Callable[[Any], None], ...]] = {}
 
     def subscribe(self, kind: type[_E], consumer: Callable[[_E], None]) -> None:
-        """Has `consumer` called with each later event of the class `kind`, or of a subclass. `object` means all events.
+        """Registers `consumer` for all later events of the class `kind` or a subclass. `object` selects all events.
 
-        The consumer runs inside the code that publishes the event, so it must not block. It should hand slow work to a
-        task through a bounded queue.
+        The consumer runs synchronously in the publisher, so it must not block. It should hand slow work to a task
+        through a bounded queue.
         """
         self._subscriptions.append((kind, consumer))
         self._consumers = {}
 
     def __call__(self, event: object) -> None:
-        """Publishes an event. Never raises: the error of a consumer is published as TaskFailed, and the others go on."""
+        """Publishes an event. If a consumer raises, its error is published as TaskFailed, and the others still run."""
         for consumer in self._find_consumers(type(event)):
             try:
                 consumer(event)

@@ -8,7 +8,7 @@ from ipaddress import IPv6Address
 
 import trio
 
-_PORT_TRIES = 20  # to find a port that is free at every address
+_PORT_TRIES = 20  # attempts to find an ephemeral port that is free on every address
 _NO_SUCH_FAMILY = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL})
 
 
@@ -46,10 +46,10 @@ def bound_port(listeners: Sequence[trio.SocketListener]) -> int:
 
 
 def address_group(address: str) -> str:
-    """Returns the name under which a client counts against limits for each address.
+    """Returns the key under which a client counts against per-address limits.
 
-    That is the /64 network of an IPv6 address, because one host can use all of its addresses (RFC 8981), and the text
-    itself for anything else.
+    For IPv6, that is the /64 network, because one host can use any address in it (RFC 8981). Anything else is returned
+    unchanged.
     """
     if ":" not in address:
         return address

@@ -1,7 +1,7 @@
-"""Defines the interface to the machine: clocks, randomness, worker threads, events.
+"""The runtime interface, which provides clocks, randomness, worker threads and events.
 
-`cli.serve.node` makes the real one. The simulator's has virtual time and a seeded Random, and runs work in line. Protocol
-code reads no clock and starts no thread except through this object.
+The real implementation is created in cli.serve. The simulator's has virtual time and a seeded Random, and runs
+offloaded work inline. Protocol code reads clocks and starts threads only through this interface.
 """
 
 from collections.abc import Awaitable, Callable
@@ -12,41 +12,42 @@ _T = TypeVar("_T")
 
 
 def lacks_thread_or_memory(error: Exception) -> bool:
-    """Whether work failed because the process could not get a thread or memory. A retry may succeed."""
+    """Returns whether an error means that the process could not get a thread or memory, so a retry may succeed."""
     no_thread = isinstance(error, RuntimeError) and "start new thread" in str(error)
     return no_thread or isinstance(error, MemoryError)
 
 
 class Runtime(Protocol):
-    """All that protocol code may use of the machine."""
+    """The services of the operating system that protocol code may use."""
 
     @property
     def rng(self) -> Random:
-        """Random numbers: SystemRandom, or seeded in the simulator."""
+        """The source of random numbers: SystemRandom, or a seeded Random in the simulator."""
         ...
 
     def wall_ms(self) -> int:
-        """Milliseconds since 1970 by the wall clock, which may jump."""
+        """Returns the wall clock in milliseconds of Unix time. It may jump."""
         ...
 
     def steady_ms(self) -> int:
-        """The wall clock at the start of this process, plus the milliseconds that have passed since. It never jumps."""
+        """Returns the wall clock at process start plus the milliseconds elapsed since then. It never jumps."""
         ...
 
     def offload(self, work: Callable[[], _T]) -> Awaitable[_T]:
-        """Run CPU-bound work in a thread (in line in the simulator), or file work outside open drives.
+        """Runs CPU-bound work, or file I/O outside the open drives, in a worker thread.
 
-        Raises OverloadedError if there is no thread or no memory for it.
+        Raises:
+            OverloadedError: No thread or no memory is available.
         """
         ...
 
     def offload_io(self, work: Callable[[], _T]) -> Awaitable[_T]:
-        """Run work that a hung disk may keep forever, in a thread. Other work never waits for these threads.
+        """Runs I/O that may hang forever on a failing disk, in a thread that no other work depends on.
 
-        Cancelling returns at once, and the thread goes on. Raises as `offload`.
+        Cancellation returns immediately and abandons the thread. It raises the errors of `offload`.
         """
         ...
 
     def emit(self, event: object) -> None:
-        """Publish an event for log, metrics and healing. Never blocks, never raises."""
+        """Publishes an event for logging, metrics and healing. It never blocks or raises."""
         ...

@@ -1,4 +1,4 @@
-"""Runs tasks so that an unexpected error ends one task and not the node. The error is reported."""
+"""Task supervision, so that an unexpected error is reported and ends only its task, not the node."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -14,34 +14,28 @@ Emit = Callable[[object], None]
 
 
 class TaskFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a task ended with an unexpected error, which has the traceback."""
+    """The event that a task ended with an unexpected error. The error carries the traceback."""
 
     task: str
     error: Exception
 
 
 async def run_isolated(work: Callable[[], Awaitable[object]], *, task: str, emit: Emit) -> bool:
-    """Run `work`, and emit its error instead of raising it.
-
-    Returns whether there was none. A cancellation passes through.
-    """
+    """Runs `work`, and returns whether it succeeded. An error is emitted as TaskFailed; cancellation propagates."""
     failed: list[Exception] = []
     try:
         await work()
     except* Exception as errors:  # noqa: BLE001 - any error; a Cancelled in the same group is raised again
         failed.append(errors)
     finally:
-        # Not in the `except*` above, which would wrap an error of `emit`: the simulator ends its run by one.
+        # Emit outside `except*`, which would wrap an exception from `emit`. The simulator raises one to end its run.
         for error in failed:
             emit(TaskFailed(task=task, error=_unwrap(error)))
     return not failed
 
 
 async def keep_running(work: Callable[[], Awaitable[object]], *, task: str, emit: Emit) -> None:
-    """Run `work` until it returns or is cancelled.
-
-    After an error, start it again after a pause that doubles each time.
-    """
+    """Runs `work` until it returns or is cancelled, restarting it with exponential backoff after each error."""
     pause = FIRST_PAUSE_SECONDS
     while True:
         began = trio.current_time()
@@ -56,17 +50,14 @@ async def keep_running(work: Callable[[], Awaitable[object]], *, task: str, emit
 async def keep_all_running(
     services: Mapping[str, Callable[[], Awaitable[object]]], emit: Emit
 ) -> None:
-    """Run named services at the same time until cancelled. An error in one ends no other."""
+    """Runs the named services concurrently, and restarts each one independently if it fails."""
     async with trio.open_nursery() as nursery:
         for name, service in services.items():
             nursery.start_soon(partial(keep_running, service, task=name, emit=emit))
 
 
 async def run_together(*jobs: Callable[[], Awaitable[None]]) -> None:
-    """Run all jobs side by side; the first that fails ends the others.
-
-    Its error is raised as itself, not wrapped in a group.
-    """
+    """Runs the jobs concurrently. The first failure cancels the others, and is raised without an exception group."""
     if len(jobs) == 1:
         await jobs[0]()
         return
@@ -82,13 +73,13 @@ async def run_together(*jobs: Callable[[], Awaitable[None]]) -> None:
 
 
 class Background:
-    """A nursery for work that outlives its request. An error in one task ends no other."""
+    """A nursery for work that outlives its request. An error in one task does not affect the others."""
 
     def __init__(self, nursery: trio.Nursery, emit: Emit) -> None:
         self._nursery, self._emit = nursery, emit
 
     def start_soon(self, work: Callable[..., Awaitable[object]], *args: Any) -> None:
-        """See trio.Nursery."""
+        """Starts a task like trio.Nursery.start_soon, but emits its error instead of propagating it."""
         name = work.__qualname__
         self._nursery.start_soon(
             partial(run_isolated, partial(work, *args), task=name, emit=self._emit)
@@ -96,7 +87,7 @@ class Background:
 
 
 def _unwrap(error: Exception) -> Exception:
-    """The single error of a group; a group of several stays."""
+    """Returns the only error of an exception group, or the group itself if it has several."""
     while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error

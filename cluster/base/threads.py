@@ -1,4 +1,4 @@
-"""Calls from threads back into the event loop, and the start of threads that the caller does not wait for."""
+"""Schedules callbacks from worker threads onto the event loop, and starts threads without waiting for them."""
 
 from collections import deque
 from collections.abc import Callable
@@ -9,11 +9,11 @@ import outcome
 import trio
 
 _T = TypeVar("_T")
-_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
+_SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
 
 
 class LoopCalls:
-    """Makes calls on the Trio thread, in order. Those that wait together share one wake-up, which is a system call."""
+    """A queue of callbacks that run in order on the Trio thread. A batch costs only one wake-up system call."""
 
     def __init__(self) -> None:
         self._token = trio.lowlevel.current_trio_token()
@@ -21,15 +21,15 @@ class LoopCalls:
         self._is_woken = False
 
     def soon(self, call: Callable[..., None], *arguments: object) -> None:
-        """Calls back when the tasks that are ready now have run. For any thread. `call` must not raise."""
+        """Schedules `call` to run after the currently runnable tasks. This is thread-safe. `call` must not raise."""
         self._calls.append((call, arguments))
         if not self._is_woken:
             self._is_woken = True
-            with suppress(trio.RunFinishedError):  # then nobody waits
+            with suppress(trio.RunFinishedError):  # the event loop has already exited
                 self._token.run_sync_soon(self._call_all)
 
     def _call_all(self) -> None:
-        self._is_woken = False  # first: a call that comes from now on wakes the loop again
+        self._is_woken = False  # reset first, so that a callback added from now on wakes the loop
         for _ in range(len(self._calls)):
             call, arguments = self._calls.popleft()
             call(*arguments)
@@ -39,7 +39,7 @@ _loop_calls: trio.lowlevel.RunVar[LoopCalls] = trio.lowlevel.RunVar("loop_calls"
 
 
 def loop_calls() -> LoopCalls:
-    """Returns the LoopCalls of the running event loop. For the Trio thread."""
+    """Returns the LoopCalls of the running event loop. It must be called on the Trio thread."""
     try:
         return _loop_calls.get()
     except LookupError:
@@ -50,7 +50,7 @@ def loop_calls() -> LoopCalls:
 async def start_thread(
     work: Callable[[], _T], deliver: Callable[[outcome.Outcome[_T]], None]
 ) -> None:
-    """Starts `work` in a thread, which then calls `deliver`. Waits while the process can start no thread."""
+    """Starts `work` in a thread, which passes the outcome to `deliver`. Retries until a thread can be started."""
     while True:
         try:
             trio.lowlevel.start_thread_soon(work, deliver)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 @contextmanager
 def short_path(path: Path) -> Iterator[str]:
-    """Gives a path of a few bytes that leads to the same file. It is valid inside the block."""
+    """Yields a short path to the same file, which is valid until the block exits."""
     fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield f"/proc/self/fd/{fd}/{path.name}"

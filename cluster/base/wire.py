@@ -1,8 +1,8 @@
-"""Defines the header of every RPC message, and the strict codec for bytes from peers. Pure (docs/formats/rpc.md).
+"""The header of every RPC message, and a strict codec for bytes from peers (docs/formats/rpc.md).
 
-A header names the cluster, the layout's epoch and the sending node, and has its hybrid clock. A node merges the clock
-of every header, in replies and refusals too: so a clock that is behind catches up. No header is compared with the
-wall clock.
+A header carries the cluster id, the layout epoch, and the sender's node id and hybrid clock. A node merges the clock of
+every header, including those of replies and refusals, so that a lagging clock catches up. Headers are never compared
+with the wall clock.
 """
 
 import enum
@@ -17,7 +17,7 @@ _T = TypeVar("_T")
 
 MAX_TIMEOUT_MS = 48 * 3600 * 1000  # twice the longest PUT
 MAX_HLC = (1 << 48) - 1
-# The year 6429. No machine's clock can be set that far ahead; merged, such a time could use up all ballots.
+# The year 6429. No system clock can be set that far ahead, and merging such a time could exhaust the ballots.
 LAST_PLAUSIBLE_HLC = MAX_HLC // 2
 
 Bytes16 = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
@@ -30,11 +30,11 @@ Text = Annotated[str, msgspec.Meta(max_length=1024)]
 
 
 class WireError(Exception):
-    """A peer sent bytes that the protocol does not allow. This ends the call, not the node."""
+    """A peer sent bytes that violate the protocol. This fails the RPC, but not the node."""
 
 
 class Wire(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """Base of all messages: positional, frozen, without unknown fields."""
+    """The base class of all messages, which are encoded by field position and allow no unknown fields."""
 
 
 class Header(Wire, frozen=True):
@@ -45,9 +45,9 @@ class Header(Wire, frozen=True):
     source: Uint32  # the sending node
     hlc: Uint48  # ms
     logical: Uint16
-    start: Uint63  # random per process start of the caller
-    number: Uint63  # of the call, counted from that start; a reply repeats start and number
-    timeout_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_TIMEOUT_MS)]  # the caller waits that long
+    start: Uint63  # a random id of the calling process
+    number: Uint63  # the RPC's sequence number in that process; a reply echoes both
+    timeout_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_TIMEOUT_MS)]  # the caller's timeout
 
     @property
     def clock(self) -> Ballot:
@@ -56,26 +56,26 @@ class Header(Wire, frozen=True):
 
 
 class Refusal(enum.Enum):
-    """Why a call was refused. A refused call has no effect."""
+    """The reason why an RPC was refused. A refused RPC has no effect."""
 
     WRONG_CLUSTER = "wrong cluster"
-    STRANGER = "stranger"  # the caller's node is not in our layout: the header has our epoch
-    REPEATED = "repeated"  # a call with these numbers came before
+    STRANGER = "stranger"  # the caller is not in the layout whose epoch the reply carries
+    REPEATED = "repeated"  # an RPC with the same start and number was already received
     OVERLOADED = "overloaded"
     MALFORMED = "malformed"
 
 
 class CallRefused(Wire, frozen=True, tag=0):
-    """The reply to a refused call."""
+    """The reply to a refused RPC."""
 
     kind: Refusal
     detail: Text
 
 
 def refuse_header(header: Header, *, cluster: ClusterId) -> CallRefused | None:
-    """Refuse a call of another cluster, or with an impossible time; None: the header is good.
+    """Returns a refusal if the header is for another cluster or has an implausible time, otherwise None.
 
-    An old epoch is no reason here: registers check the epoch themselves, and shards do not depend on the layout.
+    An old epoch is not refused here, because registers check the epoch themselves, and shards do not depend on it.
     """
     if header.cluster != cluster:
         return CallRefused(Refusal.WRONG_CLUSTER, "the call is meant for another cluster")
@@ -85,7 +85,7 @@ def refuse_header(header: Header, *, cluster: ClusterId) -> CallRefused | None:
 
 
 def merge_clock(header: Header, clock: HybridClock) -> None:
-    """Merge the clock of a header into ours, unless its time is impossible."""
+    """Merges the header's clock into `clock`, unless its time is implausible."""
     if header.hlc <= LAST_PLAUSIBLE_HLC:
         clock.advance_past(header.clock)
 
@@ -100,12 +100,12 @@ def make_header(
     number: int,
     timeout_ms: int = 0,
 ) -> Header:
-    """Make a header; `now` is the hybrid clock's time."""
+    """Returns a header. `now` is the current value of the hybrid clock."""
     return Header(cluster, epoch, source, now.hlc, now.logical, start, number, timeout_ms)
 
 
 class StrictCodec(Generic[_T]):
-    """Encodes and decodes one type as MessagePack, with strict checks, a limit of size, and one kind of error."""
+    """A MessagePack codec for one type, with strict validation, a size limit, and WireError as its only error."""
 
     def __init__(self, kind: type[_T], max_bytes: int) -> None:
         self._decoder = msgspec.msgpack.Decoder(kind)
@@ -113,15 +113,15 @@ class StrictCodec(Generic[_T]):
         self.max_bytes = max_bytes
 
     def encode(self, value: _T) -> bytes:
-        """The bytes of a message."""
+        """Encodes a message."""
         return self._encoder.encode(value)
 
     def decode(self, data: bytes | memoryview) -> _T:
-        """The message. Raises WireError for anything else."""
+        """Decodes a message. Raises WireError if the data is malformed or too long."""
         if len(data) > self.max_bytes:
             raise WireError(f"a message of {len(data)} bytes; at most {self.max_bytes} are allowed")
         try:
             return self._decoder.decode(data)
         except (msgspec.MsgspecError, UnicodeDecodeError, MemoryError, RecursionError) as error:
-            # MemoryError: a length prefix of 4 Gi elements; RecursionError: nesting.
+            # A huge length prefix causes MemoryError, and deep nesting causes RecursionError.
             raise WireError(f"a malformed message: {error}") from error

@@ -1,1 +1,1 @@
-"""Reed-Solomon coding: how an object's bytes become shards and come back."""
+"""Reed-Solomon erasure coding of object data, and the format of the resulting shards."""

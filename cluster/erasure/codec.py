@@ -1,10 +1,11 @@
-"""Reed-Solomon coding by liberasurecode (PyECLib), without its fragment headers.
+"""Reed-Solomon coding with liberasurecode (through PyECLib), without its fragment headers.
 
-liberasurecode puts 80 bytes in front of every fragment. They are not part of the shard format, so they are stripped
-after encoding and put back before decoding. Decoding with another matrix gives wrong bytes without an error: therefore
-the code's identity stands in the layout, in every record and in every shard header. The code is systematic: the first k
-blocks are the data, and a read that has them all decodes nothing. PyECLib holds the GIL while it codes: callers pass
-one stripe at a time.
+liberasurecode prefixes every fragment with an 80-byte header. That header is not part of the shard format, so it is
+stripped after encoding and restored before decoding (ADR 3). Decoding with the wrong matrix silently produces wrong
+bytes, so the layout, every record and every shard header store the identity of the code.
+
+The code is systematic: the first k blocks are the data itself, and a read that has all of them decodes nothing. PyECLib
+holds the GIL while it computes, so callers pass one stripe at a time.
 """
 
 import functools
@@ -19,17 +20,17 @@ _HEADER_BYTES = 80
 
 
 class Codec:
-    """Codes stripes of k blocks into n. One codec serves all bodies of a profile."""
+    """An encoder and decoder for stripes of k data blocks and m parity blocks, shared by all bodies with that code."""
 
     def __init__(self, k: int, m: int, identity: str = CODEC) -> None:
         if identity != CODEC:
             raise CorruptError(f"this node does not know the code {identity!r}, only {CODEC!r}")
         self.k, self.m, self.n = k, m, k + m
         self._driver = ECDriver(k=k, m=m, ec_type="isa_l_rs_cauchy") if m else None
-        self._headers: dict[int, list[bytes]] = {}  # by length of a block
+        self._headers: dict[int, list[bytes]] = {}  # fragment headers by block length
 
     def parity(self, plaintext: bytes) -> list[memoryview]:
-        """The m parity blocks of a stripe; `plaintext` is k blocks of equal length, padding included."""
+        """Returns the m parity blocks of a stripe. `plaintext` is k blocks of equal length, including padding."""
         if self._driver is None:
             return []
         assert len(plaintext) % self.k == 0
@@ -38,9 +39,10 @@ class Codec:
         return [memoryview(fragment)[_HEADER_BYTES:] for fragment in fragments[self.k :]]
 
     def decode(self, blocks: Mapping[int, memoryview], length: int) -> list[memoryview]:
-        """The k data blocks, from any k blocks of a stripe (position -> block of `length` bytes).
+        """Returns the k data blocks of a stripe, given any k of its blocks by position, each of `length` bytes.
 
-        Raises CorruptError with fewer than k blocks.
+        Raises:
+            CorruptError: There are fewer than k blocks, or they cannot be decoded.
         """
         missing = [position for position in range(self.k) if position not in blocks]
         found = dict(zip(missing, self.rebuild(blocks, length, missing), strict=True))
@@ -49,7 +51,7 @@ class Codec:
     def rebuild(
         self, blocks: Mapping[int, memoryview], length: int, missing: Sequence[int]
     ) -> list[memoryview]:
-        """Computes the missing blocks of a stripe, and no others, from any k blocks. Raises like decode."""
+        """Reconstructs only the blocks at the `missing` positions. Arguments and errors are as in `decode`."""
         if len(blocks) < self.k:
             raise CorruptError(f"{len(blocks)} of {self.k} needed blocks are readable")
         if not missing:
@@ -75,7 +77,7 @@ class Codec:
     def _keep_headers(self, length: int, fragments: Sequence[bytes]) -> list[bytes]:
         known = self._headers.get(length)
         if known is None:
-            if len(self._headers) >= 64:  # the last stripe of a body has any length
+            if len(self._headers) >= 64:  # the last stripe of a body can have any length
                 self._headers.clear()
             known = self._headers[length] = [
                 bytes(fragment[:_HEADER_BYTES]) for fragment in fragments
@@ -85,5 +87,5 @@ class Codec:
 
 @functools.lru_cache(maxsize=64)
 def codec_for(k: int, m: int, identity: str = CODEC) -> Codec:
-    """The codec of a profile. A new one costs a few milliseconds."""
+    """Returns the codec for k+m. Codecs are cached, because creating one takes a few milliseconds."""
     return Codec(k, m, identity)

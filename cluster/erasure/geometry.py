@@ -1,8 +1,9 @@
-"""Computes where the bytes of a body lie: byte range -> chunks -> stripes -> blocks. Pure.
+"""Maps byte ranges of a body to chunks, stripes and blocks.
 
-A stripe is k blocks of `block` bytes of plaintext; shard p holds block p of every stripe, in order. The last stripe is
-shorter: its k blocks have the equal length ceil(rest / k), and the plaintext is zero-padded to that. A chunk is as many
-whole stripes as fit the chunk size, at least one. Chunks are the unit of pipelining and of reading.
+A stripe is k blocks of `block` bytes of plaintext, and shard p holds block p of every stripe, in order. The last stripe
+may be shorter: its k blocks each have ceil(remainder / k) bytes, and the plaintext is padded with zeros to fill them. A
+chunk, the unit of pipelining and reading, is as many whole stripes as fit into `chunk` bytes, and at least one. All
+ranges are half-open.
 """
 
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ import msgspec
 
 
 class Geometry(msgspec.Struct, frozen=True, kw_only=True):
-    """How a body of `size` bytes is cut."""
+    """The division of a body of `size` bytes into chunks, stripes and blocks."""
 
     size: int
     k: int
@@ -20,7 +21,7 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stripe_bytes(self) -> int:
-        """Plaintext bytes of a whole stripe."""
+        """The number of plaintext bytes in a full stripe."""
         return self.k * self.block
 
     @property
@@ -30,30 +31,30 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def stripes_per_chunk(self) -> int:
-        """Whole stripes in a chunk."""
+        """The number of stripes in a full chunk."""
         return max(1, self.chunk // self.stripe_bytes)
 
     def stripe_range(self, stripe: int) -> tuple[int, int]:
-        """Plaintext bytes start..stop-1 of a stripe."""
+        """Returns the range of plaintext bytes that a stripe holds."""
         start = stripe * self.stripe_bytes
         return start, min(start + self.stripe_bytes, self.size)
 
     def block_bytes(self, stripe: int) -> int:
-        """Bytes of each block of a stripe."""
+        """Returns the length of each block of a stripe."""
         start, stop = self.stripe_range(stripe)
         return block_bytes(stop - start, self.k)
 
     def block_lengths(self, first: int, stop: int) -> list[int]:
-        """Block lengths of stripes first..stop-1."""
+        """Returns the block length of each stripe in [first, stop)."""
         return [self.block_bytes(stripe) for stripe in range(first, stop)]
 
     def stripes_for(self, start: int, stop: int) -> range:
-        """The stripes that hold bytes start..stop-1, 0 <= start < stop <= size."""
+        """Returns the stripes that hold the bytes [start, stop), which must be a non-empty range of the body."""
         assert 0 <= start < stop <= self.size
         return range(start // self.stripe_bytes, (stop - 1) // self.stripe_bytes + 1)
 
     def chunks_for(self, start: int, stop: int) -> Iterator[range]:
-        """The stripes that hold bytes start..stop-1, as one range per chunk."""
+        """Yields the stripes that hold the bytes [start, stop), as one range per chunk."""
         needed, per_chunk = self.stripes_for(start, stop), self.stripes_per_chunk
         first = needed.start
         while first < needed.stop:
@@ -63,5 +64,5 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def block_bytes(stripe_bytes: int, k: int) -> int:
-    """Bytes of each of the k blocks of a stripe with `stripe_bytes` of plaintext."""
+    """Returns the length of each of the k blocks of a stripe with `stripe_bytes` of plaintext."""
     return -(-stripe_bytes // k)

@@ -1,4 +1,4 @@
-"""The erasure code of a set, k data and m parity shards, and the code for a given number of drives."""
+"""Erasure code profiles (k data shards and m parity shards), and the default profile for a number of drives."""
 
 import attrs
 
@@ -6,7 +6,7 @@ from cluster.base.errors import ConfigError
 
 MAX_SHARDS = 20
 
-# Drives in one set -> the code that `node start` uses by default: about one third parity.
+# The default (k, m) for each set size, with about one third parity.
 DEFAULT_CODES: dict[int, tuple[int, int]] = {
     1: (1, 0),
     2: (1, 1),
@@ -21,12 +21,13 @@ DEFAULT_CODES: dict[int, tuple[int, int]] = {
     11: (7, 4),
     12: (8, 4),
 }
-_SET_SIZES = range(12, 5, -1)  # drives in each of several equal sets: the largest that fits is used
+# Set sizes to try, largest first, when there are too many drives for one set.
+_SET_SIZES = range(12, 5, -1)
 
 
 @attrs.frozen
 class Profile:
-    """k data and m parity shards: any k of the n = k + m give the data back. k >= m, n <= 20."""
+    """A code with k data and m parity shards, any k of which reconstruct the data. It needs m <= k and k + m <= 20."""
 
     k: int = attrs.field(validator=attrs.validators.ge(1))
     m: int = attrs.field(validator=attrs.validators.ge(0))
@@ -41,7 +42,7 @@ class Profile:
 
     @property
     def n(self) -> int:
-        """Drives in a set."""
+        """The number of drives in a set."""
         return self.k + self.m
 
     def __str__(self) -> str:
@@ -49,7 +50,7 @@ class Profile:
 
 
 def parse_profile(text: str) -> Profile:
-    """Reads a profile from its written form, "4+2". Raises ConfigError."""
+    """Parses a profile such as "4+2". Raises ConfigError if it is invalid."""
     k, plus, m = text.partition("+")
     if not (
         plus and k.isdecimal() and m.isdecimal() and len(k) <= 2 and len(m) <= 2 and int(k) >= 1
@@ -59,9 +60,12 @@ def parse_profile(text: str) -> Profile:
 
 
 def default_profile(drives: int) -> Profile:
-    """The default code for a number of drives: one set of up to 12, else equal sets of 6 to 12, as large as possible.
+    """Returns the default code for a number of drives.
 
-    Raises ConfigError, naming the nearest numbers that work.
+    Up to 12 drives form one set. More drives form equal sets of 6 to 12, as large as possible.
+
+    Raises:
+        ConfigError: The drives cannot be divided in that way. The message suggests the nearest numbers that can.
     """
     if drives in DEFAULT_CODES:
         return Profile(*DEFAULT_CODES[drives])
@@ -85,7 +89,7 @@ def _nearest(drives: int) -> str:
 
 
 def whole_sets(drives: int, profile: Profile) -> int:
-    """The number of sets that these drives form. Raises ConfigError when drives would be left over."""
+    """Returns the number of sets that these drives form. Raises ConfigError if drives would be left over."""
     sets, rest = divmod(drives, profile.n)
     if drives and not rest:
         return sets

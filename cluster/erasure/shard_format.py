@@ -1,13 +1,13 @@
-"""Encodes and checks the parts of a shard file (docs/formats/shard-file.md), and digests plaintext. Pure.
+"""Encodes and verifies the sections of a shard file (docs/formats/shard-file.md), and computes stripe digests.
 
-    header   128 bytes   magic, version, geometry, data id, cluster, owner's hash, CRC
+    header   128 bytes   magic, version, geometry, data id, cluster, hash of the owner, CRC
     blocks   per block   payload (64 KiB, the last one shorter) ‖ CRC32C(4, little-endian), seeded with identity
-    owner    to footer   set and row key of the register that owns the data, for a file that the index does not know
+    owner    to footer   set and row key of the register that owns the data, for a file missing from the index
     footer   digests     16 bytes per stripe ‖ trailer (40 bytes): magic, payload bytes, stripes, CRC
 
-A block's CRC covers the data id, the position and the block number, then the payload. So it also fails for a block that
-was written to, or read from, the wrong place. A digest is the XXH3-128 of a stripe's plaintext. Digests find what the
-CRCs of shards cannot: blocks of different bodies in one stripe, and a decoder's mistake.
+A block's CRC covers the data id, the position and the block number as well as the payload, so it also detects
+misdirected reads and writes. A digest is the XXH3-128 of a stripe's plaintext. Digests detect what per-shard CRCs
+cannot: blocks of different bodies mixed in one stripe, and decoder errors.
 """
 
 import struct
@@ -26,9 +26,10 @@ _VERSION = 1
 SHARD_HEADER_BYTES = 128
 CRC_BYTES = 4
 DIGEST_BYTES = 16
+# Fields: magic, version, k, m, position, length of the codec name, block size, codec, data id, cluster id, owner hash.
 _HEADER = struct.Struct(
     "<8sHBBHHI24s16s16s16s"
-)  # magic version k m position codec-length block codec data cluster owner
+)
 _TRAILER = struct.Struct("<8sQI16s")
 TRAILER_BYTES = _TRAILER.size + CRC_BYTES
 _CRC = struct.Struct("<I")
@@ -37,15 +38,15 @@ _SAME_SET = 0xFFFFFFFF
 
 
 class ShardFormatError(Exception):
-    """Bytes that are not the expected shard."""
+    """The bytes are corrupt, or belong to another shard."""
 
 
 class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     """Identity and geometry of one shard."""
 
     data_id: DataId
-    # The object register whose key the data belongs to (register.keys.owner_row). A multipart part also names the key's
-    # register, before and after its upload is completed: shards are never rewritten, and heal rows stay valid.
+    # The object register that owns the data (see cluster.register.keys.owner_row). A multipart part also names the
+    # object's register, so that completing the upload neither rewrites shards nor invalidates repair queue entries.
     owner: RowKey
     position: int
     k: int
@@ -53,12 +54,13 @@ class ShardHeader(msgspec.Struct, frozen=True, kw_only=True):
     block: int
     codec: str
     home: int | None = (
-        None  # the set of the owner's register; None: the set of the shard. Known when a shard is written.
+        # The set of the owner's register, or None if it is the shard's own set. Known when the shard is written.
+        None
     )
 
 
 def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:
-    """The 128 bytes in front of a shard file."""
+    """Returns the 128-byte header of a shard file."""
     codec = header.codec.encode()
     owner = blake2b(header.owner, digest_size=16).digest()
     packed = _HEADER.pack(
@@ -69,15 +71,16 @@ def pack_header(header: ShardHeader, cluster: ClusterId) -> bytes:
 
 
 def check_header(data: bytes, header: ShardHeader, cluster: ClusterId) -> None:
-    """Checks that the bytes are the header of this shard. Raises ShardFormatError."""
+    """Raises ShardFormatError unless `data` is the header of this shard."""
     if data != pack_header(header, cluster):
         raise ShardFormatError("the shard's header is damaged or belongs to another shard")
 
 
 def unpack_header(data: bytes) -> ShardHeader:
-    """Reads the fields of a header, without the owner, of which it has only a hash. Raises ShardFormatError.
+    """Parses a header. Raises ShardFormatError if it is corrupt.
 
-    `check_header` verifies an owner that was found elsewhere.
+    The result has an empty owner, because the header only stores its hash. Use `check_header` to verify an owner that
+    was obtained elsewhere.
     """
     if (
         len(data) != SHARD_HEADER_BYTES
@@ -92,7 +95,7 @@ def unpack_header(data: bytes) -> ShardHeader:
 
 
 def seed(data_id: bytes, position: int, block_number: int) -> int:
-    """The CRC32C of a block's identity; the CRC of its payload continues from it."""
+    """Returns the CRC32C of a block's identity, which is the initial value for the CRC of its payload."""
     return crc32c.crc32c(
         data_id + position.to_bytes(2, "little") + block_number.to_bytes(4, "little")
     )
@@ -101,25 +104,25 @@ def seed(data_id: bytes, position: int, block_number: int) -> int:
 def block_crc(
     data_id: bytes, position: int, block_number: int, payload: bytes | bytearray | memoryview
 ) -> bytes:
-    """The 4 bytes of checksum behind a block."""
-    # A block takes 4 us. To get the interpreter's lock back after them can take a hundred times as long.
+    """Returns the 4-byte checksum that follows a block."""
+    # Keep the GIL: a block takes 4 microseconds, and reacquiring the GIL can take a hundred times as long.
     crc = crc32c.crc32c(payload, seed(data_id, position, block_number), gil_release_mode=0)
     return _CRC.pack(crc)
 
 
 def block_offset(block_number: int, block: int) -> int:
-    """The offset of a block in the file; all blocks but the last have `block` bytes."""
+    """Returns the file offset of a block, given that all blocks but the last have `block` bytes."""
     return SHARD_HEADER_BYTES + block_number * (block + CRC_BYTES)
 
 
 def pack_owner(header: ShardHeader) -> bytes:
-    """The owner's entry between blocks and footer."""
+    """Returns the owner entry, which is stored between the blocks and the footer."""
     packed = _HOME.pack(_SAME_SET if header.home is None else header.home) + header.owner
     return packed + _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(header.data_id)))
 
 
 def unpack_owner(data: bytes, data_id: bytes) -> tuple[RowKey, int | None]:
-    """Inverse of pack_owner: the owner's row key and its set. Raises ShardFormatError."""
+    """Returns the owner's row key and set from an owner entry. Raises ShardFormatError if it is corrupt."""
     packed, crc = data[:-CRC_BYTES], data[-CRC_BYTES:]
     if len(packed) < _HOME.size or _CRC.pack(crc32c.crc32c(packed, crc32c.crc32c(data_id))) != crc:
         raise ShardFormatError("the shard's owner entry is damaged")
@@ -128,7 +131,7 @@ def unpack_owner(data: bytes, data_id: bytes) -> tuple[RowKey, int | None]:
 
 
 def pack_footer(header: ShardHeader, payload_bytes: int, digests: bytes) -> bytes:
-    """The footer: digests and trailer."""
+    """Returns the footer, which consists of the stripe digests and the trailer."""
     assert len(digests) % DIGEST_BYTES == 0
     trailer = _TRAILER.pack(
         FOOTER_MAGIC, payload_bytes, len(digests) // DIGEST_BYTES, header.data_id
@@ -138,7 +141,7 @@ def pack_footer(header: ShardHeader, payload_bytes: int, digests: bytes) -> byte
 
 
 def footer_bytes(trailer: bytes) -> int:
-    """The length of the footer, from its last TRAILER_BYTES, which are not checked here."""
+    """Returns the length of the footer, given its last TRAILER_BYTES. The trailer is not verified."""
     stripes: int = _TRAILER.unpack_from(trailer)[2]
     return TRAILER_BYTES + stripes * DIGEST_BYTES
 
@@ -151,7 +154,7 @@ class Footer(msgspec.Struct, frozen=True):
 
 
 def unpack_footer(data: bytes, data_id: bytes) -> Footer:
-    """Reads the footer at the end of a file, or of its tail. Raises ShardFormatError."""
+    """Parses and verifies the footer at the end of `data`. Raises ShardFormatError if it is missing or corrupt."""
     if len(data) < TRAILER_BYTES:
         raise ShardFormatError("the shard has no footer")
     trailer = data[-TRAILER_BYTES:]
@@ -168,11 +171,11 @@ def unpack_footer(data: bytes, data_id: bytes) -> Footer:
 
 
 def stripe_digest(plaintext: bytes | bytearray | memoryview) -> bytes:
-    """XXH3-128 of a stripe's plaintext, padding excluded."""
+    """Returns the XXH3-128 of a stripe's plaintext, without padding."""
     return xxhash.xxh3_128_digest(plaintext)
 
 
 def digest_root(digests: bytes | Sequence[bytes]) -> bytes:
-    """The XXH3-128 of a body's stripe digests. Its record holds it."""
+    """Returns the XXH3-128 of a body's stripe digests, which is stored in its record."""
     joined = digests if isinstance(digests, bytes) else b"".join(digests)
     return xxhash.xxh3_128_digest(joined)

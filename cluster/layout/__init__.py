@@ -1,1 +1,1 @@
-"""The layout: which drive is where, and whose answers make a quorum. Pure."""
+"""The cluster layout: which drive holds which position, and which drives form a quorum. It does no I/O."""

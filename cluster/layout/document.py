@@ -1,9 +1,9 @@
-"""The layout document names the nodes and the drives of each erasure set. Every change raises its epoch by one (I18).
+"""The layout document, which lists the nodes of the cluster and the drives of each erasure set.
 
-Only a forced recovery raises it by more (ADR 21).
+Every change raises its epoch by one (I18), except that a forced recovery raises it by more (ADR 21).
 
-It is stored and sent as `SCLY` ‖ version ‖ msgpack. The form is canonical: equal layouts have equal bytes, and
-decode_layout refuses bytes that encode_layout would not write.
+It is stored and sent as `SCLY` ‖ version ‖ MessagePack (docs/formats/layout.md). The encoding is canonical: equal
+layouts have equal bytes, and decode_layout rejects bytes that encode_layout would not produce.
 """
 
 from bisect import bisect_left
@@ -18,7 +18,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 
 BLOCK_BYTES = 64 * 1024
-# The first read of a PUT, which decides whether the body goes into its record, must fit into one stripe.
+# The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
 MIN_BLOCK_BYTES = 8 * 1024
 CHUNK_BYTES = 4 * 1024 * 1024
 
@@ -27,24 +27,26 @@ _VERSION = 1
 MAX_LAYOUT_BYTES = 4 << 20  # enough for 20 000 drives
 MAX_NODES = 1024
 MAX_SETS = 4096
-_MAX_TEXT = 255  # characters of an address, a pool's name, a codec
+_MAX_TEXT = 255  # maximum length of an address, a name or a codec
 MAX_NODE_ID = (1 << 32) - 1
 MAX_EPOCH = (1 << 48) - 1
-MAX_HISTORY = 100  # changes that the layout remembers; the log has all
+MAX_HISTORY = 100  # changes kept in the layout; older ones are only in the log
 DRIVE_ID_BYTES = 16
 FINGERPRINT_BYTES = 32
 SYSTEM_SIZES = (1, 3, 5, 7)
-# Instead of a set's id: the registers of the cluster itself. As `system_set`: `system` names the drives that hold them.
+# The pseudo set id of the system registers. As the value of `Layout.system_set`, it means that `Layout.system` lists
+# their drives.
 SYSTEM = -1
 _SET_ID = attrgetter("set_id")
 NOT_A_MEMBER = (
-    "is not in the layout"  # ends the refusal of a caller that the called node does not know
+    # The end of the message with which a node refuses a peer that it does not know.
+    "is not in the layout"
 )
 REMOVED = (
     "the node was removed from the cluster (`storectl node remove`). Stop it. It can only join again as a new node, "
     "with empty drives and a new state directory"
 )
-# What the members tell a node that a forced recovery has shut out. It must fit into the answer to a greeting.
+# The message for a node that a forced recovery has excluded. It must fit into the reply to a greeting.
 EXCLUDED = (
     "the node was excluded by a forced recovery (`storectl cluster recover`), and its data is outdated. Stop it. It can "
     "only join again as a new node, with empty drives and a new state directory"
@@ -52,7 +54,7 @@ EXCLUDED = (
 
 
 class LayoutError(ClusterError):
-    """Bytes or a value that are not a valid layout."""
+    """A layout, or its encoded form, is invalid."""
 
 
 class _Document(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -67,27 +69,29 @@ class DriveRef(_Document, frozen=True):
 
 
 class Position(_Document, frozen=True):
-    """One position of a set.
+    """One position of an erasure set, and the drive that holds it.
 
-    Two more drives matter while a position moves. `learner` is about to get it, and holds nothing yet. `previous` is
-    the drive that voted last: a source of rows until the new drive votes, and of shards until its data is complete.
+    While the position changes drives, `learner` is the designated successor, which holds nothing yet. `previous` is the
+    last drive that voted at this position. It is a source of rows until the new drive votes, and of shards until the
+    new drive's data is complete.
     """
 
     drive: DriveId
     node: NodeId
-    voting: bool = True  # a rebuilding drive takes accepts and shards, and does not vote
+    voting: bool = True  # a rebuilding drive stores states and shards, but does not vote
     data_complete: bool = True
     since: int = 1  # the epoch in which the drive got the position
     learner: DriveRef | None = None
     previous: DriveRef | None = None
-    vote_since: int = 1  # the epoch in which the position began to vote, or ceased to
-    # After a forced recovery, until the position votes again (ADR 21). "lost": its drive was given up. "refilling": its
-    # drive counts in quorums, but may lack any row. `previous` is then only a source of shards.
+    vote_since: int = 1  # the epoch in which the position last started or stopped voting
+    # Set from a forced recovery until the position votes again (ADR 21). "lost" means that its drive was abandoned.
+    # "refilling" means that its drive counts in quorums but may lack any row; `previous` is then only a source of
+    # shards.
     recovery: Literal["", "lost", "refilling"] = ""
 
     @property
     def ref(self) -> DriveRef:
-        """The drive that has the position."""
+        """The drive that holds the position."""
         return DriveRef(self.drive, self.node)
 
     @property
@@ -104,7 +108,7 @@ class Code(_Document, frozen=True):
 
     @property
     def n(self) -> int:
-        """Drives in a set."""
+        """The number of drives in a set."""
         return self.k + self.m
 
     def __str__(self) -> str:
@@ -112,17 +116,17 @@ class Code(_Document, frozen=True):
 
 
 class ErasureSet(_Document, frozen=True):
-    """n = k + m drives, interleaved across nodes; position p of an object's shards lives on positions[p]."""
+    """A group of n = k + m drives, interleaved across nodes. Shard p of a body is stored at `positions[p]`."""
 
     set_id: int
     positions: tuple[Position, ...]
-    code: Code | None = None  # None: that of the first pool. Read it by Layout.code_of
-    # False: the set holds nothing, and can be removed. Nothing is stored there before a layout says True.
+    code: Code | None = None  # None means the first pool's code; use Layout.code_of
+    # An unused set is empty and can be removed. Nothing is stored in a set until a layout marks it as used.
     is_used: bool = True
 
     @property
     def lost(self) -> int:
-        """The number of positions whose drives a forced recovery has given up, and that have no new one yet."""
+        """The number of positions whose drives were abandoned in a forced recovery and not yet replaced."""
         return sum(position.recovery == "lost" for position in self.positions)
 
     @property
@@ -132,7 +136,7 @@ class ErasureSet(_Document, frozen=True):
 
 
 class Machines(dict[NodeId, str]):
-    """The machine of each node, as messages call it. A node that names none has a machine for itself."""
+    """The machine of each node, as named in messages. A node without a configured machine counts as its own."""
 
     def __missing__(self, node: NodeId) -> str:
         return f"node {node}"
@@ -145,27 +149,28 @@ class NodeEntry(_Document, frozen=True):
     address: str
     fingerprint: bytes = b""  # SHA-256 of the certificate's public key; empty: no certificate yet
     state: Literal["active", "draining"] = "active"
-    machine: str = ""  # nodes of one machine are lost together; empty: a machine of its own
+    machine: str = ""  # the failure domain; empty if the node is its own
     name: str = ""  # the setting node.name; it need not be unique (see cluster.layout.names)
-    authority: bytes = b""  # SHA-256 of the certificate of the authority that has signed the key
+    authority: bytes = b""  # SHA-256 of the CA certificate that signed the key
 
     def pinned_key(self, authority: bytes) -> bytes:
-        """Returns the fingerprint of the only key that this authority may sign for the node; empty: any key.
+        """Returns the fingerprint of the only key accepted for the node under this CA, or b"" if any key is.
 
-        A pin keeps out former members, who know the authority's key. They do not know that of a new authority.
+        Pinning keeps out former members, which know the CA's private key. They do not know the key of a new CA, so no
+        pin is needed there.
         """
         return self.fingerprint if authority == self.authority else b""
 
 
 class Pool(_Document, frozen=True):
-    """Sets that were added together."""
+    """A group of sets that were added together."""
 
     name: str
     sets: tuple[int, ...]
 
 
 class LayoutChange(_Document, frozen=True):
-    """How the layout came to an epoch, for people."""
+    """A history entry that describes to operators the change that produced an epoch."""
 
     epoch: int
     at_ms: int  # by the wall clock of the node that made the change
@@ -173,75 +178,77 @@ class LayoutChange(_Document, frozen=True):
 
 
 class Recovery(_Document, frozen=True):
-    """What remains in force after the last forced recovery (ADR 21)."""
+    """The effects of the last forced recovery that remain in force (ADR 21)."""
 
     epoch: int  # of the forced layout
     floor_ms: int  # hybrid time; drives refuse all ballots up to it
+    # Nodes excluded by this or an earlier recovery. They can never become members again.
     excluded: tuple[
         NodeId, ...
-    ]  # by this recovery or an earlier one; they never become members again
+    ]
     gc_paused: bool = True
     rolled_back: tuple[DriveId, ...] = ()  # drives whose loss of commits the operator has accepted
 
 
 class Layout(_Document, frozen=True):
-    """The whole layout. It is stored in a register of the system set, and as a copy on every drive."""
+    """The cluster layout. It is stored in a system register, and every drive keeps a copy."""
 
     epoch: int
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
+    # Sorted by id. Removed sets leave gaps in the ids.
     sets: tuple[
         ErasureSet, ...
-    ]  # in the order of their ids, which have gaps where sets were removed
+    ]
     system_set: int  # the set whose drives hold the system registers, or SYSTEM
     k: int  # with m, the code of the first pool and the default for new ones; see code_of
     m: int
     codec: str  # identity of the code: matrix and word size
     block: int = BLOCK_BYTES
     chunk: int = CHUNK_BYTES
-    pools: tuple[Pool, ...] = ()  # none: all sets are one nameless pool
-    system: tuple[DriveRef, ...] = ()  # hold the system registers, where no set does
+    pools: tuple[Pool, ...] = ()  # if empty, all sets form one unnamed pool
+    system: tuple[DriveRef, ...] = ()  # the system drives, if `system_set` is SYSTEM
     # While the system set changes, an ACCEPT also needs a majority of these:
     system_next: tuple[DriveRef, ...] = ()  # the drives that take over
     system_previous: tuple[DriveRef, ...] = ()  # the drives that held the registers before
-    system_since: int = 0  # the epoch in which the present step of that change began
+    system_since: int = 0  # the epoch in which the current step of that change began
     history: tuple[LayoutChange, ...] = ()  # the last changes, oldest first
-    last_removed_set: int = 0  # the highest id of a set that was removed: ids are never used again
-    auto_grow: bool = True  # free drives form sets without a command
+    last_removed_set: int = 0  # the highest id of a removed set; ids are never reused
+    auto_grow: bool = True  # whether free drives form new sets automatically
     recovery: Recovery | None = None
-    # `system` is whatever survived of the system drives. Any row may be on only one of them, so reads ask all.
+    # Whether `system` lists the survivors of a forced recovery. A row may be on only one of them, so reads need all.
     system_forced: bool = False
-    # Part of the key of join tokens. It is drawn anew when a node is removed, which therefore never learns it.
+    # An input to the key of join tokens. It is regenerated when a node is removed, so that node never learns it.
     token_salt: bytes = b""
 
     @property
     def n(self) -> int:
-        """Drives in a set of the first pool. Other pools may have another number: see code_of."""
+        """The number of drives in a set of the first pool. Other pools may differ; see `code_of`."""
         return self.k + self.m
 
     @property
     def excluded(self) -> tuple[NodeId, ...]:
-        """The nodes that a forced recovery has shut out. They stay in `nodes` until they are removed."""
+        """The nodes that a forced recovery has excluded. They stay in `nodes` until they are removed."""
         return self.recovery.excluded if self.recovery is not None else ()
 
     @property
     def members(self) -> list[NodeId]:
-        """The nodes that may talk to each other."""
+        """The nodes that are not excluded, and so may connect to each other."""
         excluded = self.excluded
         return [entry.node for entry in self.nodes if entry.node not in excluded]
 
     @property
     def is_gc_paused(self) -> bool:
-        """Whether no garbage of any kind may be removed."""
+        """Whether all garbage collection is paused after a forced recovery."""
         return self.recovery is not None and self.recovery.gc_paused
 
     @property
     def given_up(self) -> set[DriveId]:
-        """The drives that a forced recovery has given up, until they are replaced. Made anew at every call."""
+        """The drives abandoned in a forced recovery and not yet replaced. Computed on every access."""
         return {p.drive for one in self.sets for p in one.positions if p.recovery == "lost"}
 
     def takes_back(self, drive: DriveId) -> bool:
-        """Whether the last forced recovery has made the drive refill with the rows that it has, even outdated ones."""
+        """Returns whether the last forced recovery readmitted this drive with its rows, which may be outdated."""
         return self.recovery is not None and any(
             (p.drive, p.recovery, p.since) == (drive, "refilling", self.recovery.epoch)
             for one in self.sets
@@ -250,28 +257,28 @@ class Layout(_Document, frozen=True):
 
     @property
     def machines(self) -> Machines:
-        """Which nodes are lost together. Made anew at every call."""
+        """The machine (failure domain) of each node. Computed on every access."""
         return machines_of(self.nodes)
 
     def erasure_set(self, set_id: int) -> ErasureSet:
-        """The set with that id. Raises KeyError for an unknown one."""
+        """Returns the set with this id. Raises KeyError if there is none."""
         found = self.find_set(set_id)
         if found is None:
             raise KeyError(set_id)
         return found
 
     def find_set(self, set_id: int) -> ErasureSet | None:
-        """The set with that id; None: it was removed, or is not known yet."""
+        """Returns the set with this id, or None if it was removed or is newer than this layout."""
         index = bisect_left(self.sets, set_id, key=_SET_ID)
         is_there = index < len(self.sets) and self.sets[index].set_id == set_id
         return self.sets[index] if is_there else None
 
     def code_of(self, set_id: int) -> Code:
-        """The erasure code of a set. Raises KeyError for an unknown one."""
+        """Returns the erasure code of a set. Raises KeyError if there is no such set."""
         return self.erasure_set(set_id).code or Code(self.k, self.m)
 
     def sets_with(self, changed: ErasureSet) -> tuple[ErasureSet, ...]:
-        """The sets, with this one in place of the set that has its id."""
+        """Returns the sets, with `changed` replacing the set that has its id."""
         return tuple(changed if one.set_id == changed.set_id else one for one in self.sets)
 
     @property
@@ -283,11 +290,11 @@ class Layout(_Document, frozen=True):
 
     @property
     def all_pools(self) -> tuple[Pool, ...]:
-        """The pools; a layout that names none has one without a name."""
+        """The pools, or a single unnamed pool of all sets if the layout lists none."""
         return self.pools or (Pool("", tuple(s.set_id for s in self.sets)),)
 
     def all_drives(self) -> tuple[DriveRef, ...]:
-        """Every drive that the layout names, each once, in the order of the document."""
+        """Returns every drive that the layout mentions, without duplicates, in document order."""
         found: dict[DriveRef, None] = {}
         for erasure_set in self.sets:
             for position in erasure_set.positions:
@@ -300,12 +307,12 @@ class Layout(_Document, frozen=True):
 
 
 def machines_of(nodes: Iterable[NodeEntry]) -> Machines:
-    """The machines that these nodes name."""
+    """Returns the machine of each of these nodes."""
     return Machines({node.node: f"machine {node.machine}" for node in nodes if node.machine})
 
 
 def encode_layout(layout: Layout) -> bytes:
-    """The stored form. Raises LayoutError for a layout that could not be read back."""
+    """Returns the stored form of a layout. Raises LayoutError if the layout is inconsistent or too large."""
     check_layout(layout)
     data = LAYOUT_MAGIC + bytes([_VERSION]) + msgspec.msgpack.encode(layout)
     if len(data) > MAX_LAYOUT_BYTES:
@@ -314,7 +321,7 @@ def encode_layout(layout: Layout) -> bytes:
 
 
 def decode_layout(data: bytes) -> Layout:
-    """Inverse of encode_layout. Raises LayoutError on anything else."""
+    """Decodes the result of encode_layout. Raises LayoutError for any other input."""
     if len(data) > MAX_LAYOUT_BYTES:
         raise LayoutError(f"{len(data)} bytes are no layout; {MAX_LAYOUT_BYTES} is the limit")
     if data[: len(LAYOUT_MAGIC)] != LAYOUT_MAGIC:
@@ -343,7 +350,7 @@ def _decode(data: bytes) -> Layout:
 
 
 def check_layout(layout: Layout) -> None:
-    """Raises LayoutError unless the parts of the layout fit together."""
+    """Raises LayoutError if the layout is inconsistent."""
     _check(1 <= layout.epoch <= MAX_EPOCH, f"epoch {layout.epoch}")
     _check(len(layout.cluster) == 16, "the cluster's id is not 16 bytes long")
     _check(layout.k >= 1 and 0 <= layout.m <= layout.k, f"no code {layout.k}+{layout.m}")

@@ -1,11 +1,11 @@
-"""Gives each node of a layout a unique name for people, and finds the node that an operator names. Pure.
+"""Derives a unique display name for each node, and resolves the names that operators type.
 
-The layout stores the name that a node was started with, by default its host name. Several nodes may store the same
-name, so the name that people see is derived:
+The layout stores the name that a node was started with, by default its host name. Several nodes may have the same
+stored name, so the display name adds a suffix where necessary:
 
-    store1            the only node with that name
-    store1:9101       one of several with that name, told apart by its peer port
-    store1#2561796458 the same, by its id, where the ports do not differ
+    store1              the only node with that name
+    store1:9101         one of several, distinguished by its peer port
+    store1#2561796458   one of several with the same port, distinguished by its node id
 """
 
 from collections import Counter
@@ -17,14 +17,14 @@ from cluster.layout.document import Layout, NodeEntry
 
 
 class NodeNames(dict[NodeId, str]):
-    """The unique name of each node. A node that is not a member is called by its id."""
+    """The display name of each node. A node that has no entry is shown by its id."""
 
     def __missing__(self, node: NodeId) -> str:
         return str(node)
 
 
 def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
-    """The unique names of these nodes. A node that stores no name is called by its id."""
+    """Returns the display names of these nodes. A node without a stored name is shown by its id."""
     named = [entry for entry in nodes if entry.name]
     with_name = Counter(entry.name for entry in named)
     with_port = Counter((entry.name, _split(entry.address)[1]) for entry in named)
@@ -38,14 +38,16 @@ def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
 
 
 def name_of(layout: Layout, node: NodeId) -> str:
-    """The unique name of one node. It looks at all nodes: for many names, call `node_names` once."""
+    """Returns the display name of one node. This takes O(nodes); for many names, call `node_names` once."""
     return node_names(layout.nodes)[node]
 
 
 def find_node(layout: Layout, text: str) -> list[NodeEntry]:
-    """Finds the node with this name, id, peer address or host. The name of a machine stands for all nodes on it.
+    """Returns the node with this name, id, peer address or host, or all nodes of the machine with this name.
 
-    Raises NotFoundError if nothing matches, and ConfigError if the text is ambiguous.
+    Raises:
+        NotFoundError: Nothing matches.
+        ConfigError: The text is ambiguous.
     """
     names = node_names(layout.nodes)
     matches = [
@@ -64,6 +66,6 @@ def find_node(layout: Layout, text: str) -> list[NodeEntry]:
 
 
 def _split(address: str) -> tuple[str, int]:
-    """Host and port of a peer address; the port is 0 where there is none."""
+    """Returns the host and port of a peer address, with port 0 if it has none."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), int(port) if port.isdecimal() else 0

@@ -1,7 +1,7 @@
-"""Chooses the set of a key's register, and the set of a new body. Pure.
+"""Placement: chooses the erasure set for a key's register and for a new body.
 
-The register's set is fixed for the life of its bucket, so that adding sets never moves a register. A body may lie in
-any set: new bodies are spread by free space, and stored ones move only out of full sets.
+A register's set is fixed for the life of its bucket, so adding sets never moves a register. A body may be stored in any
+set. New bodies are distributed by free space, and existing ones are only moved out of full sets.
 """
 
 from bisect import bisect_right
@@ -13,11 +13,11 @@ from itertools import accumulate
 from cluster.base.ids import BucketId
 from cluster.layout.document import ErasureSet, Layout
 
-_NEARLY_EVEN = 0.9  # a set with this much of the average free space keeps all its bodies
+_NEARLY_EVEN = 0.9  # a set with this fraction of the average free space keeps all its bodies
 
 
 def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
-    """The set that holds the register of (bucket, key). `generation`: the ordered sets in the bucket's record."""
+    """Returns the set that holds the register of a key, chosen by hash from the bucket's ordered placement sets."""
     if len(generation) == 1:
         return generation[0]
     digest = blake2b(bucket + key, digest_size=8).digest()
@@ -25,11 +25,16 @@ def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
 
 
 def spread_body(home: int, homes: Collection[int], free: Mapping[int, int], roll: float) -> int:
-    """Draws the set of a new body, so that the sets in `free` get bodies in proportion to their free bytes.
+    """Chooses the set for a new body, so that the sets receive bodies in proportion to their free space.
 
-    Keys are spread evenly over `homes`. A home set that gets more than its share in that way passes on the excess, and
-    no more (a maximal coupling): a body in another set than its record needs both sets to be read. So no body leaves
-    its home where all sets are alike. `roll`: a random number, 0 <= roll < 1.
+    Reading a body outside its home set needs two sets to be available, so a home set passes on only what exceeds its
+    share (a maximal coupling). If all sets have about the same free space, every body stays in its home set.
+
+    Args:
+        home: The home set of the body's key.
+        homes: The sets over which the bucket's keys are evenly distributed.
+        free: The free bytes of each candidate set.
+        roll: A random number in [0, 1).
     """
     total, sources = sum(free.values()), free.keys() & {home, *homes}
     if home not in free or not total:
@@ -45,16 +50,16 @@ def spread_body(home: int, homes: Collection[int], free: Mapping[int, int], roll
 
 
 def choose_set(free: Mapping[int, int], roll: float) -> int:
-    """Draws one of these sets, of which there is at least one, in proportion to its free bytes.
+    """Chooses a set at random, weighted by its free bytes. `free` must not be empty, and `roll` is in [0, 1).
 
-    `roll`: a random number, 0 <= roll < 1. Sets whose free space is 0, or not known yet, get a small share.
+    A set whose free space is 0 or not yet known has a small nonzero weight.
     """
     ends = list(accumulate(size + 1 for size in free.values()))
     return list(free)[min(bisect_right(ends, roll * ends[-1]), len(ends) - 1)]
 
 
 def equally_safe_sets(layout: Layout, home: int) -> frozenset[int]:
-    """The sets that survive the loss of a machine if the home set does, including itself."""
+    """Returns the sets that survive the loss of a machine, or all sets if the home set does not survive it either."""
     machines = layout.machines
 
     def survives_a_machine(one: ErasureSet) -> bool:

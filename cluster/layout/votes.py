@@ -1,12 +1,13 @@
-"""Derives the voters of a set's registers from the layout. Pure.
+"""Derives from the layout which drives vote on a set's registers, and their quorums.
 
-While the system set changes from drives O to drives N, an accept quorum needs a majority of both (Raft's joint
-consensus, Ongaro 2014, section 4.3). This takes two epochs: reads ask O in the first, while N still learns, and N in
-the second. So the reads of each epoch meet the accepts of both.
+While the system set changes from the old drives O to the new drives N, an accept quorum needs a majority of both (joint
+consensus; Ongaro 2014, section 4.3). This lasts for two epochs. Reads use O in the first, while N is still copying
+rows, and N in the second, so the read quorums of each epoch intersect the accept quorums of both.
 
-After a forced recovery a set has c < n drives, or f drives that are refilling. An accept then needs min(c, Qw) of them,
-so a chosen value is missing on fewer than Qr drives that are not refilling. A read needs min(c, Qr + f): all drives,
-or Qr that are not refilling. With c = n and f = 0 these are the usual quorums (ADR 21).
+After a forced recovery, a set may have only c < n drives, of which f are refilling. An accept then needs min(c, Qw)
+drives, so a chosen value is missing from fewer than Qr of the drives that are not refilling. A read needs min(c, Qr +
+f), which is either all drives or includes Qr that are not refilling. With c = n and f = 0, these are the usual quorums
+(ADR 21).
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -25,16 +26,16 @@ class Voters(msgspec.Struct, frozen=True):
     electorate: Electorate
 
     def bitmap(self, drives: Collection[DriveId]) -> int:
-        """The bitmap of these drives, as the groups of the electorate use it; unknown drives are left out."""
+        """Returns these drives as a bitmap over `refs`, ignoring drives that are not in it."""
         return sum(1 << i for i, ref in enumerate(self.refs) if ref.drive in drives)
 
     def members_of(self, group: Group) -> list[DriveRef]:
-        """The drives of one group of the electorate."""
+        """Returns the drives in one group of the electorate."""
         return [ref for i, ref in enumerate(self.refs) if group.members >> i & 1]
 
 
 def voters_of(layout: Layout, set_id: int) -> Voters:
-    """The voters of a set, or of the system registers (SYSTEM). Raises KeyError for an unknown set."""
+    """Returns the voters of a set, or of the system registers for SYSTEM. Raises KeyError for an unknown set."""
     if set_id == SYSTEM:
         return _system_voters(layout)
     positions = layout.erasure_set(set_id).positions

@@ -1,4 +1,4 @@
-"""Finds and opens the drives in the directories that an operator names, of any nodes. Blocking."""
+"""Finds and opens the drives in the directories that an operator lists, which may be from any nodes. All I/O blocks."""
 
 import fcntl
 import os
@@ -23,9 +23,9 @@ class OfflineDrive:
     """A drive that no node has open. It is read even if it is marked as faulty, because every read is verified."""
 
     path: Path
-    drive: DriveId | None  # None: format.json is unreadable, and only the shard files are used
-    index: ReadOnlyIndex | None  # None: it is unreadable
-    is_marked: bool = False  # the drives of its node say that it has lost acknowledged commits
+    drive: DriveId | None  # None if format.json is unreadable; only shard files are used then
+    index: ReadOnlyIndex | None  # None if the index is unreadable
+    is_marked: bool = False  # its sibling drives record that it has lost acknowledged commits
 
 
 @attrs.frozen(kw_only=True)
@@ -34,10 +34,10 @@ class OfflineDrives:
 
     cluster: ClusterId
     drives: Sequence[OfflineDrive]
-    problems: Sequence[str]  # a sentence for each directory that cannot be used in full
+    problems: Sequence[str]  # one message for each directory that is not fully usable
 
     def find_layout(self) -> Layout | None:
-        """Returns the newest layout of which a drive has a readable copy; None: there is none."""
+        """Returns the newest layout of which any drive has a readable copy, or None."""
         indexes = [drive.index for drive in self.drives if drive.index is not None]
         copies = [copy for index in indexes if (copy := read_copy(index.value("layout") or b""))]
         return max(copies, key=lambda layout: layout.epoch, default=None)
@@ -45,10 +45,10 @@ class OfflineDrives:
 
 @contextmanager
 def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
-    """Opens the drives in these directories without writing to any.
+    """Opens the drives in these directories read-only, and locks them against nodes until the block exits.
 
-    No node can open them while the block runs. Raises ConfigError if there is no drive, if a node has one open, or if
-    they belong to several clusters.
+    Raises:
+        ConfigError: There is no drive, a running node has one open, or they belong to different clusters.
     """
     founds = inspect_folders(list(dict.fromkeys(paths)))
     clusters = {found.format.cluster: found.path for found in founds if found.format is not None}
@@ -91,4 +91,4 @@ def _lock(root: Path, stack: ExitStack) -> None:
     except BlockingIOError:
         raise ConfigError(f"{root} is in use by a running node: stop the node first") from None
     except OSError:
-        return  # a drive whose lock file is missing or unreadable has no node either
+        return  # no node can be using a drive whose lock file is missing or unreadable

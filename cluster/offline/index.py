@@ -1,12 +1,11 @@
-"""Reads a drive's index without writing anything, and goes on behind damaged pages. Blocking.
+"""Reads a drive's index without writing to it, and skips corrupt pages. All I/O blocks.
 
-SQLite normally writes even for a reader: it creates a shared-memory file, and may move the write-ahead log into the
-database. Here both files are opened read-only, and the index of the log is kept in memory, which SQLite does in
-exclusive locking mode (https://sqlite.org/wal.html#noshm). So commits that are only in the log are seen, also on a
-read-only mount.
+SQLite normally writes even for a reader: it creates a shared-memory file, and may checkpoint the write-ahead log. Here
+both files are opened read-only, and exclusive locking mode keeps the WAL index in memory
+(https://sqlite.org/wal.html#noshm). Commits that are only in the log are therefore visible, even on a read-only mount.
 
-Page checksums only tell that the index is damaged. From then on they are ignored, because the other rows of a damaged
-page may be intact, and every row has a checksum of its own.
+Page checksums are used only to detect that the index is corrupt. After the first failure they are ignored, because the
+other rows of a corrupt page may be intact, and every row has its own checksum.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,21 +21,21 @@ from cluster.drives.index.kept_log import find_log
 from cluster.drives.index.rows import HeadRow, body_crc
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, load_checksums
 
-_BISECTED_BYTES = 128  # of a key, beyond the length of the last one that was read
-_LONGEST_ROW = 1200  # bytes; no register has a longer name
+_BISECTED_BYTES = 128  # key bytes to bisect, beyond the length of the last key that was read
+_LONGEST_ROW = 1200  # upper bound on the bytes of a row key
 _CACHE_KIB = 512  # for each drive
 _WRITING = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE
-# Damage may also turn a value into text that is not UTF-8.
+# Corruption can also turn a value into text that is not valid UTF-8.
 _DAMAGE = (apsw.Error, OSError, UnicodeDecodeError)
 _Page = tuple[int, int]  # a file, and an offset in it
 
 
 class UnreadableIndexError(Exception):
-    """Nothing of the index can be read."""
+    """The index cannot be read at all."""
 
 
 class ReadOnlyIndex:
-    """The index of a drive that no node has open. No method but the constructor raises an error for damage."""
+    """The index of a drive that no node has open. Only the constructor raises an error on corruption."""
 
     def __init__(self, root: Path) -> None:
         """Opens the index in the drive's directory. Raises UnreadableIndexError."""
@@ -67,27 +66,27 @@ class ReadOnlyIndex:
         self._db.close(force=True)
 
     def value(self, name: str) -> bytes | None:
-        """Returns a control value (docs/formats/index.md); None: it is absent or unreadable."""
+        """Returns a control value (docs/formats/index.md), or None if it is absent or unreadable."""
         found = self._one("SELECT value FROM ctl WHERE name=?", (name,))
         return found[0] if found is not None and isinstance(found[0], bytes) else None
 
     def is_deleted(self, bucket: bytes) -> bool:
-        """Whether the drive was told that the bucket with this id is deleted."""
+        """Returns whether the drive has recorded that the bucket with this id is deleted."""
         return self._one("SELECT 1 FROM fence WHERE bucket=? AND dead=1", (bucket,)) is not None
 
     def body(self, rowid: int) -> bytes | None:
-        """Returns a body row; None: it is absent or damaged."""
+        """Returns a body row, or None if it is absent or corrupt."""
         data, crc = self._one("SELECT data, crc FROM body WHERE id=?", (rowid,)) or (None, None)
         return data if isinstance(data, bytes) and body_crc(rowid, data) == crc else None
 
     def small_shard(self, data_id: DataId, position: int) -> bytes | None:
-        """Returns a shard that is stored in the index; None: it is a file, absent or damaged."""
+        """Returns a shard that is stored in the index, or None if it is a file, absent or corrupt."""
         sql = "SELECT body FROM shard WHERE data_id=? AND position=?"
         (rowid,) = self._one(sql, (data_id, position)) or (None,)
         return self.body(rowid) if isinstance(rowid, int) and rowid >= 0 else None
 
     def heads(self, start: RowKey, stop: RowKey | None) -> Iterator[HeadRow]:
-        """Yields the intact registers with start <= row < stop, in strictly rising order."""
+        """Yields the intact rows in [start, stop), in strictly increasing order."""
         sql = "SELECT row, ballot, flags, state, bodies, crc FROM head WHERE row >= ? ORDER BY row"
         cursor: bytes | None = start
         while cursor is not None and (stop is None or cursor < stop):
@@ -108,13 +107,13 @@ class ReadOnlyIndex:
                 return
 
     def _skip_damage(self, cursor: bytes) -> bytes | None:
-        """Finds the first key behind a page that SQLite cannot parse; None: there is none.
+        """Returns the first key after a page that SQLite cannot parse, or None if there is none.
 
-        A search descends from the root of the B-tree, so it only fails at that page for the keys of one range. The end
-        of this range is found by bisection, with keys read as numbers.
+        A search descends from the root of the B-tree, so it fails at that page only for one contiguous range of keys.
+        The end of that range is found by bisection, treating keys as integers.
         """
         found, page = self._search(cursor)
-        if page is None:  # the key of the next row is readable, and its other columns are not
+        if page is None:  # the next row's key is readable, but its other columns are not
             return max(found, cursor) + b"\0" if isinstance(found, bytes) else None
         width = min(len(cursor) + _BISECTED_BYTES, _LONGEST_ROW)
         low, high = int.from_bytes(cursor[:width].ljust(width, b"\0")), 256**width
@@ -127,7 +126,7 @@ class ReadOnlyIndex:
         return high.to_bytes(width) if high < 256**width else None
 
     def _search(self, key: bytes) -> tuple[object, _Page | None]:
-        """Returns the first key that is not below this one, or else the page at which the search has failed."""
+        """Returns the first key at or above `key`, or else the page at which the search failed."""
         self._db.release_memory()  # so that every page is read from its file
         try:
             sql = "SELECT row FROM head WHERE row >= ? LIMIT 1"
@@ -136,7 +135,7 @@ class ReadOnlyIndex:
             return None, self._vfs.last_read
 
     def _one(self, sql: str, arguments: Sequence[Any] = ()) -> Any:
-        """Returns the first row of a query; None: there is none, or it cannot be read."""
+        """Returns the first row of a query, or None if there is none or it cannot be read."""
         while True:
             try:
                 return next(iter(self._db.execute(sql, arguments).fetchall()), None)
@@ -145,7 +144,7 @@ class ReadOnlyIndex:
                     return None
 
     def _ignore_page_checksums(self) -> bool:
-        """Notes damage. Returns whether page checksums were verified until now, so that a retry may succeed."""
+        """Records corruption and disables page checksums. Returns whether they were on, so that a retry may succeed."""
         self.is_damaged = True
         with suppress(*_DAMAGE):
             if self._db.execute("PRAGMA checksum_verification").fetchall() == [("1",)]:
@@ -155,7 +154,7 @@ class ReadOnlyIndex:
 
 
 def _check_head(columns: Sequence[Any]) -> HeadRow | None:
-    """Makes a row of its columns; None: it fails its checksum."""
+    """Builds a row from its columns. Returns None if it fails its checksum."""
     row, ballot, flags, state, bodies, crc = columns
     are_blobs = all(isinstance(column, bytes) for column in (row, ballot, state, bodies))
     if not are_blobs or len(ballot) != BALLOT_BYTES:
@@ -185,7 +184,7 @@ class _UnlockedFile(apsw.VFSFile):
 
 
 class _ReadOnlyVfs(apsw.VFS):
-    """Opens every file read-only, removes none, and finds a log that has lost its first name."""
+    """A VFS that opens every file read-only and deletes none. It also finds a log by its backup hard link."""
 
     def __init__(self) -> None:
         load_checksums()

@@ -1,4 +1,4 @@
-"""Finds the secrets with which the objects of a stopped store are encrypted. Blocking."""
+"""Recovers the key-encryption keys of a stopped store. All I/O blocks."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -22,10 +22,10 @@ def find_data_secrets(
     master_keys: Sequence[bytes],
     authority_keys: Sequence[bytes],
 ) -> dict[bytes, bytes]:
-    """Returns the secrets of all encryption keys that can be decrypted, by their ids.
+    """Returns, by id, the secrets of all key-encryption keys that can be decrypted.
 
-    Beside the given master keys it tries those that a starting node would find: one that is put together from shares on
-    the drives, and one that has replaced a lost key, which the private key of the certificate authority decrypts.
+    Besides the given master keys, it tries those that a starting node would find: the key reconstructed from the shares
+    on the drives, and the escrowed key, which is decrypted with a secret derived from the CA's private key.
     """
     shares = KeyShares(lambda: [drive.path for drive in found.drives], 0, SystemRandom())
     keys = [*master_keys, *trio.run(shares.candidates)]

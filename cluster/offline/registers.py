@@ -1,7 +1,7 @@
-"""Reads the registers of a set from whichever of its drives are there. Blocking.
+"""Reads the registers of a set from whichever of its drives are available. All I/O blocks.
 
-Of each register it takes the copy with the highest ballot, as a quorum read does (CASPaxos, Rystsov 2018, 2.2). If the
-intact drives are a read quorum, that copy has every acknowledged change. Otherwise it may be outdated.
+Like a quorum read, it takes the copy of each register with the highest ballot (CASPaxos, Rystsov 2018, 2.2). If the
+intact drives form a read quorum, that copy includes every acknowledged change. Otherwise it may be outdated.
 """
 
 import heapq
@@ -24,7 +24,7 @@ from cluster.register.records import BodyRef, KeyState, decode_state
 
 @attrs.frozen(eq=False)
 class _Source:
-    """A drive whose rows count."""
+    """A drive whose rows are used."""
 
     drive: DriveId
     index: ReadOnlyIndex
@@ -33,7 +33,7 @@ class _Source:
 
     @property
     def is_intact(self) -> bool:
-        """Whether a row that it does not show is really absent, as far as it has been read."""
+        """Whether the absence of a row on this drive can be trusted, for the ranges read so far."""
         return not (self.is_rolled_back or self.index.is_damaged)
 
 
@@ -49,7 +49,7 @@ class FoundRegister:
     _copies: Sequence[_Copy]
 
     def read_body(self, body: BodyRef) -> bytes | None:
-        """Returns a body row of the state, verified, from any drive; None: no drive has it intact."""
+        """Returns a verified body row of the state from any drive, or None if no drive has an intact copy."""
         for head, source in self._copies:
             rowid = unpack_bodies(head.bodies).get(body.id)
             data = source.index.body(rowid) if rowid is not None else None
@@ -58,7 +58,7 @@ class FoundRegister:
         return None
 
     def read_document(self) -> bytes | None:
-        """Returns the content of a system register; None: it is deleted or unreadable."""
+        """Returns the content of a system register, or None if it is deleted or unreadable."""
         live = self.state.live
         return self.read_body(live.body) if live is not None and live.body is not None else None
 
@@ -67,10 +67,10 @@ class OfflineRegisters:
     """The registers of one erasure set, or the system registers."""
 
     def __init__(self, layout: Layout | None, set_id: int, drives: Sequence[OfflineDrive]) -> None:
-        """Uses those of the drives that the layout names for the set; without a layout, all of them.
+        """Selects the drives that the layout assigns to the set, or all drives if there is no layout.
 
-        A drive that was replaced is left out, because it has keys that were deleted since. The system registers are
-        also read from drives that held them earlier: an outdated name of a bucket is better than none.
+        A replaced drive is ignored, because it still has keys that were deleted later. System registers are also read
+        from the drives that held them earlier, because an outdated bucket name is better than none.
         """
         self._voters: Voters | None = voters_of(layout, set_id) if layout is not None else None
         wanted = None if layout is None or set_id == SYSTEM else _row_holders(layout, set_id)
@@ -87,24 +87,24 @@ class OfflineRegisters:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no drive is there to read from."""
+        """Whether no drive of the set is readable."""
         return not self._sources
 
     @property
     def has_read_quorum(self) -> bool:
-        """Whether all that was read so far is up to date and complete."""
+        """Whether the intact drives form a read quorum, so that everything read so far is current and complete."""
         return self._is_read_quorum([one for one in self._sources if one.is_intact])
 
     def is_bucket_deleted(self, bucket: bytes) -> bool:
-        """Whether a drive was told that the bucket with this id is deleted."""
+        """Returns whether any drive has recorded that the bucket with this id is deleted."""
         return any(source.index.is_deleted(bucket) for source in self._sources)
 
     def find(self, row: RowKey) -> FoundRegister | None:
-        """Reads one register; None: no drive has it."""
+        """Returns one register, or None if no drive has it."""
         return next(self.scan(row, RowKey(row + b"\0")), None)
 
     def scan(self, start: RowKey, stop: RowKey | None) -> Iterator[FoundRegister]:
-        """Yields the registers with start <= row < stop in order. It holds one row of each drive at a time."""
+        """Yields the registers in [start, stop) in order, holding only one row per drive in memory."""
 
         def read(source: _Source) -> Iterator[_Copy]:
             return ((head, source) for head in source.index.heads(start, stop))
@@ -116,10 +116,10 @@ class OfflineRegisters:
                 yield FoundRegister(row, decode_state(copies[0][0].state), copies)
 
     def _was_purged(self, copies: Sequence[_Copy]) -> bool:
-        """Whether the row is a leftover on a drive that was rolled back, of a key whose tombstone is gone.
+        """Returns whether the row is a leftover, on a rolled-back drive, of a key whose tombstone was purged.
 
-        A read quorum has every acknowledged row, unless its tombstone was purged, which raises the floors of the
-        drives.
+        Every read quorum has every acknowledged row unless its tombstone was purged, and a purge raises the floors of
+        the drives.
         """
         ballot, holders = copies[0][0].ballot, {source.drive for _, source in copies}
         others = [one for one in self._sources if one.drive not in holders and one.is_intact]
@@ -137,9 +137,9 @@ def _row_of(copy: _Copy) -> RowKey:
 
 
 def _row_holders(layout: Layout, set_id: int) -> set[DriveId]:
-    """The drives of a set's positions, and the former drive of a position whose new one has not copied all rows yet.
+    """Returns the drives of a set's positions, plus the predecessor of each drive that is still copying rows.
 
-    A drive that a forced recovery has given up is not among them: the survivors have gone on without its writes.
+    Drives abandoned in a forced recovery are left out, because the survivors continued without their writes.
     """
     positions = layout.erasure_set(set_id).positions
     present = {p.drive for p in positions if p.recovery != "lost"}

@@ -1,4 +1,4 @@
-"""Decodes the parts of objects from the shards on any drives, one stripe at a time. Blocking."""
+"""Decodes the parts of objects from the shards on any available drives, one stripe at a time. All I/O blocks."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -21,9 +21,9 @@ _Blocks = dict[int, list[memoryview]]  # of one stripe, by position
 
 
 class OfflineShards:
-    """The shards on the drives that were found, including drives that have lost their position.
+    """The shards on the available drives, including drives that no longer hold a position.
 
-    The name of a shard is never used again and its blocks have checksums, so a shard from any drive is safe to use.
+    A shard from any drive is safe to use, because shard names are never reused (I6) and every block has a checksum.
     """
 
     def __init__(self, layout: Layout, drives: Sequence[OfflineDrive]) -> None:
@@ -42,10 +42,11 @@ class OfflineShards:
                 self._unplaced.append(one)
 
     def read_part(self, owner: RowKey, part: Part) -> Iterator[memoryview]:
-        """Yields the bytes of a part. `owner` is the register of its key.
+        """Yields the bytes of a part. `owner` is the row key of its object.
 
-        Raises CorruptError if a stripe has fewer than k intact blocks, or the wrong digest. That may come after the
-        last byte, so the caller must not use any before the end.
+        Raises:
+            CorruptError: A stripe has fewer than k intact blocks, or a digest does not match. This can happen after the
+                last byte, so the caller must not trust any bytes until the iterator is exhausted.
         """
         shape = Geometry(size=part.size, k=part.k, block=part.block, chunk=self._layout.chunk)
         digests = self._read_digests(owner, Piece(part, shape, range(shape.stripes), 0, part.size))
@@ -90,7 +91,7 @@ class OfflineShards:
         return None
 
     def _read_digests(self, owner: RowKey, whole: Piece) -> bytes | None:
-        """Returns the digests of all stripes from a shard's footer; None: none is intact, or the root suffices."""
+        """Returns the stripe digests from any intact footer, or None if there is none or the root digest suffices."""
         part, stripes = whole.part, whole.shape.stripes
         for position in range(part.k + part.m if stripes > 1 else 0):
             header = whole.shard(owner, position)

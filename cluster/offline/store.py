@@ -1,4 +1,4 @@
-"""Lists and reads the objects of a stopped store from the drives that are left. Blocking."""
+"""Lists and reads the objects of a stopped store from its remaining drives (ADR 20). All I/O blocks."""
 
 import functools
 import heapq
@@ -33,7 +33,7 @@ from cluster.topology.agreement import LAYOUT_DOCUMENT, read_copy
 class OfflineObject:
     """One version of a key, or a delete marker. Its data is only read on demand."""
 
-    bucket: str  # the name; `_ID` in hex if the bucket's record is lost
+    bucket: str  # the bucket's name, or "_" and its id in hex if its record is lost
     key: bytes
     version: Version
     is_latest: bool
@@ -41,7 +41,7 @@ class OfflineObject:
     _shards: OfflineShards
 
     def parts(self) -> tuple[Part, ...]:
-        """Returns its parts; none for an inline object. Raises CorruptError."""
+        """Returns the object's parts, of which an inline object has none. Raises CorruptError."""
         body = self.version.body
         return decode_parts(self._body()) if body is not None and body.count else self.version.parts
 
@@ -61,7 +61,7 @@ class OfflineObject:
 
 
 class OfflineStore:
-    """The store that these drives hold. Its memory grows with the number of drives and buckets, not of objects."""
+    """A read-only view of the store on these drives. Its memory use does not grow with the number of objects."""
 
     def __init__(self, found: OfflineDrives) -> None:
         """Raises ConfigError if no drive has a readable layout."""
@@ -77,16 +77,16 @@ class OfflineStore:
         self._name_of = functools.lru_cache(maxsize=1)(self._find_name)
 
     def read_document(self, name: bytes) -> bytes | None:
-        """Returns the content of a system register; None: it is absent or unreadable."""
+        """Returns the content of a system register, or None if it is absent or unreadable."""
         register = self._system.find(system_row(name))
         return register.read_document() if register is not None else None
 
     def lacks_bucket(self, name: str) -> bool:
-        """Whether it is certain that there is no bucket of this name."""
+        """Returns whether it is certain that no bucket has this name."""
         return self._knows_all_buckets and name not in self._names.values()
 
     def objects(self) -> Iterator[OfflineObject]:
-        """Yields all versions of all keys: bucket by bucket, in the order of keys, the current version first."""
+        """Yields all versions of all keys, bucket by bucket in key order, with each key's current version first."""
         scans = [zip(one.scan(AFTER_SYSTEM, None), repeat(one)) for one in self._sets.values()]
         for record, registers in heapq.merge(*scans, key=lambda pair: pair[0].row):
             if not is_object(record.row) or not (name := self._name_of(bucket_of(record.row))):
@@ -98,7 +98,7 @@ class OfflineStore:
                 )  # fmt: skip
 
     def describe_gaps(self) -> list[str]:
-        """Says what `objects` may have missed, after it has ended. Empty: it has shown every acknowledged write."""
+        """Describes what a finished call of `objects` may have missed. If empty, it saw every acknowledged write."""
         gaps = []
         for number, registers in self._sets.items():
             if registers.is_empty:
@@ -115,7 +115,7 @@ class OfflineStore:
         return gaps
 
     def describe_damage(self) -> list[str]:
-        """Names the drives that could not be read in full, after `objects` has ended. Others may have made up for it."""
+        """Describes the drives that a finished call of `objects` could not read fully. No data need be lost."""
         found = self._found
         damaged = [one.path for one in found.drives if one.index and one.index.is_damaged]
         return [*found.problems, *(f"the index of {path} is damaged in part" for path in damaged)]
@@ -133,7 +133,7 @@ class OfflineStore:
                     yield decode_bucket(data).bucket_id, name
 
     def _find_name(self, bucket: BucketId) -> str:
-        """Returns the name of a bucket; empty: it is deleted."""
+        """Returns the name of a bucket, or "" if it is deleted."""
         if any(registers.is_bucket_deleted(bucket) for registers in self._sets.values()):
             return ""
         # No real name begins with an underscore.

@@ -1,12 +1,15 @@
-"""The acceptor decides what one drive may promise, accept and show.
+"""The CASPaxos acceptor, which decides what one drive may promise, accept and return.
 
-Pure: the drive owns the rows and makes them durable.
+This module does no I/O: the drive owns the rows and makes the decisions durable. The rules are those of CASPaxos
+(Rystsov, 2018), with three additions:
 
-The rules are those of CASPaxos (Rystsov, 2018), with three additions that real drives need:
+- Promises are kept only in memory. A durable ceiling bounds all of them, and a restarted drive refuses every ballot up
+  to that ceiling (`boot_floor`).
+- A durable floor (`gc_floor`) refuses old ballots, so that a delayed proposal cannot revive a row whose tombstone was
+  purged.
+- The age rule refuses old data, so that a drive can determine when data can no longer enter a register.
 
-- Promises are kept in memory alone. A durable ceiling above them all makes sure that a restart cannot break them.
-- A durable floor (`gc_floor`) refuses old ballots for rows whose tombstones were purged.
-- An age rule refuses old data, so that a drive can tell when data can no longer enter a register.
+A PREPARE succeeds only with a ballot above this bound (I1):
 
     low(row) = max(promised, accepted, gc_floor, boot_floor)
 """
@@ -50,20 +53,22 @@ from cluster.register.records import (
     encode_state,
 )
 
+# Limits the total length of the row keys whose promises are kept, because clients choose the length of keys.
 PROMISED_BYTES = (
     8 << 20
-)  # of the row keys whose promises are remembered; clients choose their length
-CORRUPT_KEPT = 1024  # corrupt rows whose bound is remembered; for others the present ceiling counts
+)
+# Number of corrupt rows whose ballot bound is remembered. The others are bounded by the current ceiling.
+CORRUPT_KEPT = 1024
 _NOTHING: frozenset[BodyId] = frozenset()
 CORRUPT = object()  # what a drive passes as `held` for a row that failed its checksum
 
 
 @attrs.define(kw_only=True)
 class Control:
-    """The acceptor's durable values. The drive reads them when it opens, and writes them where a decision says so."""
+    """The acceptor's durable state, which the drive loads when it opens and stores when a decision changes it."""
 
     epoch: int = 1
-    layout: bytes = b""  # of that epoch, as stored; empty: the drive has none yet
+    layout: bytes = b""  # the encoded layout of that epoch; empty if the drive has none yet
     ceiling_ms: int = 0  # no promise was ever given for a ballot above this hybrid time
     gc_floor: Ballot = BALLOT_ZERO
     clock_ms: int = 0  # the last stored time of the drive's clock (cluster.drives.rows.drive_clock)
@@ -72,42 +77,45 @@ class Control:
 
 
 class _Decision(msgspec.Struct, frozen=True, kw_only=True):
-    """Base of all decisions: each request makes dozens, and msgspec makes one in a fifth of the time."""
+    """Base class of decisions. A request creates dozens, and msgspec constructs them five times faster than attrs."""
 
 
 class GivePromise(_Decision, frozen=True):
-    """Decision: send `reply`, but only when `ceiling_ms`, where there is one, is durable."""
+    """The decision to send `reply`. If `ceiling_ms` is set, the drive must first make that ceiling durable."""
 
     reply: Promise
     ceiling_ms: int | None
 
 
 class WriteRow(_Decision, frozen=True):
-    """Decision: make all of this durable in one transaction, then reply Accepted (to an Install: Done)."""
+    """The decision to store a row in one durable transaction, and then to reply Accepted (or Done, to an Install)."""
 
     message: Accept | Install
     register: Register
-    encoded: bytes  # its state
+    encoded: bytes  # the encoded state of `register`
     missed: bool  # this drive missed states between the replaced one and this one
     ceiling_ms: int | None
     drop_bodies: frozenset[BodyId]  # body rows of the replaced state that the new one does not use
-    debt: tuple[Part, ...]  # heal debt, for the parts whose shards are not on this drive
-    # Versions with data of the replaced state, where that was known to be chosen, which the new state does not have:
+    debt: tuple[Part, ...]  # parts whose shards must enter this drive's repair queue
+    # Versions with shards that the new state drops. Empty unless the replaced state was known to be chosen.
     superseded: tuple[Version, ...]
-    names_data: bool  # the new state or the replaced one does
+    names_data: bool  # whether the new or the replaced state refers to shards
 
 
 class MarkChosen(_Decision, frozen=True):
-    """Decision: set the row's chosen flag. No reply waits for that. The data that the state replaced is garbage now."""
+    """The decision to set a row's chosen flag, which turns the data that the state replaced into garbage.
+
+    No reply waits for this write.
+    """
 
     register: Register
 
 
 class Acceptor:
-    """Decides for all registers of one drive.
+    """The acceptor for all registers of one drive.
 
-    `held` is the newest state of the row, durable or not. The drive must not send a reply before everything that the
-    reply shows is durable.
+    In every method, `held` is the drive's newest state of the row, durable or not, or CORRUPT. The drive must not send
+    a reply until everything that the reply reveals is durable.
     """
 
     def __init__(
@@ -116,40 +124,43 @@ class Acceptor:
         self.control = control
         self.set_id, self.position = set_id, position
         self.limits = limits if limits is not None else Limits()
-        # Promises are lost when the process ends: every ballot up to the ceiling may have been promised before.
+        # Promises do not survive a restart, so any ballot up to the ceiling may already have been promised.
         self.boot_floor = floor_at(control.ceiling_ms) if control.ceiling_ms else BALLOT_ZERO
         self._promises: OrderedDict[RowKey, Ballot] = OrderedDict()
         self._promised_bytes = 0
-        self._promise_floor = BALLOT_ZERO  # the highest promise that `_promises` had no room for
+        self._promise_floor = BALLOT_ZERO  # the highest promise evicted from `_promises`
         self._corrupt: OrderedDict[RowKey, Ballot] = OrderedDict()  # row -> see corrupt_bound
-        self.voting = True  # False: the drive is rebuilding: it accepts states, but gives no votes
-        self.is_gc_paused = False  # by the layout, after a forced recovery
+        self.voting = True  # A rebuilding drive accepts states, but does not vote.
+        self.is_gc_paused = False  # set from the layout after a forced recovery
 
     @property
     def fenced(self) -> Ballot:
-        """After a restart the drive promises no ballot up to this one."""
+        """The highest ballot that the drive would refuse to promise after a restart."""
         return max(self.control.gc_floor, floor_at(self.control.ceiling_ms))
 
     def check_epoch(self, epoch: int) -> Reply | None:
-        """Refuse a request of another layout epoch; None: go on."""
+        """Returns StaleEpoch if `epoch` is not the drive's layout epoch, otherwise None."""
         return None if epoch == self.control.epoch else StaleEpoch(self.control.epoch)
 
     def check_vote(self, epoch: int) -> Reply | None:
-        """Refuse a request that only a drive with a vote may answer; None: go on."""
+        """Returns a refusal if the layout epoch differs or the drive may not vote, otherwise None."""
         if epoch == self.control.epoch and not self.voting:
             return NotVoting("the drive is rebuilding")
         return self.check_epoch(epoch)
 
     def check_request(self, row: RowKey, epoch: int, bucket_epoch: int) -> Reply | None:
-        """Refuse a data request for its layout epoch, its bucket's epoch, or the missing vote; None: go on."""
+        """Returns a refusal if `check_vote` does or if the row's bucket is fenced, otherwise None."""
         if epoch == self.control.epoch and self.voting and not self.control.fences:
-            return None  # nearly always, and each request asks several drives
+            return None  # fast path: every client request passes here on several drives
         return self.check_vote(epoch) or self._check_bucket(row, bucket_epoch)
 
     def _check_bucket(
         self, row: RowKey, bucket_epoch: int, *, has_promises: bool = False
     ) -> Reply | None:
-        """Refuse a deleted bucket at any epoch, since its rows are dropped only once, and others by their fences."""
+        """Returns StaleBucket if a fence refuses the request, otherwise None.
+
+        A deleted bucket is refused at every bucket epoch, because its rows are dropped only once.
+        """
         fences = self.control.fences
         if fences:
             bucket = bucket_of(row)
@@ -161,12 +172,12 @@ class Acceptor:
         return None
 
     def low(self, row: RowKey, held: Register) -> Ballot:
-        """Only a higher ballot can be promised."""
+        """Returns the ballot that a PREPARE for this row must exceed."""
         promised = self._promises.get(row, self._promise_floor)
         return max(promised, held.ballot, self.control.gc_floor, self.boot_floor)
 
     def prepare(self, message: Prepare, held: Register | object) -> GivePromise | Reply:
-        """Decide a PREPARE."""
+        """Decides whether to promise the ballot of a PREPARE."""
         refusal = self.check_request(message.row, message.epoch, message.bucket_epoch)
         if refusal is not None:
             return refusal
@@ -180,7 +191,11 @@ class Acceptor:
         return GivePromise(reply=Promise(held), ceiling_ms=ceiling)
 
     def _raise_ceiling(self, ballot: Ballot) -> int | None:
-        """Keep the ceiling above everything promised or accepted: of a corrupt row nothing else is known."""
+        """Raises the ceiling to cover `ballot`, and returns the new ceiling, or None if it is unchanged.
+
+        The ceiling covers accepted ballots as well as promised ones, because it is the only bound left on a row that
+        becomes corrupt.
+        """
         if ballot.hlc <= self.control.ceiling_ms:
             return None
         self.control.ceiling_ms = ballot.hlc + self.limits.ceiling_lease_ms
@@ -197,7 +212,7 @@ class Acceptor:
             self._promise_floor = max(self._promise_floor, forgotten)
 
     def forget_promises(self) -> None:
-        """Keep only the highest promise, for all rows: that refuses more, and never less."""
+        """Replaces all promises with the highest one. This is safe, because it can only refuse more ballots."""
         self._promise_floor = max([self._promise_floor, *self._promises.values()])
         self._promises.clear()
         self._promised_bytes = 0
@@ -205,7 +220,7 @@ class Acceptor:
     def accept(
         self, message: Accept, held: Register | object, bodies_held: Collection[BodyId]
     ) -> WriteRow | Reply:
-        """Decide an ACCEPT; `bodies_held` are the row's body rows on this drive."""
+        """Decides whether to accept a state. `bodies_held` are the body rows that this drive has for the register."""
         if message.epoch != self.control.epoch or self.control.fences:
             refusal = self.check_epoch(message.epoch) or self._check_bucket(
                 message.row, message.bucket_epoch, has_promises=True
@@ -239,7 +254,7 @@ class Acceptor:
         missed = is_repair or message.base != held.ballot
         debt: tuple[Part, ...] = ()
         if stored.names_data:
-            # Versions that come from another register may be new to this drive, too.
+            # Versions that return from a spill register may also be new to this drive.
             is_new = missed or _brings_old(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
             debt = self._owed((*parts, *_listed(message, bodies_held)), missed=is_new)
@@ -257,9 +272,9 @@ class Acceptor:
         )
 
     def corrupt_bound(self, row: RowKey) -> Ballot:
-        """The highest ballot that a corrupt row can have held.
+        """Returns the highest ballot that a corrupt row can have held.
 
-        It is fixed at the first call: later promises are for other rows.
+        The bound is fixed at the first call, because later increases of the ceiling are caused by other rows.
         """
         corrupt = self._corrupt
         bound = corrupt.setdefault(row, floor_at(self.control.ceiling_ms))
@@ -275,9 +290,10 @@ class Acceptor:
         *,
         changed: bool,
     ) -> WriteRow | MarkChosen | Reply:
-        """Decide an INSTALL; `changed`: the row has changed since the message's version.
+        """Decides whether to install a state that was copied from other drives.
 
-        The row alone cannot tell: a purged row looks like one that never existed.
+        `changed` says whether the row has changed since `message.version`. This cannot be derived from `held`, because
+        a purged row is indistinguishable from one that never existed.
         """
         refusal = self.check_epoch(message.epoch)
         if refusal is not None:
@@ -312,10 +328,10 @@ class Acceptor:
         )
 
     def purge(self, named: RowAt, held: Register | object) -> bool:
-        """Decide whether a tombstone may be deleted, and raise the floor above all ballots that its ring knows.
+        """Returns whether a tombstone may be deleted, and if so raises the floor to replace its op ring (I9).
 
-        An operation that was applied below the tombstone may be proposed again until OP_TTL later, at any logical
-        time of that millisecond: a floor at the tombstone's own ballot would let it in.
+        An operation in the ring may be proposed again until OP_TTL after the tombstone, at any logical time within that
+        millisecond. A floor at the tombstone's own ballot would let it be applied twice.
         """
         if (
             not isinstance(held, Register)
@@ -328,14 +344,20 @@ class Acceptor:
         return True
 
     def raise_floor(self, floor: Ballot) -> bool:
-        """Refuse every ballot up to this one, in all rows; False: that is so already. Durable before the reply."""
+        """Refuses all ballots up to `floor` in all rows, and returns whether the floor rose.
+
+        The drive must make the new floor durable before it replies.
+        """
         if floor <= self.control.gc_floor:
             return False
         self.control.gc_floor = floor
         return True
 
     def is_expired(self, state: KeyState, ballot: Ballot) -> bool:
-        """Whether a state introduces an operation or data that is too old (I8). Depends on state and ballot alone."""
+        """Returns whether a state introduces an operation or data that is too old (I8).
+
+        The result depends only on the state and the ballot, so all drives agree on it.
+        """
         for version in state.versions:
             if version.stamp != ballot:
                 continue
@@ -349,9 +371,9 @@ class Acceptor:
         return False
 
     def _owed(self, parts: Iterable[Part], *, missed: bool) -> tuple[Part, ...]:
-        """Parts of which this drive should hold a shard, but may not.
+        """Returns the parts whose shard belongs on this drive, but may be missing.
 
-        After a gap `staged` is not believed: it may speak of the drive that had this position before.
+        If the drive `missed` states, `Part.staged` is ignored: it may describe the previous drive at this position.
         """
         return tuple(
             part
@@ -360,17 +382,17 @@ class Acceptor:
         )
 
     def learn(self, message: Learn, held: Register | object) -> MarkChosen | None:
-        """Decide a LEARN; None: the drive knows it already, or lacks the state at this ballot."""
+        """Decides a LEARN. Returns None if the row is already marked as chosen, or is not at that ballot."""
         if isinstance(held, Register) and held.ballot == message.ballot and not held.chosen:
             return MarkChosen(register=Register(ballot=held.ballot, state=held.state, chosen=True))
         return None
 
     def misses(self, message: Learn, held: Register | object) -> bool:
-        """Whether this drive missed the state that a LEARN calls chosen."""
+        """Returns whether this drive lacks the state that a LEARN reports as chosen."""
         return not isinstance(held, Register) or held.ballot < message.ballot
 
     def fence(self, message: Fence) -> bool:
-        """Raise a bucket's fence; False: it was as high already. Durable before the reply."""
+        """Raises a bucket's fence, and returns whether the drive must make a change durable before it replies."""
         present = self.control.fences.get(message.bucket, 0)
         if message.dead:
             self.control.dead.add(message.bucket)
@@ -380,9 +402,9 @@ class Acceptor:
         return True
 
     def unfence(self, message: DropFences) -> list[BucketId]:
-        """Drop the fences of deleted buckets, if requests that may know these buckets are refused by their era.
+        """Drops the fences of deleted buckets, and returns the ids of those buckets.
 
-        Returns the buckets.
+        Nothing is dropped unless the era fence already refuses every request that may have looked the buckets up.
         """
         if self.control.fences.get(EVERY_BUCKET, 0) < pack_bucket_epoch(message.era, 0):
             return []
@@ -401,19 +423,19 @@ def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
 
 
 def _brings_old(held: KeyState, state: KeyState, ballot: Ballot) -> bool:
-    """Whether a state has older versions than the one it introduces, of which the held one knew nothing."""
+    """Returns whether `state` has versions that `held` lacks, apart from the one introduced at `ballot`."""
     known = {version.stamp for version in held.versions}
     known.add(ballot)
     return any(version.stamp not in known for version in state.versions)
 
 
 def all_parts(state: KeyState) -> tuple[Part, ...]:
-    """All parts in the record of a state; the long part lists are not included."""
+    """Returns the parts stored in the record itself, without those of long part lists."""
     return tuple(part for version in state.versions for part in version.parts)
 
 
 def introduced_parts(state: KeyState, ballot: Ballot) -> tuple[Part, ...]:
-    """The parts of the version that was introduced at this ballot, and copies that came into other versions."""
+    """Returns the parts of the version introduced at `ballot`, and copies added to other versions at `ballot`."""
     return tuple(
         part
         for version in state.versions
@@ -423,14 +445,14 @@ def introduced_parts(state: KeyState, ballot: Ballot) -> tuple[Part, ...]:
 
 
 def _listed(message: Accept | Install, bodies_held: Collection[BodyId]) -> tuple[Part, ...]:
-    """Parts of the long lists that a message brings.
+    """Returns the parts of the long part lists that a message adds to this drive.
 
-    The registers of the parts are deleted with the upload, and their heal debt too.
+    They need repair queue entries of their own, because the entries of the part registers are deleted with the upload.
     """
     parts: tuple[Part, ...] = ()
     for version in message.state.versions:
         body = version.body
         if body is not None and body.count and body.id not in bodies_held:
-            with suppress(msgspec.DecodeError):  # readers refuse it, too
+            with suppress(msgspec.DecodeError):  # readers reject such a list as well
                 parts += decode_parts(message.bodies[body.id])
     return parts

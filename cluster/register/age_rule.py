@@ -1,4 +1,7 @@
-"""The age rule limits how late data can enter a register: so a drive can tell when unreferenced data is garbage."""
+"""The age rule (I8), which limits how late data can enter a register.
+
+Unreferenced data that is older than the limit can never become referenced, so a drive may collect it.
+"""
 
 import attrs
 
@@ -6,19 +9,21 @@ from cluster.base.ids import DataId, data_id_hlc
 from cluster.register.mutations import record_data
 from cluster.register.records import Register
 
-# From the start of a commit to the last ballot that may introduce its version.
+# Maximum time from the start of a commit to the last ballot that may introduce its version.
 OP_TTL_MS = 5 * 60 * 1000
-MAX_PUT_MS = 24 * 60 * 60 * 1000  # from drawing a data id to the start of the commit that names it
-CEILING_LEASE_MS = 1000  # the ceiling is raised this far ahead: at most one durable write a second
-# The writes of several seconds. An operation whose promise is older needs a second attempt.
+# Maximum time from generating a data id to the start of the commit that refers to it.
+MAX_PUT_MS = 24 * 60 * 60 * 1000
+# The ceiling is raised this far ahead, so that it costs at most one durable write per second.
+CEILING_LEASE_MS = 1000
+# Covers several seconds of writes. An operation whose promise was evicted may need a second attempt.
 PROMISES_KEPT = 16_384
 
 
 @attrs.frozen(kw_only=True)
 class Limits:
-    """Limits of the age rule, and of the acceptor.
+    """The limits of the age rule and of the acceptor.
 
-    Times are in ms of the hybrid clock; the simulator makes them tiny.
+    Times are in milliseconds of the hybrid clock. The simulator uses much smaller values than the defaults.
     """
 
     op_ttl_ms: int = OP_TTL_MS
@@ -28,10 +33,14 @@ class Limits:
 
 
 def is_collectable(chosen: Register, data_id: DataId, *, seen_chosen: bool, limits: Limits) -> bool:
-    """Whether a shard of a direct PUT may be removed, given this chosen state of its owner.
+    """Returns whether the shards of a plain (not multipart) PUT may be deleted (I7).
 
-    `seen_chosen`: this drive knew a chosen state that referred to the data. Otherwise the ring must show that the data
-    was removed, or the state must be so new that the age rule refuses any later introduction.
+    The owner's state must not refer to the data, and the data must be unable to enter the register later. That is the
+    case if it was referenced before, or if the state is so new that the age rule refuses to introduce it.
+
+    Args:
+        chosen: A chosen state of the register that owns the data.
+        seen_chosen: Whether this drive has seen a chosen state that referred to the data.
     """
     assert chosen.chosen
     if data_id in record_data(chosen.state):

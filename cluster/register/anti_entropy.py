@@ -1,7 +1,7 @@
-"""Anti-entropy messages bring the drives of a set to the same rows: missed rows are installed, garbage is dropped.
+"""Anti-entropy messages, which bring the drives of a set to the same rows and remove garbage.
 
-They belong to the unions Request and Reply of register.messages. None has a bucket epoch: they introduce no data, and
-no client sees what they show.
+They belong to the unions Request and Reply of cluster.register.messages. They carry no bucket epoch, because they
+introduce no new data and their results never reach a client.
 """
 
 import enum
@@ -26,17 +26,18 @@ class RowAt(NamedTuple):
 
 
 class GetBallots(msgspec.Struct, frozen=True, kw_only=True):
-    """Show the durable ballots of these rows. A drive that is below a named ballot learns that it missed a state."""
+    """Requests the durable ballots of these rows. A drive that is below a given ballot records the row as missing."""
 
     rows: Sequence[RowAt]
     epoch: int
 
 
 class Purge(msgspec.Struct, frozen=True, kw_only=True):
-    """Delete these chosen tombstones, where the row is still at that ballot. Durable before the reply.
+    """Deletes chosen tombstones whose rows are still at the given ballots, durably before the reply.
 
-    Only after GetBallots has shown all n drives at these ballots or above, and when the age rule refuses all that their
-    rings would refuse: the floor that rises with them holds for every row of the drive.
+    It may be sent only after GetBallots has shown all n drives at or above these ballots (I9). The tombstones must also
+    be old enough for the age rule to refuse every operation in their op rings, because the floor that the purge raises
+    applies to every row of the drive.
     """
 
     rows: Sequence[RowAt]
@@ -44,11 +45,11 @@ class Purge(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
-    """Take over a state of other drives. It is a fact and no proposal, so no promise and no floor refuses it.
+    """Installs a state copied from other drives. It is not a proposal, so promises and floors do not apply.
 
-    `version` comes from the drive itself (HeldBallots, MissingRows), from before the state was read. The row must not
-    have changed since: a tombstone may have come and gone. Only a rebuilding drive takes states that are not known to
-    be chosen.
+    `version` is the value that the receiving drive returned in HeldBallots or MissingRows before the state was read.
+    The drive refuses the message if the row has changed since then, because a tombstone may have been written and
+    purged in between. Only a rebuilding drive installs states that are not known to be chosen.
     """
 
     row: RowKey
@@ -61,21 +62,25 @@ class Install(msgspec.Struct, frozen=True, kw_only=True, eq=False):
 
 
 class Sync(msgspec.Struct, frozen=True, kw_only=True):
-    """Copy rows start <= row < stop (None: no end) with their bodies: at most `limit`, and about `max_bytes`."""
+    """Requests the rows in [start, stop) with their bodies: at most `limit` rows, and about `max_bytes`.
+
+    In this and the other range requests, a `stop` of None means that the range has no upper bound.
+    """
 
     start: RowKey
     stop: RowKey | None
     limit: int
     max_bytes: int
     epoch: int
-    fences: bool = False  # all fences, too
-    is_survey: bool = False  # for a forced recovery: a drive without a vote answers, too
+    fences: bool = False  # whether to return all bucket fences as well
+    # In the survey for a forced recovery, non-voting drives answer as well.
+    is_survey: bool = False
 
 
 class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
-    """List rows, start <= row < stop (None: no end), that the drive lacks, cannot read, or does not know to be chosen.
+    """Requests up to `limit` rows in [start, stop) that are missing, corrupt or not known to be chosen.
 
-    At most `limit`. A drive of the system set has rows of two sets, and each set can help with its own.
+    The range lets the caller select one set's rows: a drive of the system set holds rows of two sets.
     """
 
     limit: int
@@ -84,32 +89,35 @@ class ListMissing(msgspec.Struct, frozen=True, kw_only=True):
     stop: RowKey | None = None
 
     def covers(self, row: RowKey) -> bool:
-        """Whether the row lies in the range."""
+        """Returns whether the row lies in the requested range."""
         return row >= self.start and (self.stop is None or row < self.stop)
 
 
 class RaiseFloor(msgspec.Struct, frozen=True, kw_only=True):
-    """Refuse every ballot up to `floor`, in all registers. Durable before the reply."""
+    """Makes the drive refuse every ballot up to `floor` in all registers, durably before the reply."""
 
     floor: Ballot
     epoch: int
 
 
 class ListHints(msgspec.Struct, frozen=True, kw_only=True):
-    """List chosen rows that the drive at `position` missed, from at most `limit` hints with after < row < stop.
+    """Requests the chosen rows that the drive at `position` missed, from up to `limit` hints in (after, stop).
 
-    The range holds the rows of one set: in another set the drive has another position.
+    The range must cover only one set's rows, because the same drive has a different position in the system set.
     """
 
-    position: int  # in the order of the drives that take part
+    position: int  # index among the drives that hold these registers
     after: RowKey
-    stop: RowKey | None  # None: to the end
+    stop: RowKey | None  # None if the range has no upper bound
     limit: int
     epoch: int
 
 
 class DropHints(msgspec.Struct, frozen=True, kw_only=True):
-    """Drop the hints for the drive at `position` (of `places`): it has these rows at these ballots or above."""
+    """Drops the hints for the drive at `position`, which now has these rows at or above these ballots.
+
+    `places` is the number of drives that hold the registers.
+    """
 
     position: int
     places: int
@@ -118,17 +126,17 @@ class DropHints(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RowKind(enum.IntEnum):
-    """Kinds of rows that healing goes through."""
+    """The kinds of rows that ListRows can select."""
 
     CHOSEN = 1  # known to be chosen
     TOMBSTONE = 2  # known to be chosen, and from before `before_ms`
-    # Parts whose upload is not open in this drive's row of their owner. Most part rows go with their upload. The rest
-    # was accepted later, or before the drive knew that the upload was closed.
+    # Parts whose upload is not open according to this drive's row of their key. Most part rows are deleted with their
+    # upload; these were accepted later, or before the drive learned that the upload was closed.
     STRAY_PART = 3
 
 
 class ListRows(msgspec.Struct, frozen=True, kw_only=True):
-    """List rows of a kind, start <= row < stop (None: no end). At most `limit` rows are read."""
+    """Requests the rows of one kind in [start, stop). The drive examines at most `limit` rows."""
 
     kind: RowKind
     start: RowKey
@@ -139,10 +147,11 @@ class ListRows(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
-    """Miss these rows no longer, up to these ballots: a quorum has purged them, or they are parts of closed uploads.
+    """Removes rows from the drive's missing rows, up to these ballots, because they are no longer needed.
 
-    A part's row up to that ballot is deleted, durably before the reply. That needs no floor and no version, as an
-    Install does: a row that comes back still belongs to a closed upload, and is deleted again.
+    The rows were purged by a quorum, or are parts of closed uploads. A part row at or below its ballot is also deleted,
+    durably before the reply. Deleting it needs neither a floor nor the version check of Install: if the row comes back,
+    it still belongs to a closed upload and is deleted again.
     """
 
     rows: Sequence[RowAt]
@@ -150,9 +159,9 @@ class DropUnneeded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DropFences(msgspec.Struct, frozen=True, kw_only=True):
-    """Drop the fences of these deleted buckets, if the drive refuses the eras before this one.
+    """Drops the fences of deleted buckets, durably before the reply, if the drive refuses all eras before `era`.
 
-    Durable before the reply. Sent only when no drive of the set has a row of them, and all refuse the earlier eras.
+    It may be sent only when no drive of the set has a row of these buckets, and all refuse the earlier eras.
     """
 
     buckets: Sequence[BucketId]
@@ -161,7 +170,7 @@ class DropFences(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ListDebts(msgspec.Struct, frozen=True, kw_only=True):
-    """List the heal debt after `after`: the shards that this drive should hold, and lacks or cannot read."""
+    """Requests the entries of the drive's repair queue (its missing and corrupt shards) after the data id `after`."""
 
     after: DataId
     limit: int
@@ -169,7 +178,7 @@ class ListDebts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
-    """Name those of these bodies of which the drive has no shard, or a bad one."""
+    """Asks for which of these bodies the drive's shard is missing or corrupt."""
 
     data: Sequence[DataId]
     epoch: int
@@ -177,27 +186,27 @@ class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DropDebts(msgspec.Struct, frozen=True, kw_only=True):
-    """Forget the heal debt for these bodies: no record refers to them any more. Durable before the reply."""
+    """Removes bodies that no record refers to any more from the repair queue, durably before the reply."""
 
     data: Sequence[DataId]
     epoch: int
 
 
 class ListChecks(msgspec.Struct, frozen=True, kw_only=True):
-    """List the reference checks for the bodies after `after` that lie in this drive's set, their records in others."""
+    """Requests reference checks for bodies after `after` that lie in this drive's set, but whose records do not."""
 
     after: DataId
     limit: int
     epoch: int
 
 
-# -- answers
+# -- replies
 
 
 class HeldBallots(msgspec.Struct, frozen=True):
-    """Answer to GetBallots, in its order; None: the row is corrupt.
+    """The reply to GetBallots, in the order of the request, with None for a corrupt row.
 
-    `version` is for an Install that is read afterwards.
+    `version` is to be passed in an Install whose state is read after this reply.
     """
 
     ballots: Sequence[Ballot | None]
@@ -208,14 +217,14 @@ class SyncRow(NamedTuple):
     """One row of a SyncPage, still encoded."""
 
     row: RowKey
-    ballot: bytes | None  # packed; None: the row is corrupt on this drive, which is not "absent"
+    ballot: bytes | None  # packed; None if the row is corrupt, which does not mean absent
     flags: int
     encoded: bytes
-    bodies: dict[BodyId, bytes]  # as many as fitted; the rest can be read one by one
+    bodies: dict[BodyId, bytes]  # as many as fit; the others can be read with ReadBody
 
 
 class BucketFence(NamedTuple):
-    """A bucket's fence. `is_swept`: the bucket is deleted, and this drive has no row of it left."""
+    """A bucket's fence. `is_swept` means that the bucket is deleted and this drive has no rows of it left."""
 
     bucket: BucketId
     bucket_epoch: int
@@ -224,7 +233,7 @@ class BucketFence(NamedTuple):
 
 
 class SyncPage(msgspec.Struct, frozen=True):
-    """Answer to Sync: rows from `start` on. The page is complete up to `next`; None: up to `stop`."""
+    """The reply to Sync. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None."""
 
     rows: Sequence[SyncRow]
     next: RowKey | None
@@ -234,9 +243,9 @@ class SyncPage(msgspec.Struct, frozen=True):
 
 
 class MissingRow(NamedTuple):
-    """A row that a drive lacks: it missed the state chosen at `ballot`; None: the row is corrupt.
+    """A row whose state at `ballot` the drive has missed, or a corrupt row if `ballot` is None.
 
-    Not `chosen`: the drive has accepted the row at that ballot, and does not know whether it was chosen.
+    If `chosen` is false, the drive has accepted the state at that ballot, but does not know whether it was chosen.
     """
 
     row: RowKey
@@ -245,46 +254,46 @@ class MissingRow(NamedTuple):
 
 
 class MissingRows(msgspec.Struct, frozen=True):
-    """Answer to ListMissing. `version` is for an Install that is read afterwards."""
+    """The reply to ListMissing. `version` is to be passed in an Install whose state is read after this reply."""
 
     rows: Sequence[MissingRow]
     version: int
 
 
 class RowPage(msgspec.Struct, frozen=True):
-    """Answer to ListRows and ListHints. `next`: where to go on; None: there are no more."""
+    """The reply to ListRows and ListHints. `next` is where the next page starts, or None after the last page."""
 
     rows: Sequence[RowAt]
     next: RowKey | None
 
 
 class ShardDebt(NamedTuple):
-    """A body whose shard a drive should hold, and the register that refers to it."""
+    """An entry of the repair queue: a body whose shard the drive lacks, and the register that refers to it."""
 
     data_id: DataId
     owner: RowKey
-    home: int | None  # the register's set; None: the drive's own
+    home: int | None  # the register's set, or None if that is the drive's own set
 
 
 class DebtPage(msgspec.Struct, frozen=True):
-    """Answer to ListDebts. `next`: where to go on; None: there are no more."""
+    """The reply to ListDebts. `next` is where the next page starts, or None after the last page."""
 
     debts: Sequence[ShardDebt]
     next: DataId | None
 
 
 class Lacking(msgspec.Struct, frozen=True):
-    """Answer to FindLacking."""
+    """The reply to FindLacking."""
 
     data: Sequence[DataId]
 
 
 class CheckPage(msgspec.Struct, frozen=True):
-    """Answer to ListChecks. `next`: where to go on; None: there are no more."""
+    """The reply to ListChecks. `next` is where the next page starts, or None after the last page."""
 
     checks: Sequence[ReferenceCheck]
     next: DataId | None
 
 
 class RowChanged(msgspec.Struct, frozen=True):
-    """Answer to Install: the row has changed since the state was read. Read it again."""
+    """The reply to an Install whose row has changed since the state was read. The sender must read it again."""

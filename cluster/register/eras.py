@@ -1,39 +1,40 @@
-"""Epochs and eras let drives refuse requests that know an outdated bucket. Pure.
+"""Bucket epochs and eras, with which drives refuse requests that are based on an outdated bucket record.
 
-A bucket's epoch rises when the bucket is fenced, and drives refuse requests with an older epoch. For that a drive would
-have to keep the fences of deleted buckets for ever: some request may have looked the bucket up long ago.
+A bucket's epoch rises when the bucket is fenced, and drives refuse requests with an older epoch. With epochs alone, a
+drive would have to keep the fence of a deleted bucket forever, because a request may have looked the bucket up
+arbitrarily long ago.
 
-So there is an era, too: one number for all buckets. A request carries the era that was in force before it looked its
-bucket up. When no drive of a set has a row of a deleted bucket left, the era is raised, and the drives give no promises
-and show no rows to requests of earlier eras. Then no request that knows the bucket can pass, and the bucket's fence is
-dropped.
+The era, a single counter for all buckets, removes that need. A request carries the era that was current before it
+looked its bucket up. Once no drive of a set has a row of a deleted bucket, the era is raised, and the drives refuse
+PREPAREs and reads of earlier eras. No request that knows the bucket can succeed after that, so its fence is dropped.
 
-An ACCEPT whose promises were given before still passes, so that no write to another bucket is broken off. A floor
-refuses the ballots that can have been promised for the deleted bucket (healing.fences).
+An ACCEPT whose promises were given in an earlier era still succeeds, so that writes to other buckets are not
+interrupted. A floor refuses the ballots that may have been promised for the deleted bucket (cluster.healing.gc.fences).
 
-On the wire and in fences both numbers are one: era(30) ‖ epoch(32).
+In messages and fences, both numbers are packed into one integer: era (30 bits) ‖ epoch (32 bits).
 """
 
 from collections.abc import Mapping
 
 from cluster.base.ids import SYSTEM_BUCKET, BucketId
 
-EVERY_BUCKET = BucketId(b"\xff" * 16)  # its fence is the lowest era that is served
-# Healing only rewrites states that were accepted before: no fence need refuse it.
+# The fence of this pseudo-bucket is the lowest era that the drive serves.
+EVERY_BUCKET = BucketId(b"\xff" * 16)
+# Passes the fences. Healing uses it, because it only rewrites states that were accepted before.
 ANY_EPOCH = (1 << 62) - 1
 _EPOCH_BITS = 32
 _EPOCHS = (1 << _EPOCH_BITS) - 1
 
 
 def pack_bucket_epoch(era: int, epoch: int) -> int:
-    """Pack the era that a request read before it looked its bucket up, and the bucket's epoch."""
+    """Packs the bucket's epoch together with the era that a request read before it looked the bucket up."""
     return era << _EPOCH_BITS | epoch
 
 
 def find_fence(
     fences: Mapping[BucketId, int], bucket: BucketId, asked: int, *, has_promises: bool
 ) -> int:
-    """The fence that refuses a request with this packed epoch; 0: it may pass."""
+    """Returns the fence that refuses a request with the packed epoch `asked`, or 0 if there is none."""
     fence = fences.get(bucket, 0)
     if asked & _EPOCHS < fence:
         return fence

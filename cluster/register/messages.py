@@ -1,8 +1,8 @@
-"""Register messages: requests of coordinators, and the replies of acceptors.
+"""The requests that coordinators send to acceptors, and their replies.
 
-Every request crosses the drive interface, within one process too, so that tests can delay, lose and duplicate it.
-`epoch` is the layout's, `bucket_epoch` that of the row's bucket with its era (register.eras; 0 for system registers).
-A drive without a vote replies NotVoting, never "absent" (I12).
+Every request goes through the drive interface, even within one process, so that tests can delay, drop and duplicate it.
+`epoch` is the layout epoch. `bucket_epoch` is the packed era and epoch of the row's bucket (see cluster.register.eras),
+or 0 for system registers. A drive that may not vote replies NotVoting, and never reports a row as absent (I12).
 """
 
 import enum
@@ -43,7 +43,7 @@ from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
 class Prepare(msgspec.Struct, frozen=True, kw_only=True):
-    """Promise to accept nothing below `ballot`, and show the accepted state."""
+    """Paxos phase 1: asks the drive to promise to accept nothing below `ballot`, and to return its accepted state."""
 
     row: RowKey
     ballot: Ballot
@@ -52,7 +52,7 @@ class Prepare(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StoredState(msgspec.Struct, frozen=True):
-    """An accepted state, and what each drive would have to derive from it."""
+    """A proposed state, together with the values that every drive would otherwise have to derive from it."""
 
     register: Register
     encoded: bytes
@@ -61,7 +61,10 @@ class StoredState(msgspec.Struct, frozen=True):
 
 
 class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
-    """Accept `state` at `ballot`. `bodies` are the ones that it introduces, or all of them after NeedBodies."""
+    """Paxos phase 2: asks the drive to accept `state` at `ballot`.
+
+    `bodies` holds the body rows that the state introduces, or all of its body rows after a NeedBodies reply.
+    """
 
     row: RowKey
     ballot: Ballot
@@ -73,7 +76,7 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
 
     @functools.cached_property
     def stored(self) -> StoredState:
-        """The state as a drive keeps it. Made once for all drives that get this message."""
+        """The state in its stored form, computed once for all drives that receive this message."""
         state = self.state
         return StoredState(
             Register(self.ballot, state), encode_state(state), state.body_ids(), state.names_data
@@ -81,16 +84,16 @@ class Accept(msgspec.Struct, frozen=True, kw_only=True, eq=False, dict=True):
 
 
 class Learn(msgspec.Struct, frozen=True, kw_only=True):
-    """The state at `ballot` is chosen. The drive keeps hints for the positions outside `acceptors`."""
+    """Announces that the state at `ballot` is chosen. The drive stores hints for the positions not in `acceptors`."""
 
     row: RowKey
     ballot: Ballot
-    # Bitmap of the home set's positions; -1: more may still accept, so the drive keeps no hints yet.
+    # Bitmap of the home set's positions. -1 means that more drives may still accept, so no hints are stored yet.
     acceptors: int = -1
 
 
 class Query(msgspec.Struct, frozen=True, kw_only=True):
-    """Show the accepted state, when it is durable. `bodies`: with the body row of the newest version."""
+    """Requests the accepted state once it is durable. With `bodies`, the newest version's body row is included."""
 
     row: RowKey
     epoch: int
@@ -99,20 +102,20 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReadBody(msgspec.Struct, frozen=True, kw_only=True):
-    """Send one body row of a register."""
+    """Requests one body row of a register."""
 
     row: RowKey
     body: BodyId
     epoch: int
 
 
-# Bits of a stored row's flags: known to be chosen; the newest version is no delete marker; a tombstone, with neither
-# versions nor uploads.
+# Flags of a stored row. CHOSEN: it is known to be chosen. LIVE: it has a newest version that is not a delete marker.
+# GONE: it is a tombstone, with neither versions nor uploads.
 CHOSEN, LIVE, GONE = 1, 2, 4
 
 
 class Skip(enum.IntEnum):
-    """Which of the rows known to be chosen a scan leaves out."""
+    """Selects the rows that a scan omits. Only rows that are known to be chosen are ever omitted."""
 
     NOTHING = 0
     GONE = 1
@@ -120,11 +123,11 @@ class Skip(enum.IntEnum):
 
     @property
     def pattern(self) -> tuple[int, int]:
-        """A mask, and the value that the masked flags of a hidden row have."""
+        """A pair (mask, value) such that a row is omitted if `flags & mask == value`."""
         return _PATTERNS[self]
 
     def hides(self, flags: int) -> bool:
-        """Whether a row with these flags is left out."""
+        """Returns whether a row with these flags is omitted."""
         mask, hidden = _PATTERNS[self]
         return flags & mask == hidden
 
@@ -137,13 +140,13 @@ _PATTERNS = {
 
 
 class Scan(msgspec.Struct, frozen=True, kw_only=True):
-    """List rows in byte order, also those not known to be chosen.
+    """Requests the rows in [start, stop) in byte order, including those not known to be chosen.
 
-    `start` is inclusive, `stop` exclusive (None: no end).
+    A `stop` of None means that the range has no upper bound. A row that `skip` omits from one drive's page may appear
+    in another drive's page, which does not reveal which drive has the newer state.
 
-    A row that `skip` hides in one drive's page may be in another's: that alone does not tell which drive has the newer
-    state. With `delimiter` each common prefix (after the first `prefix_len` bytes of the row) is shown by one witness:
-    the first row that is live or not known to be chosen.
+    With `delimiter`, each common prefix (after the first `prefix_len` bytes of the row key) is represented by a single
+    witness row: the first one that is live or not known to be chosen.
     """
 
     start: RowKey
@@ -157,7 +160,7 @@ class Scan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
-    """List the object rows of a bucket that have open uploads, in byte order."""
+    """Requests the object rows of a bucket that have open uploads, in byte order."""
 
     bucket: BucketId
     start: RowKey
@@ -167,9 +170,9 @@ class ScanUploads(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Fence(msgspec.Struct, frozen=True, kw_only=True):
-    """Answer data requests of this bucket below `bucket_epoch` with StaleBucket. Durable before the reply.
+    """Makes the drive answer this bucket's requests below `bucket_epoch` with StaleBucket, durably before the reply.
 
-    For EVERY_BUCKET: requests of earlier eras (register.eras).
+    With EVERY_BUCKET, it refuses the requests of earlier eras instead (see cluster.register.eras).
     """
 
     bucket: BucketId
@@ -211,22 +214,19 @@ class Promise(msgspec.Struct, frozen=True):
 
 
 class Nack(msgspec.Struct, frozen=True):
-    """Refused: the drive has promised or accepted `low`, or refuses everything up to it.
-
-    Only a higher ballot can pass.
-    """
+    """A refusal because the ballot is too low. Only a ballot above `low` can succeed."""
 
     low: Ballot
 
 
 class Accepted(msgspec.Struct, frozen=True):
-    """The state is accepted, durably. `commit_seq` is the number of the drive's commit."""
+    """The state was accepted and is durable. `commit_seq` is the sequence number of the drive's commit."""
 
     commit_seq: int
 
 
 class NeedBodies(msgspec.Struct, frozen=True):
-    """The drive missed an earlier ACCEPT, and lacks body rows that the state refers to: send all of them."""
+    """The drive missed an earlier ACCEPT and lacks body rows of the state. The sender must resend with all of them."""
 
 
 class Expired(msgspec.Struct, frozen=True):
@@ -234,30 +234,30 @@ class Expired(msgspec.Struct, frozen=True):
 
 
 class Value(msgspec.Struct, frozen=True):
-    """Answer to Query."""
+    """The reply to Query."""
 
     register: Register
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
 
 
 class Body(msgspec.Struct, frozen=True):
-    """Answer to ReadBody; None: this drive does not have it, or not any more."""
+    """The reply to ReadBody. `data` is None if this drive does not have the body row."""
 
     data: bytes | None
 
 
 class ScanRow(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """One row of a page, still encoded: of all copies the coordinator decodes only the newest.
+    """One row of a page. It stays encoded, because the coordinator decodes only the newest of all copies.
 
-    A page has a thousand of them on each drive: they are made and compared without any Python code.
+    Each drive returns up to a thousand rows per page, so they are constructed and compared without running Python code.
     """
 
     row: RowKey
-    # Packed. None: the row is corrupt on this drive (such rows are never skipped).
+    # The packed ballot, or None if the row is corrupt on this drive. Corrupt rows are never skipped.
     ballot: bytes | None
     flags: int
     encoded: bytes
-    rolled_up: bool = False  # a witness of a common prefix
+    rolled_up: bool = False  # whether the row is the witness of a common prefix
 
     @property
     def chosen(self) -> bool:
@@ -266,44 +266,44 @@ class ScanRow(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
 
     @property
     def live(self) -> bool:
-        """Whether the newest version is no delete marker."""
+        """Whether the row has a newest version that is not a delete marker."""
         return bool(self.flags & LIVE)
 
 
 class Page(msgspec.Struct, frozen=True):
-    """Rows from `start` on. The page is complete up to `next`; None: up to `stop`."""
+    """The reply to a scan. It holds all rows from `start` up to `next`, or up to `stop` if `next` is None."""
 
     rows: Sequence[ScanRow]
     next: RowKey | None
 
 
 class Done(msgspec.Struct, frozen=True):
-    """The request was carried out, or there was nothing to do. What it changed is durable."""
+    """The request was carried out durably, or there was nothing to do."""
 
 
 class NotVoting(msgspec.Struct, frozen=True):
     """The drive is rebuilding or faulty, or the row is corrupt.
 
-    This is no vote, and does not mean that the row is absent.
+    This reply does not count towards a quorum, and does not mean that the row is absent.
     """
 
     reason: str
 
 
 class StaleEpoch(msgspec.Struct, frozen=True):
-    """The request has another layout epoch than the drive."""
+    """The request's layout epoch differs from the drive's, which is `epoch`."""
 
     epoch: int
 
 
 class StaleBucket(msgspec.Struct, frozen=True):
-    """The bucket is fenced at a higher epoch: look it up again."""
+    """The bucket is fenced at a higher epoch. The sender must look the bucket up again."""
 
     bucket_epoch: int
 
 
 class Failed(msgspec.Struct, frozen=True):
-    """The drive failed, is gone or overloaded. The request may have taken effect or not."""
+    """The drive failed, is unreachable or is overloaded. The request may or may not have taken effect."""
 
     reason: str
 
@@ -332,8 +332,8 @@ Reply = (
     | Failed
 )
 
-ReplyTo: TypeAlias = Callable[[Reply], None]  # gets the answer, on the Trio thread
+ReplyTo: TypeAlias = Callable[[Reply], None]  # called with the reply, on the Trio thread
 
 
 def ignore_reply(_: Reply) -> None:
-    """The ReplyTo of requests that nobody waits for. Other nodes get them a little later, and send no answer."""
+    """Discards a reply. Requests with this callback are sent to other nodes after a short delay, and get no reply."""

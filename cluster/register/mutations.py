@@ -1,8 +1,8 @@
-"""Preconditions and mutations are data: a commit evaluates them inside the compare-and-set.
+"""Preconditions and mutations, which a commit evaluates inside its compare-and-set.
 
-A mutation maps the base state to the new state. Both are pure functions of (base, ballot), so a commit can be repeated.
-Refusals are values, not exceptions: the proposer may first have to make sure that an earlier attempt cannot take
-effect.
+A mutation maps the base state to the new state. Both are plain data, and are evaluated as pure functions of the base
+state and the ballot, so that a commit can be retried. Refusals are values rather than exceptions, because the proposer
+may first have to ensure that an earlier attempt can no longer take effect.
 """
 
 from typing import TypeAlias
@@ -40,68 +40,68 @@ class _Data(msgspec.Struct, frozen=True, tag=True, kw_only=True):
 
 
 class Absent(_Data, frozen=True):
-    """There is no live object (a delete marker counts as none): If-None-Match: *."""
+    """Requires that there is no live object (`If-None-Match: *`). A delete marker counts as no object."""
 
 
 class Present(_Data, frozen=True):
-    """There is a live object: If-Match: *."""
+    """Requires that there is a live object (`If-Match: *`)."""
 
 
 class ValidatorIn(_Data, frozen=True):
-    """The live object has one of these validators: If-Match: "etag"."""
+    """Requires that the live object has one of these ETags (`If-Match`)."""
 
     validators: tuple[str, ...]
 
 
 class ValidatorNotIn(_Data, frozen=True):
-    """The live object, if any, has none of these validators: If-None-Match: "etag"."""
+    """Requires that the live object, if there is one, has none of these ETags (`If-None-Match`)."""
 
     validators: tuple[str, ...]
 
 
 class SizeIs(_Data, frozen=True):
-    """The live object has so many bytes."""
+    """Requires that the live object has this size in bytes."""
 
     size: int
 
 
 class ModifiedAt(_Data, frozen=True):
-    """The live object was last modified within this second since 1970: headers have no better resolution."""
+    """Requires that the live object was last modified in this second of Unix time, the resolution of HTTP dates."""
 
     second: int
 
 
 class AttributesAre(_Data, frozen=True):
-    """The version that was introduced at this ballot has these attributes: read-modify-write of the attributes."""
+    """Requires that the version with this ballot has these attributes. It guards a read-modify-write of them."""
 
     stamp: Ballot
     attributes: bytes
 
 
 class HeadIs(_Data, frozen=True):
-    """The newest version was introduced at this ballot (None: there is no version): read-modify-write."""
+    """Requires that the newest version has this ballot, or that there is no version if `stamp` is None."""
 
     stamp: Ballot | None
 
 
 class HeadIsNot(_Data, frozen=True):
-    """The version that was introduced at this ballot is not the newest one: it is noncurrent, or gone."""
+    """Requires that the version with this ballot is noncurrent or deleted."""
 
     stamp: Ballot
 
 
 class UploadOpen(_Data, frozen=True):
-    """The upload has been neither completed nor aborted."""
+    """Requires that the upload has been neither completed nor aborted."""
 
     upload_id: UploadId
 
 
 class RoomForVersion(_Data, frozen=True):
-    """The key has room for one more version. A whole state must fit into one message."""
+    """Requires that the record can take another version. It is limited because a state must fit into one message."""
 
 
 class RoomForUpload(_Data, frozen=True):
-    """The key has room for one more open upload. Each write of the key carries all of them."""
+    """Requires that the key has fewer than MAX_UPLOADS open uploads. Every write of the key carries all of them."""
 
 
 Precondition: TypeAlias = (
@@ -121,10 +121,10 @@ Precondition: TypeAlias = (
 
 
 class PutVersion(_Data, frozen=True):
-    """Put a new newest version of a key (it may be a delete marker), or the value of a part or system register.
+    """Adds the newest version of a key, possibly a delete marker, or sets the value of a part or system register.
 
-    The version's stamp, and the intro of its parts, are set to the ballot. `named`: the stamp is its id, too, and older
-    versions stay. Otherwise it is the null version, and replaces the one before it.
+    The ballot of the commit becomes the version ballot, and the `intro` of the version's parts. If `named` is true, it
+    also becomes the version id, and older versions are kept. Otherwise the version replaces the null version.
     """
 
     version: Version
@@ -132,37 +132,37 @@ class PutVersion(_Data, frozen=True):
 
 
 class DeleteVersion(_Data, frozen=True):
-    """Remove the version with this id (None: the null version). The next older one may become the newest.
+    """Removes the version with this id, or the null version if the id is None.
 
-    Where there is no such version, the operation succeeds without a write.
+    If there is no such version, the operation succeeds without a write.
     """
 
     version_id: bytes | None = None
 
 
 class SetAttributes(_Data, frozen=True):
-    """Replace the attributes of the version that was introduced at this ballot. It stays the same version."""
+    """Replaces the attributes of the version with this ballot, without creating a new version."""
 
     stamp: Ballot
     attributes: bytes
 
 
 class MovePart(_Data, frozen=True):
-    """Let the version of this ballot refer to a copy of one of its parts. It stays the same version.
+    """Replaces one part of the version with this ballot by a copy, without creating a new version.
 
-    After `until_ms` it is too late: nothing refers to the copy before, so it may have been collected.
+    It has no effect after the hybrid time `until_ms`, when the still unreferenced copy may have been garbage-collected.
     """
 
     stamp: Ballot
     old: DataId
-    copy: Part  # its intro is set to the ballot
+    copy: Part  # its `intro` is set to the ballot of the commit
     until_ms: int
 
 
 class MoveListedParts(_Data, frozen=True):
-    """The same for a long part list: `new` is the list `old`, with copies in the place of some parts.
+    """Like MovePart, for a long part list. `new` is the list `old` with some parts replaced by copies.
 
-    The intro of these copies must be above the stamp.
+    The `intro` of each copy must be above the version ballot.
     """
 
     stamp: Ballot
@@ -172,16 +172,17 @@ class MoveListedParts(_Data, frozen=True):
 
 
 class OpenUpload(_Data, frozen=True):
-    """Add an open upload; its `created` is set to the ballot."""
+    """Adds an open upload, with `created` set to the ballot of the commit."""
 
     upload: Upload
 
 
 class CountPart(_Data, frozen=True):
-    """Add to the `counted_bytes` of an open upload, after a part was stored or replaced in a bucket with a quota.
+    """Adds to the `counted_bytes` of an open upload, after a part was stored or replaced in a bucket with a quota.
 
-    Parts have their own registers, so they are not ordered with the end of their upload. This mutation is: a part counts
-    from here on, and the mutation that closes the upload subtracts exactly what was added.
+    Parts have their own registers, so their writes are not ordered relative to the end of the upload, whereas this
+    mutation is. A part counts towards the quota once this mutation is applied, and the mutation that closes the upload
+    subtracts exactly what was added.
     """
 
     upload_id: UploadId
@@ -189,13 +190,13 @@ class CountPart(_Data, frozen=True):
 
 
 class AbortUpload(_Data, frozen=True):
-    """Remove an open upload."""
+    """Removes an open upload."""
 
     upload_id: UploadId
 
 
 class CompleteUpload(_Data, frozen=True):
-    """Put the version that the parts make, close the upload, and remember it in `done`, all at once."""
+    """Atomically adds the version assembled from the parts, closes the upload, and records it in `done`."""
 
     upload_id: UploadId
     version: Version  # its parts keep the intro ballots of their own registers
@@ -227,16 +228,16 @@ class Refused(_Data, frozen=True):
 
 
 class Unchanged(_Data, frozen=True):
-    """The base state needs no change: there is nothing to delete."""
+    """The result of a mutation that leaves the base state as it is, such as deleting a version that does not exist."""
 
 
-MAX_VERSIONS = 10_000  # of a key
-MAX_UPLOADS = 1000  # open ones of a key: as many as a page of their listing may have
-MAX_RECORD_BYTES = 8 << 20  # of a state with its body rows: half of what a message may hold
+MAX_VERSIONS = 10_000  # per key
+MAX_UPLOADS = 1000  # per key; equal to the largest page of an upload listing
+MAX_RECORD_BYTES = 8 << 20  # for a state and its body rows; half of the message size limit
 
 
 def check_preconditions(conditions: tuple[Precondition, ...], base: KeyState) -> Refused | None:
-    """The first condition that does not hold on `base`, as a refusal; None: all hold."""
+    """Returns a refusal for the first condition that does not hold on `base`, or None if all hold."""
     for condition in conditions:
         reason = _violation(condition, base)
         if reason is not None:
@@ -245,7 +246,7 @@ def check_preconditions(conditions: tuple[Precondition, ...], base: KeyState) ->
 
 
 def check_place(mutation: Mutation | None, base: KeyState) -> Refused | None:
-    """Refuse to change a version on which another register decides, or will soon."""
+    """Returns a refusal if the mutation targets a version that is in, or is moving to, another register."""
     match mutation:
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
@@ -306,19 +307,19 @@ def _has_room(base: KeyState) -> bool:
 
 
 def find_version(state: KeyState, version_id: bytes | None) -> Version | None:
-    """The version with this id; None: the null version."""
+    """Returns the version with this id, if any. An id of None selects the null version."""
     return next((v for v in state.versions if v.version_id == version_id), None)
 
 
 def find_upload(state: KeyState, upload_id: UploadId) -> Upload | None:
-    """The open upload with this id."""
+    """Returns the open upload with this id, if any."""
     return next((upload for upload in state.uploads if upload.upload_id == upload_id), None)
 
 
 def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeyState | Unchanged:
-    """Make the new state, without its ring entry.
+    """Returns the state after the mutation, without the operation's entry in the op ring.
 
-    `ballot` becomes the stamp of a new version and the intro of its parts.
+    `ballot` becomes the ballot of a new version, and the `intro` of its parts.
     """
     match mutation:
         case PutVersion(version=version, named=named):
@@ -379,7 +380,7 @@ def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> K
 
 def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool) -> KeyState:
     head = base.head
-    # A promise shows only states of lower ballots: so stamps rise from version to version.
+    # A promise only returns states with lower ballots, so version ballots increase strictly.
     assert head is None or head.stamp < ballot
     mtime_ms, misdated_ms = _date_after(head, version.mtime_ms)
     introduced = replace(
@@ -394,16 +395,16 @@ def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool)
 
 
 def _date_after(head: Version | None, wall_ms: int) -> tuple[int, int]:
-    """The `mtime_ms` and `misdated_ms` of a version that is written over `head` at this time.
+    """Returns the `mtime_ms` and `misdated_ms` of a version that is written over `head` at `wall_ms`.
 
-    A small skew between clocks must not make the newest version look older than the one before it. But a date that is
-    far ahead is not inherited: it would stay the same for all writes until that date comes.
+    A small clock skew must not make the new version look older than its predecessor, so it inherits a slightly later
+    date. A date far in the future is not inherited, because all writes would then share it until it is reached.
     """
     if head is None:
         return wall_ms, 0
     is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS
     latest_ms = max(head.mtime_ms, head.misdated_ms)
-    is_misdated = latest_ms > wall_ms + 1000  # HTTP cannot tell dates within a second apart anyway
+    is_misdated = latest_ms > wall_ms + 1000  # HTTP dates have a resolution of one second
     return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0
 
 
@@ -416,11 +417,11 @@ def _close(base: KeyState, upload_id: UploadId) -> KeyState:
 
 
 def record_data(state: KeyState) -> frozenset[DataId]:
-    """The data ids of all parts in the record of a state; long part lists are not included."""
+    """Returns the data ids of the parts stored in the record itself, without those of long part lists."""
     return frozenset(part.data_id for version in state.versions for part in version.parts)
 
 
 def removed_data(old: KeyState, new: KeyState) -> tuple[DataId, ...]:
-    """The data ids in the record of `old` that `new` removed, in order. Versions that moved keep their data."""
+    """Returns the sorted data ids that `old` has and `new` has dropped. Spilled versions keep their data."""
     left = {part.data_id for v in old.versions if not has_moved(v, new) for part in v.parts}
     return tuple(sorted(left - record_data(new)))

@@ -1,10 +1,11 @@
-"""The proposer carries one operation on one register through, for its coordinator: a state machine without I/O.
+"""The CASPaxos proposer: a state machine without I/O that runs one operation on one register.
 
-The caller draws a ballot and calls `begin`, sends the message to every home drive, gives each reply to `on_reply`, and
-acts on the step that comes back: send the ACCEPT, back off and begin again, or finish.
+The caller generates a ballot, calls `begin`, and sends the resulting message to the drives of the home set. It passes
+each reply to `on_reply` and acts on the returned step, by sending the ACCEPT, backing off and retrying, or finishing.
 
-An operation keeps its id through all attempts, and every state remembers the last operations applied to it, so that a
-repeated proposal takes effect at most once. An operation is refused only when no earlier attempt can still take effect.
+An operation keeps its id across attempts, and every state lists the last operations applied to it in its op ring, so a
+repeated proposal takes effect at most once (I19). An operation is reported as refused only when no earlier attempt can
+still take effect (I10).
 """
 
 from collections.abc import Mapping
@@ -46,7 +47,7 @@ MAX_TRIES = 12
 
 
 class Operation(msgspec.Struct, frozen=True, kw_only=True):
-    """An operation, the same in all attempts. `mutation` None: confirm the present state, for a read."""
+    """An operation, identical in all attempts. Without a mutation, it confirms the current state for a read."""
 
     row: RowKey
     bucket_epoch: int
@@ -55,60 +56,61 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     mutation: Mutation | None
     expect: tuple[Precondition, ...] = ()
     bodies: Mapping[BodyId, bytes] = msgspec.field(default_factory=dict)
-    rewrite: bool = False  # write the present state at a fresh ballot, though it is chosen
+    rewrite: bool = False  # write the current state at a new ballot even if it is chosen
 
 
 class Send(msgspec.Struct, frozen=True):
-    """Send this to every home drive."""
+    """The caller must send this message to the drives of the home set."""
 
     message: Prepare | Accept
 
 
 class Retry(msgspec.Struct, frozen=True):
-    """There is no quorum at this ballot: merge `low` into the clock, back off, and begin again."""
+    """No quorum is possible at this ballot. The caller must merge `low` into its clock, back off, and begin again."""
 
     low: Ballot
     is_too_early: bool = False  # a drive has not adopted the layout of this attempt yet
 
 
 class Committed(msgspec.Struct, frozen=True, kw_only=True):
-    """The operation is part of a chosen state, or needed no write. `base` is the state to which it was applied.
+    """The operation is part of a chosen state, or needed no write.
 
-    `stamp` is the ballot at which the operation was applied: `state` may have later operations, too. If another
-    proposer has applied the same operation id, the base is unknown, and `base` is `state`.
+    `base` is the state to which the operation was applied, and `stamp` the ballot at which it was applied. `state` may
+    also include later operations. If another proposer applied the same operation id, the base is unknown, and `base`
+    equals `state`.
     """
 
     ballot: Ballot
     state: KeyState
     base: KeyState
     wrote: bool
-    stamp: Ballot | None = None  # None: nothing was written
+    stamp: Ballot | None = None  # None if nothing was written
 
 
 class Declined(msgspec.Struct, frozen=True):
-    """A precondition does not hold: the operation has no effect, now or later."""
+    """A precondition does not hold. The operation has no effect, and cannot take effect later."""
 
     refusal: Refused
 
 
 class Unknown(msgspec.Struct, frozen=True):
-    """An ACCEPT was sent, and its outcome can no longer be found out."""
+    """An ACCEPT was sent, and its outcome can no longer be determined."""
 
 
 class LayoutChanged(msgspec.Struct, frozen=True):
-    """A drive has a newer layout: fetch that, and begin again."""
+    """A drive has a newer layout. The caller must fetch it and begin again."""
 
     epoch: int
 
 
 class BucketFenced(msgspec.Struct, frozen=True):
-    """The bucket is fenced at a higher epoch: look it up again. `sent`: an ACCEPT was sent before."""
+    """The bucket is fenced at a higher epoch and must be looked up again. `sent` says whether an ACCEPT was sent."""
 
     sent: bool
 
 
 class TooOld(msgspec.Struct, frozen=True):
-    """The age rule refused the operation: it has no effect."""
+    """The age rule refused the operation, which has no effect."""
 
 
 Outcome: TypeAlias = Committed | Declined | Unknown | BucketFenced | TooOld
@@ -118,7 +120,7 @@ Step: TypeAlias = (
 
 
 class Proposer:
-    """Runs one operation. `first_accept` is the ballot of its first ACCEPT; None: none was sent."""
+    """The state of one operation across its attempts. `first_accept` is the ballot of its first ACCEPT, if any."""
 
     def __init__(
         self, operation: Operation, *, op_ttl_ms: int = OP_TTL_MS, ring_kept: int = RING_KEPT
@@ -127,8 +129,8 @@ class Proposer:
         self.tries = 0
         self.first_accept: Ballot | None = None
         self._op_ttl_ms, self._ring_kept = op_ttl_ms, ring_kept
-        self.ballot, self._epoch = BALLOT_ZERO, 0  # of the present attempt
-        self._electorate: Electorate  # since `begin`
+        self.ballot, self._epoch = BALLOT_ZERO, 0  # of the current attempt
+        self._electorate: Electorate  # set by `begin`
         self._accepting: Committed | Declined | None = None  # the outcome when the ACCEPT is chosen
         self._promises: dict[int, Register] = {}
         self._bases: dict[Ballot, KeyState] = {}  # what each attempt applied the mutation to
@@ -137,25 +139,25 @@ class Proposer:
         self._low = BALLOT_ZERO
 
     def add_late_acceptance(self, index: int) -> None:
-        """Count a drive that accepted after the decision."""
+        """Counts a drive that accepted after the outcome was decided."""
         self._accepted |= 1 << index
 
     @property
     def promised(self) -> int:
-        """Bitmap of the drives that promised the present ballot."""
+        """The bitmap of the drives that promised the current ballot."""
         return self._promised
 
     @property
     def accepted(self) -> int:
-        """Bitmap of the drives that accepted the last proposal."""
+        """The bitmap of the drives that accepted the last proposal."""
         return self._accepted
 
     def begin(self, ballot: Ballot, epoch: int, electorate: Electorate) -> Send:
-        """Begin an attempt, at a ballot above all that was seen, under the layout of `epoch`."""
+        """Begins an attempt under the layout of `epoch`. `ballot` must be above every ballot seen so far."""
         assert ballot > self.ballot
         self.tries += 1
         self.ballot, self._low = ballot, ballot
-        # A promise of one epoch allows no ACCEPT of another: each attempt has one layout from end to end.
+        # A promise is only valid in its own epoch, so both phases of an attempt use the same layout (I2).
         self._epoch, self._electorate = epoch, electorate
         self._accepting = None
         self._promises.clear()
@@ -165,7 +167,7 @@ class Proposer:
         return Send(Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=op.bucket_epoch))
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
-        """Handle the reply of drive `index` to the message of ballot `to`; None: wait for more."""
+        """Handles the reply of drive `index` to the message with ballot `to`. Returns None if more are needed."""
         if to != self.ballot:
             return None
         if isinstance(reply, StaleBucket):
@@ -175,7 +177,7 @@ class Proposer:
         return self._on_accepted(index, reply)
 
     def on_timeout(self) -> Step:
-        """Too few drives have replied in time."""
+        """Returns the next step after too few drives have replied in time."""
         return self._retry()
 
     def _on_promise(self, index: int, reply: Reply) -> Step | None:
@@ -195,7 +197,8 @@ class Proposer:
             self._accepted |= 1 << index
             return self._accepting if self._electorate.have_accepted(self._accepted) else None
         if isinstance(reply, Promise | NeedBodies):
-            return None  # the promise is late; after NeedBodies the caller sends them, and the drive replies again
+            # A late promise is ignored. After NeedBodies, the caller sends the bodies and the drive replies again.
+            return None
         if isinstance(reply, Expired):
             self._expired = True
         if self._count_refusal(index, reply) and self._electorate.cannot_accept(self._refused):
@@ -237,7 +240,7 @@ class Proposer:
         refusal = check_place(op.mutation, state) or check_preconditions(op.expect, state)
         if refusal is not None:
             declined = Declined(refusal)
-            # An earlier proposal, of this operation or another, may still be chosen: first write above it, then refuse.
+            # An earlier proposal of this or another operation may still be chosen. Supersede it before refusing.
             return declined if clean else self._propose(state, base, declined)
         changed = apply_mutation(op.mutation, state, self.ballot)
         if isinstance(changed, Unchanged):
@@ -249,10 +252,10 @@ class Proposer:
         return self._propose(new, base, done, op.bodies)
 
     def _may_have_left_ring(self, state: KeyState) -> bool:
-        """Whether this operation may have been applied and then dropped from the ring of `state`."""
+        """Returns whether this operation may have been applied and then dropped from the op ring of `state`."""
         assert self.first_accept is not None
         wrapped = len(state.ring) >= self._ring_kept and state.ring[0].ballot > self.first_accept
-        # The ring drops entries by their ballots, and promises may have been asked for before the operation began.
+        # The ring drops entries by ballot, and the PREPARE may have been sent before the operation's own timestamp.
         since = min(self.operation.op_hlc, self.first_accept.hlc)
         return wrapped or self.ballot.hlc - since > self._op_ttl_ms
 
@@ -271,7 +274,7 @@ class Proposer:
         then: Committed | Declined,
         bodies: Mapping[BodyId, bytes] | None = None,
     ) -> Send:
-        # The write puts the state at the present ballot, also where it changes nothing else.
+        # The write moves the state to the current ballot, even if it changes nothing else.
         if isinstance(then, Committed) and then.ballot != self.ballot:
             then = replace(then, ballot=self.ballot)
         self._accepting = then
@@ -295,10 +298,11 @@ class Proposer:
 def newest_register(
     registers: Mapping[int, Register], electorate: Electorate
 ) -> tuple[Register, bool]:
-    """Find the newest of a read quorum's registers (by drive), and whether it is known to be chosen."""
+    """Returns the newest of a read quorum's registers (keyed by drive index), and whether it is known to be chosen."""
     best = max(registers.values(), key=lambda register: register.ballot, default=BOTTOM)
     if best.ballot == BALLOT_ZERO:
-        return BOTTOM, True  # every accept quorum has one of these drives: nothing was ever chosen
+        # Every accept quorum includes one of these drives, so nothing was ever chosen.
+        return BOTTOM, True
     same = 0
     for index, register in registers.items():
         if register.ballot == best.ballot:

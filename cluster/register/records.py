@@ -1,7 +1,8 @@
-"""A register holds a record: the versions of one key, its open uploads, and its last operations.
+"""The record, which is the value of a register: a key's versions, its open uploads, and its recent operations.
 
-All classes here are frozen, array-like msgspec structs, stored and sent as they are (docs/formats/records.md). The
-cluster only stores `attributes` (S3's metadata), and only compares `validator` (S3's ETag).
+All classes here are frozen, array-like msgspec structs, with the same encoding on drives and on the wire
+(docs/formats/records.md). The cluster layer treats `attributes` (the S3 metadata) as opaque bytes, and only compares
+ETags for equality.
 """
 
 import enum
@@ -19,22 +20,24 @@ from cluster.base.ids import DataId, OpId, RowKey, UploadId
 # 16 bytes, unique: the data id of an inline object, or the hash of a part list.
 BodyId = NewType("BodyId", bytes)
 
-INLINE_LIMIT = 4096  # bytes of an object that is stored beside its record, on all n home drives
-PARTS_IN_RECORD = 16  # a longer part list is a body row, so that HEAD and LIST do not read it
+# Objects up to this size in bytes are stored inline, beside their record on all n drives of the home set.
+INLINE_LIMIT = 4096
+# A longer part list is stored as a body row, so that HEAD and LIST do not read it.
+PARTS_IN_RECORD = 16
 
 
 class _Record(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base of all stored structs: positional on the wire, frozen in memory.
+    """Base class of the stored structs, which are encoded by field position and are immutable.
 
-    They cannot form reference cycles, so the garbage collector skips them: a page of a listing makes five thousand of
-    them, and a row cache keeps as many.
+    They cannot form reference cycles, so they are exempt from Python's garbage collector. That matters because a
+    listing page creates five thousand of them, and a row cache holds as many.
     """
 
 
 class Part(_Record, frozen=True):
-    """One body in shards: that of a whole PUT, or of one part of a multipart upload."""
+    """An erasure-coded body: the data of a whole PUT, or of one part of a multipart upload."""
 
-    number: int  # part number as S3 knows it; 1 for a plain PUT
+    number: int  # the S3 part number; 1 for a plain PUT
     size: int  # bytes of plaintext
     validator: str  # the part's ETag
     attributes: bytes  # opaque: the part's checksums
@@ -50,22 +53,24 @@ class Part(_Record, frozen=True):
 
 
 class BodyRef(_Record, frozen=True):
-    """Refers to a body row beside the record: an inline object's bytes, or an encoded part list."""
+    """A reference to a body row, which holds an inline object's bytes or an encoded part list beside the record."""
 
     id: BodyId
     size: int  # bytes of the body row
     digest: bytes  # XXH3-128 of the body row
-    count: int = 0  # parts in an encoded part list; 0: the bytes of an inline object
+    count: int = 0  # number of parts in a part list; 0 for an inline object
 
 
 class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
-    """What a listing of objects shows of a version: it does not decode the rest."""
+    """The leading fields of a version, which are all that an object listing needs to decode."""
 
+    # The packed version ballot, or None for S3's "null" version, of which a key has at most one.
     version_id: (
         bytes | None
-    )  # its packed stamp; None: S3's "null" version, of which a key has at most one
+    )
     delete_marker: bool
-    stamp: Ballot  # ballot that introduced it; it never changes, and orders the versions of a key
+    # The version ballot, at which the version was introduced. It never changes, and orders the versions of a key.
+    stamp: Ballot
     op_hlc: int  # hybrid time when the coordinator began to commit, for the age rule (I8)
     size: int
     validator: str
@@ -74,27 +79,27 @@ class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
 
 
 class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
-    """One version of a key, or a delete marker. Exactly one of body and parts, or neither for an empty object."""
+    """One version of a key, or a delete marker. It has either `body` or `parts`, or neither if it has no data."""
 
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
-    upload_id: UploadId | None = None  # of the multipart upload that made it
-    # The latest date that an earlier version of the key showed, if a wrong clock made it later than this write.
+    upload_id: UploadId | None = None  # the multipart upload that created the version
+    # The latest Last-Modified of an earlier version of the key, if a wrong clock put that date after this write.
     misdated_ms: int = 0
 
 
 class Upload(_Record, frozen=True):
-    """An open multipart upload. A closed one is removed; `done` keeps the last completions."""
+    """An open multipart upload. It is removed from the record when it is completed or aborted."""
 
     upload_id: UploadId
     created: Ballot
     attributes: bytes
     mtime_ms: int
-    counted_bytes: int = 0  # of its parts that count towards a quota; see CountPart
+    counted_bytes: int = 0  # bytes of its parts that count towards a quota; see CountPart
 
 
 class CompletedUpload(_Record, frozen=True):
-    """Remembers a completed upload, so that a repeated Complete gets the same answer."""
+    """A recently completed upload, kept so that a retried CompleteMultipartUpload gets the same response."""
 
     upload_id: UploadId
     stamp: Ballot
@@ -102,51 +107,52 @@ class CompletedUpload(_Record, frozen=True):
 
 
 class Applied(_Record, frozen=True):
-    """Remembers an applied operation, so that it takes effect at most once (I19)."""
+    """An entry of the op ring: a recently applied operation, kept so that it takes effect at most once (I19)."""
 
     op_id: OpId
     ballot: Ballot
+    # The data that the operation replaced, which becomes garbage once the state is chosen.
     removed: tuple[
         DataId, ...
-    ]  # data that the operation replaced: garbage when the state is chosen
+    ]
 
 
 class Move(enum.IntEnum):
-    """Which versions of a key are moving between its record and a spill register."""
+    """The phase of a move of versions between a key's record and a spill register."""
 
     NONE = 0
     OUT = 1  # the record's versions from `below` up to `edge` are written to a new spill register
-    BACK = 2  # those of the spill register `row` are written to the record
-    DROP = 3  # the record has them: `row` is being emptied
+    BACK = 2  # the versions of the spill register `row` are copied back to the record
+    DROP = 3  # the record has those versions, and `row` is being emptied
 
 
 class Spilled(_Record, frozen=True):
-    """Tells where the old versions of a key are that its record does not hold. See cluster.register.spill."""
+    """Describes which of a key's versions are in spill registers. See cluster.register.spill."""
 
-    below: Ballot  # named versions with lower stamps are in spill registers
-    edge: Ballot  # named versions with lower stamps must not be changed in this record
-    changed: Ballot  # the ballot of the last change of this
+    below: Ballot  # named versions with lower ballots are in spill registers
+    edge: Ballot  # named versions with lower ballots must not be changed in this record
+    changed: Ballot  # the ballot at which this struct last changed
     move: Move = Move.NONE
-    row: RowKey = RowKey(b"")  # the spill register of a move back
+    row: RowKey = RowKey(b"")  # the spill register being emptied, in BACK and DROP
 
 
 class KeyState(_Record, frozen=True):
     """The value of one register. Without versions and uploads it is a tombstone."""
 
-    versions: tuple[Version, ...] = ()  # newest first: their stamps fall strictly
-    uploads: tuple[Upload, ...] = ()  # by creation
-    done: tuple[CompletedUpload, ...] = ()  # the last 16
-    ring: tuple[Applied, ...] = ()  # oldest first; the last one made this state
-    spilled: Spilled | None = None  # None: all versions are here
+    versions: tuple[Version, ...] = ()  # newest first, by version ballot
+    uploads: tuple[Upload, ...] = ()  # in order of creation
+    done: tuple[CompletedUpload, ...] = ()  # the last DONE_KEPT completions
+    ring: tuple[Applied, ...] = ()  # the op ring, oldest first; the last entry produced this state
+    spilled: Spilled | None = None  # None if all versions are in this record
 
     @property
     def head(self) -> Version | None:
-        """The newest version (it may be a delete marker); None: there is no version."""
+        """The newest version, which may be a delete marker, or None if there are no versions."""
         return self.versions[0] if self.versions else None
 
     @property
     def live(self) -> Version | None:
-        """The current version that a plain GET serves; None: absent, or a delete marker."""
+        """The version that a plain GET returns, or None if the key is absent or hidden by a delete marker."""
         head = self.head
         return head if head is not None and not head.delete_marker else None
 
@@ -157,14 +163,14 @@ class KeyState(_Record, frozen=True):
 
     @property
     def names_data(self) -> bool:
-        """Whether a version refers to shards, in the record or in a part list. That of a small object does not."""
+        """Whether any version refers to shards, directly or through a part list. Inline objects have no shards."""
         for version in self.versions:
             if version.parts or (version.body is not None and version.body.count):
                 return True
         return False
 
     def body_ids(self) -> frozenset[BodyId]:
-        """The body rows that this state refers to."""
+        """Returns the ids of the body rows that this state refers to."""
         return frozenset(v.body.id for v in self.versions if v.body is not None)
 
 
@@ -187,12 +193,12 @@ _parts_decoder = msgspec.msgpack.Decoder(tuple[Part, ...])
 
 
 def encode_state(state: KeyState) -> bytes:
-    """Encode a state for storage."""
+    """Encodes a state for storage."""
     return _encoder.encode(state)
 
 
 def decode_state(data: bytes | memoryview) -> KeyState:
-    """Inverse of encode_state. Raises msgspec.DecodeError (ValidationError included) on anything else."""
+    """Decodes the result of encode_state. Raises msgspec.DecodeError for any other input."""
     try:
         return _state_decoder.decode(data)
     except UnicodeDecodeError as error:  # msgspec does not translate it
@@ -207,26 +213,26 @@ _outline_decoder = msgspec.msgpack.Decoder(_Outline)
 
 
 def decode_outline(data: bytes) -> tuple[VersionOutline, ...]:
-    """Decode the versions of a state as far as a listing shows them: that takes a third of the time."""
+    """Decodes only the version fields that a listing needs, which takes a third of the time of decode_state."""
     return _outline_decoder.decode(data).versions
 
 
 def encode_parts(parts: tuple[Part, ...]) -> bytes:
-    """Encode a long part list as a body row."""
+    """Encodes a long part list as a body row."""
     return _encoder.encode(parts)
 
 
 def make_part_list(parts: tuple[Part, ...]) -> tuple[BodyRef, dict[BodyId, bytes]]:
-    """Make the reference to a long part list, and its body row."""
+    """Returns the reference to a long part list, and its body row keyed by id."""
     data = encode_parts(parts)
     digest = xxhash.xxh3_128_digest(data)
     body = BodyRef(id=BodyId(digest), size=len(data), digest=digest, count=len(parts))
     return body, {body.id: data}
 
 
-@functools.lru_cache(maxsize=2)  # all drives of a node look at the list of a new object
+@functools.lru_cache(maxsize=2)  # every drive of a node decodes the same new list
 def decode_parts(data: bytes) -> tuple[Part, ...]:
-    """Inverse of encode_parts. Raises msgspec.DecodeError on anything else."""
+    """Decodes the result of encode_parts. Raises msgspec.DecodeError for any other input."""
     try:
         return _parts_decoder.decode(data)
     except UnicodeDecodeError as error:
@@ -234,7 +240,7 @@ def decode_parts(data: bytes) -> tuple[Part, ...]:
 
 
 def named_parts(state: KeyState, find_list: Callable[[BodyId], bytes | None]) -> list[Part]:
-    """Lists the parts of all versions of a state. A long part list that is missing or damaged is left out."""
+    """Returns the parts of all versions of a state, skipping long part lists that are missing or corrupt."""
     parts: list[Part] = []
     for version in state.versions:
         parts += version.parts

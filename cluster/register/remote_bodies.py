@@ -1,10 +1,11 @@
-"""Reference checks tell the drives of a remote body, which lies in another set than its register, what becomes of it.
+"""Reference checks for remote bodies, which are stored in a different set than their register.
 
-The drives of a remote body do not see the states of its key. So they cannot know which bodies are garbage, nor which
-shards they lack. Therefore a drive that accepts a state writes, in the same transaction, a check for each remote body
-that the state brings without some shards, and for each that it leaves out. The check is sent to the body's drives,
-stored there, and only then deleted here. It proves nothing: the node of the body's drive reads the key's chosen state,
-and acts on that.
+The drives of a remote body do not see its key's states, so they cannot know which bodies are garbage or which shards
+they lack. A drive that accepts a state therefore writes reference checks in the same transaction: one for each remote
+body that the state adds with shards missing, and one for each that it drops.
+
+A check is sent to the body's drives, and is deleted on the register's drive only after they have stored it. The check
+only prompts a lookup: the node of the body's drive reads the key's chosen state, and acts on that.
 """
 
 import enum
@@ -27,41 +28,41 @@ _Upload = Annotated[bytes, msgspec.Meta(max_length=16)]
 
 
 class ReferenceCheck(Wire, frozen=True):
-    """Ask the register whether it refers to this body, and act on the answer at these positions of the body's set."""
+    """A pending task to ask a register whether it refers to a body, and to act on the answer at `positions`."""
 
     data_id: Bytes16
-    set_id: Uint32  # where the body lies
-    home: Uint32  # set of the register
+    set_id: Uint32  # the body's set
+    home: Uint32  # the register's set
     owner: _Row
-    ballot: Bytes16  # packed; of the state that brought the body, or left it out
-    upload: _Upload  # to which the body belongs as a part; empty: a direct PUT
+    ballot: Bytes16  # packed ballot of the state that added or dropped the body
+    upload: _Upload  # the upload that the body is a part of; empty for a plain PUT
     seen: bool  # a chosen state referred to the body
     dead: bool  # the bucket is deleted
     positions: _Bits
 
     @property
     def rank(self) -> bytes:
-        """Of two checks of one body that of the higher rank knows more, and stays."""
+        """The sort key among checks of one body. The highest is the best informed, and is the one that is kept."""
         return bytes([self.dead, self.seen]) + self.ballot
 
 
 class BodyVerdict(enum.Enum):
-    """What is to be done with a body, by the chosen state of its owner."""
+    """The action to take on a body, according to the chosen state of its register."""
 
-    KEEP = "keep"  # it is referred to: drives that lack their shard record heal debt
-    OPEN = "open"  # its upload is open: the same, and check again later
-    COLLECT = "collect"  # it is garbage: remove it after the grace
+    KEEP = "keep"  # referenced; drives that lack their shard queue a repair
+    OPEN = "open"  # its upload is open; like KEEP, and check again later
+    COLLECT = "collect"  # garbage; delete it after the grace period
     FENCE = (
-        "fence"  # the state is too old to tell: write it back at a fresh ballot, and check again
+        "fence"  # inconclusive; rewrite the state at a new ballot and check again
     )
-    UNNAMED = "unnamed"  # its PUT has failed, or is not over: check again later
+    UNNAMED = "unnamed"  # its PUT failed or is still running; check again later
     LATER = "later"  # nothing can be decided yet
 
 
 def checks_on_change(
     row: RowKey, home: int, held: Register, state: KeyState, ballot: Ballot
 ) -> list[ReferenceCheck]:
-    """Make the checks that accepting `state` over `held` calls for, for bodies in other sets than `home`."""
+    """Returns the reference checks needed when `state` replaces `held`, for bodies outside the set `home`."""
     if not has_remote_body(held.state, home) and not has_remote_body(state, home):
         return []
     before, after = _remote_parts(held.state, home), _remote_parts(state, home)
@@ -79,14 +80,14 @@ def checks_on_change(
 def checks_on_lists(
     row: RowKey, home: int, accepted: Register, bodies: Mapping[BodyId, bytes]
 ) -> list[ReferenceCheck]:
-    """Make the checks for copies that lack shards, in the long part lists among these body rows.
+    """Returns the reference checks for copies with missing shards in the long part lists among `bodies`.
 
-    The other parts of a list had registers of their own, which made their checks.
+    The other parts of a list need none, because their checks were created with their own part registers.
     """
     checks = []
     for version in accepted.state.versions:
         if version.body is not None and version.body.count and version.body.id in bodies:
-            with suppress(msgspec.DecodeError):  # readers refuse it, too
+            with suppress(msgspec.DecodeError):  # readers reject such a list as well
                 checks += [
                     make_check(row, home, part, accepted.ballot, None, positions=missing)
                     for part in decode_parts(bodies[version.body.id])
@@ -97,7 +98,7 @@ def checks_on_lists(
 
 
 def has_remote_body(state: KeyState, home: int) -> bool:
-    """Whether the record refers to a body in another set than `home`."""
+    """Returns whether the record refers to a body outside the set `home`."""
     for version in state.versions:
         for part in version.parts:
             if part.set_id != home:
@@ -106,9 +107,9 @@ def has_remote_body(state: KeyState, home: int) -> bool:
 
 
 def _remote_parts(state: KeyState, home: int) -> dict[DataId, tuple[Part, UploadId | None]]:
-    """The remote bodies of a record, and the uploads to which they belong.
+    """Returns the remote bodies of a record, each with the upload that it belongs to.
 
-    A copy that came into a version later is no part of its upload: it may come when that has long been closed.
+    A copy that replaced a part later belongs to no upload, because it may have been made long after the upload closed.
     """
     return {
         part.data_id: (part, version.upload_id if part.intro <= version.stamp else None)
@@ -119,7 +120,7 @@ def _remote_parts(state: KeyState, home: int) -> dict[DataId, tuple[Part, Upload
 
 
 def all_positions(part: Part) -> int:
-    """A bitmap of all positions of a body's set."""
+    """Returns the bitmap of all positions of a body's set."""
     return (1 << part.k + part.m) - 1
 
 
@@ -134,7 +135,7 @@ def make_check(
     seen: bool = False,
     dead: bool = False,
 ) -> ReferenceCheck:
-    """A check on a body that the register `row` refers, or referred, to; for all positions unless some are given."""
+    """Returns a check for a body that `row` refers or referred to. By default, it covers all positions."""
     if is_part(row):
         upload = part_upload(row)
     return ReferenceCheck(
@@ -146,7 +147,7 @@ def make_check(
 def first_check(
     data_id: DataId, owner: RowKey, home: int, *, set_id: int = 0, positions: int = 0
 ) -> ReferenceCheck:
-    """A check on a body of which nothing is known but its owner. Any other check outranks it."""
+    """Returns a check for a body of which only the owner is known. Every other check outranks it."""
     return ReferenceCheck(
         data_id, set_id, home, owner, BALLOT_ZERO.pack(), b"", False, False, positions
     )
@@ -155,7 +156,7 @@ def first_check(
 def unreferenced_remote_parts(
     parts: Iterable[Part], referred: Collection[DataId], home: int
 ) -> list[Part]:
-    """The parts in other sets than `home` to which nothing refers any more."""
+    """Returns the parts outside the set `home` whose data ids are not in `referred`."""
     return [part for part in parts if part.set_id != home and part.data_id not in referred]
 
 
@@ -167,10 +168,10 @@ def decide_body(
     now_ms: int,
     limits: Limits,
 ) -> BodyVerdict:
-    """Decide what is to be done with a body. `referred` are all data ids to which the chosen state refers.
+    """Decides what to do with a body, given the data ids that the chosen state refers to (I7).
 
-    The rules are those for shards in the home set (`is_collectable`); parts of an upload go when that is closed without
-    them.
+    The data of a plain PUT follows `is_collectable`. A part of a multipart upload is garbage once the upload has been
+    closed without it.
     """
     data_id, checked_at = DataId(check.data_id), Ballot.unpack(check.ballot)
     if check.dead:
@@ -189,7 +190,7 @@ def decide_body(
         return BodyVerdict.COLLECT if is_newer else BodyVerdict.FENCE
     is_removed = check.seen or any(data_id in applied.removed for applied in chosen.state.ring)
     if not is_removed and any(u.created.hlc <= data_id_hlc(data_id) for u in chosen.state.uploads):
-        return BodyVerdict.OPEN  # it may be a part of that
+        return BodyVerdict.OPEN  # the body may be a part of such an upload
     if is_collectable(chosen, data_id, seen_chosen=check.seen, limits=limits):
         return BodyVerdict.COLLECT
     is_old = now_ms > data_id_hlc(data_id) + limits.max_put_ms + limits.op_ttl_ms

@@ -1,20 +1,23 @@
-"""A record holds the newest versions of a key. Older ones lie in spill registers, a few in each. Pure.
+"""Spill registers, which hold a key's older versions so that its record stays small.
 
-A write costs as much as its record is long. So when a record has many versions, the older half moves to a new register
-of the same set, which nothing else ever uses. When the versions that stayed are deleted, the newest spill register is
-emptied back into the record: its first version is always the current one. Both moves take several commits:
+The cost of a write grows with the size of the record. When a record has too many versions, the older half moves to a
+new register in the same set, whose name is never reused. When the remaining versions are deleted, the newest spill
+register is emptied back into the record, so the record's first version is always the current one. Each move takes
+several commits:
 
-    out    record: Move.OUT, by the write that made it too long    the moving versions cannot be changed from now on
+    out    record: Move.OUT, by the write that made it too long    the moving versions are frozen
            spill register: FillSpill
            record: MoveVersions to Move.NONE                       the record drops them
+
     back   record: MoveVersions to Move.BACK
-           spill register: CloseSpill                              its versions cannot be changed from now on
+           spill register: CloseSpill                              its versions are frozen
            record: MoveVersions to Move.DROP                       the record has them
            spill register: CloseSpill(empty=True)
            record: MoveVersions to Move.NONE
 
-Every step can be repeated, and anybody who meets an unfinished move can finish it. At each moment the record alone
-tells which register decides on a version. The null version never moves: a write may have to replace it.
+Every step is idempotent, and any node that finds an unfinished move can finish it. At all times, the record alone
+determines which register is authoritative for a version. The null version never moves, because a write may have to
+replace it.
 """
 
 from typing import TypeAlias
@@ -27,17 +30,17 @@ from cluster.base.ids import UploadId
 from cluster.base.wire import MAX_HLC
 from cluster.register.records import KeyState, Move, Spilled, Version
 
-MOST_VERSIONS = 16  # of a record, before the older ones move
-KEPT_VERSIONS = 8  # that stay
-MOST_BODY_BYTES = 1 << 20  # of a record: long part lists make it costly with fewer versions
+MOST_VERSIONS = 16  # a record with more versions spills the older ones
+KEPT_VERSIONS = 8  # named versions that remain in the record after a spill
+MOST_BODY_BYTES = 1 << 20  # a record with more bytes in body rows spills early
 DONE_KEPT = 16  # completed uploads that a record remembers
 _CLOSED = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)
 
 
 class MoveVersions(msgspec.Struct, frozen=True, kw_only=True):
-    """Take the next step of a move in the record, if nobody has done so since the ballot `since`.
+    """Takes the next step of a move in the record, unless the move has advanced since the ballot `since`.
 
-    The record gets the versions that the step `brings`, and drops what `spilled` says to be elsewhere.
+    The record gains the versions in `brings`, and drops those that `spilled` assigns to spill registers.
     """
 
     since: Ballot
@@ -46,9 +49,10 @@ class MoveVersions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FillSpill(msgspec.Struct, frozen=True, kw_only=True):
-    """Put versions into a new spill register, once.
+    """Stores versions in a spill register that has never been written.
 
-    After `until_ms` it may be too late: its versions may have been deleted, and the register purged.
+    It has no effect after the hybrid time `until_ms`. By then the register may have been filled, emptied and purged,
+    and would look new again.
     """
 
     versions: tuple[Version, ...]
@@ -56,7 +60,7 @@ class FillSpill(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CloseSpill(msgspec.Struct, frozen=True, kw_only=True):
-    """Let nobody change the versions of a spill register any more; then, with `empty`, drop them."""
+    """Freezes the versions of a spill register or, with `empty`, drops the versions of a frozen one."""
 
     empty: bool = False
 
@@ -65,7 +69,7 @@ SpillMutation: TypeAlias = MoveVersions | FillSpill | CloseSpill
 
 
 def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyState | None:
-    """Make the new state; None: the step was taken before, or is not to be taken."""
+    """Returns the new state, or None if the step was already taken or no longer applies."""
     spilled = base.spilled
     match mutation:
         case MoveVersions():
@@ -76,7 +80,7 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
             moved = replace(base, versions=(), spilled=after)
             return replace(moved, versions=tuple(v for v in merged if not has_moved(v, moved)))
         case FillSpill(versions=versions, until_ms=until_ms):
-            is_new = not base.ring  # every write leaves an entry there
+            is_new = not base.ring  # every write leaves an entry in the op ring
             return KeyState(versions=versions) if is_new and ballot.hlc <= until_ms else None
         case CloseSpill(empty=False):
             if spilled is not None or not base.versions:
@@ -87,7 +91,7 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
 
 
 def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
-    """Begin to move the older versions of a record out, if it has too many."""
+    """Returns the state, with a move of its older versions started if the record has grown too large."""
     spilled = state.spilled
     if len(state.versions) == 1 or (spilled is not None and spilled.move is not Move.NONE):
         return state
@@ -104,39 +108,40 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
 
 
 def leaving_versions(state: KeyState) -> tuple[Version, ...]:
-    """The versions that a move out takes from a record."""
+    """Returns the versions that the current outward move takes from the record."""
     spilled = state.spilled
     assert spilled is not None
     return tuple(v for v in state.versions if v.version_id is not None and v.stamp < spilled.edge)
 
 
 def has_moved(version: Version, state: KeyState) -> bool:
-    """Whether a version that this state lacks may be in another register, and was not simply deleted."""
+    """Returns whether a version that `state` lacks may be in a spill register, rather than deleted."""
     spilled = state.spilled
     return spilled is not None and version.version_id is not None and version.stamp < spilled.below
 
 
 def may_have_moved(upload: UploadId, state: KeyState) -> bool:
-    """Whether the version of an upload that is not open may be in a spill register."""
+    """Returns whether the version created by a closed upload may be in a spill register."""
     if state.spilled is None:
         return False
     for done in state.done:
         if done.upload_id == upload:
             return done.stamp < state.spilled.below
-    return len(state.done) == DONE_KEPT  # it may have been completed, and forgotten
+    return len(state.done) == DONE_KEPT  # its completion may have been evicted from `done`
 
 
 def is_spilled(version_id: bytes | None, state: KeyState) -> bool:
-    """Whether spill registers decide on the version with this id. The null version, and the current one, are here."""
+    """Returns whether this version id belongs to the spill registers. The null and current versions never do."""
     if not version_id or state.spilled is None:
         return False
     return version_id < state.spilled.below.pack()
 
 
 def may_delete(version_id: bytes | None, state: KeyState) -> bool:
-    """Whether a version may be deleted in this register.
+    """Returns whether a version may be deleted in this register.
 
-    It may not where another register decides on it, or will soon, and where the next version must be fetched first.
+    It may not if it is in or moving to another register, or if the version that would become current must first be
+    moved back from a spill register.
     """
     spilled = state.spilled
     if spilled is None:
@@ -148,7 +153,7 @@ def may_delete(version_id: bytes | None, state: KeyState) -> bool:
 
 
 def may_change(stamp: Ballot, state: KeyState) -> bool:
-    """Whether the attributes of a version may be changed in this register."""
+    """Returns whether the version with this ballot may be modified in this register."""
     if state.spilled is None or stamp >= state.spilled.edge:
         return True
     return any(v.stamp == stamp and v.version_id is None for v in state.versions)

@@ -1,1 +1,1 @@
-"""Forms sets, changes the layout step by step, and computes which losses it survives."""
+"""Forms erasure sets, changes the layout step by step, and computes how many failures it tolerates."""

@@ -1,7 +1,7 @@
-"""Agrees on the layout: a register of the system set holds the newest one, and every drive keeps a durable copy.
+"""Agreement on the layout. A system register holds the newest layout, and every drive keeps a durable copy.
 
-A layout is in force once it is chosen in its register. A drive that holds epoch e refuses requests of every other
-epoch. So a node first makes a newer layout durable on its drives, and only then sends requests under it.
+A layout is in force once it is chosen in its register. A drive at epoch e refuses requests of every other epoch, so a
+node makes a newer layout durable on its own drives before it sends requests under it.
 """
 
 from collections.abc import Callable, Sequence
@@ -28,19 +28,19 @@ from cluster.topology.changes.history import add_to_history
 LAYOUT_DOCUMENT = b"layout"
 UPDATE_SECONDS = 5.0
 KEEP_SECONDS = 5.0
-_TRIES = 8  # of a change that others overtake
+_TRIES = 8  # attempts of a change that loses the race against other changes
 
 
 class LayoutConflictError(ClusterError):
-    """There are two layouts of one epoch, or of two clusters. Nothing was changed (I18)."""
+    """Two layouts have the same epoch but different content, or belong to different clusters (I18)."""
 
 
 class LayoutRacedError(ConfigError):
-    """Other changes of the layout were chosen first, again and again."""
+    """A layout change lost the race against concurrent changes in every attempt."""
 
 
 class LayoutAgreement:
-    """Holds the layout that is in force at this node. `copies`: those on the node's drives at the moment."""
+    """The layout that is in force on this node, kept in step with the register and the node's drives."""
 
     def __init__(
         self,
@@ -48,7 +48,12 @@ class LayoutAgreement:
         copies: Callable[[], Sequence[LayoutCopy]],
         on_change: Callable[[Layout, Layout], None] = lambda _old, _new: None,
     ) -> None:
-        """`on_change` is told of each layout that comes into force, and of the one before it."""
+        """Starts with `layout` in force.
+
+        Args:
+            copies: Returns the layout copies of the node's current drives.
+            on_change: Called with the old and the new layout whenever the epoch changes.
+        """
         self._on_change = on_change
         self.current = layout
         self.encoded = encode_layout(layout)
@@ -57,10 +62,12 @@ class LayoutAgreement:
         self._changed = trio.Event()
 
     async def open(self) -> Layout:
-        """Loads the newest layout that any drive of the node holds, and makes it durable on all of them.
+        """Loads the newest layout that any of the node's drives holds, and makes it durable on all of them.
 
-        Where no drive holds one, the layout given at the start stays. Unreadable copies are ignored. Raises
-        LayoutConflictError.
+        Unreadable copies are ignored. If no drive has a copy, the initial layout stays in force.
+
+        Raises:
+            LayoutConflictError: The copies contradict each other.
         """
         async with self._lock:
             layouts = [found for copy in self._copies() if (found := read_copy(copy.data))]
@@ -74,23 +81,25 @@ class LayoutAgreement:
         return self.current
 
     async def adopt(self, data: bytes) -> bool:
-        """Adopts a peer's layout if it is newer; True: it was.
+        """Adopts a peer's encoded layout if it is newer, and returns whether it was.
 
-        Raises LayoutError, LayoutConflictError.
+        Raises:
+            LayoutError: The data is not a valid layout.
+            LayoutConflictError: It contradicts the layout in force.
         """
         layout = decode_layout(data)
         async with self._lock:
             if not self._is_newer(layout):
                 return False
-            # Durable before it is in force here: a drive never returns to an older epoch, not even after a crash. If
-            # this were cancelled in between, the drives would refuse the node's requests.
+            # Make the layout durable before using it, so that a drive never returns to an older epoch, even after a
+            # crash. A cancellation between the two steps would leave the drives refusing this node's requests.
             with trio.CancelScope(shield=True):  # for KEEP_SECONDS at most
                 await self._write_copies(layout, encode_layout(layout))
             self._put_in_force(layout)
         return True
 
     async def update_copies(self) -> None:
-        """Updates drives that were away while the layout changed. Runs until cancelled."""
+        """Periodically updates drives that were offline while the layout changed. Runs until cancelled."""
         while True:
             await trio.sleep(UPDATE_SECONDS)
             await self.refresh_copies()
@@ -112,16 +121,19 @@ class LayoutAgreement:
         await self._changed.wait()
 
     async def refresh(self, table: Table) -> Layout:
-        """Reads the layout's register, and adopts what it holds. Raises like Table.read_document."""
+        """Reads the layout register and adopts its value. Raises the errors of Table.read_document."""
         await self._read(table)
         return self.current
 
     async def propose(self, table: Table, change: Callable[[Layout], Layout]) -> Layout:
-        """Changes the layout from the epoch in force to the next, and returns it, durable on this node's drives.
+        """Applies `change` to the current layout, and returns the result once it is chosen and adopted here.
 
-        If another change is chosen first, `change` is applied to the result of that one. A change that removes a member
-        also revokes all join tokens, because that node may know some, and could make others.
-        Raises what `change` raises, LayoutRacedError, and like Table.write_document.
+        If another change is chosen first, `change` is applied again to its result. A change that removes a member also
+        revokes all join tokens, because the removed node may know some and could create more.
+
+        Raises:
+            LayoutRacedError: Other changes were chosen first in every attempt.
+            ClusterError: As raised by `change` or Table.write_document.
         """
         for _ in range(_TRIES):
             version = await self._read(table)
@@ -138,7 +150,7 @@ class LayoutAgreement:
         )
 
     async def _write(self, table: Table, changed: Layout, version: Version | None) -> bool:
-        """Writes a layout over that version of the register, and adopts it; False: another one was chosen."""
+        """Writes a layout over `version` of the register and adopts it. Returns False if another one was chosen."""
         data = encode_layout(changed)
         expect = (HeadIs(stamp=version.stamp if version is not None else None),)
         try:
@@ -147,7 +159,7 @@ class LayoutAgreement:
             return False
         except OutcomeUnknownError:
             with suppress(UnavailableError):  # then the outcome stays unknown
-                await self._read(table)  # decides it: a read confirms what it returns
+                await self._read(table)  # a read settles the outcome, by confirming what it returns
             chosen = [one for one in self.current.history if one.epoch == changed.epoch]
             if not chosen:
                 raise
@@ -164,7 +176,7 @@ class LayoutAgreement:
         await self.adopt(found[0])
         stored, recovery = decode_layout(found[0]).epoch, self.current.recovery
         if recovery is not None and stored < recovery.epoch:
-            # A forced layout is in force before it is in the register: the first node that can, puts it there.
+            # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
                 expect = (HeadIs(stamp=found[1].stamp),)
                 await table.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
@@ -208,7 +220,7 @@ class LayoutAgreement:
 
 
 def read_copy(data: bytes) -> Layout | None:
-    """Decode a drive's copy of the layout. None: there is none, or it cannot be read."""
+    """Decodes a drive's copy of the layout. Returns None if it is empty or invalid."""
     try:
         return decode_layout(data) if data else None
     except LayoutError:

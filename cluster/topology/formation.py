@@ -1,4 +1,4 @@
-"""Forms erasure sets from drives, spread over machines so that the loss of one machine costs no set. Pure."""
+"""Forms erasure sets from drives, spreading each set over machines so that it survives the loss of one."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -9,17 +9,17 @@ from cluster.base.ids import DriveId, NodeId
 from cluster.erasure.profile import MAX_SHARDS, Profile, default_profile, parse_profile, whole_sets
 from cluster.layout.document import DriveRef, ErasureSet, Machines, Position
 
-CHOICES_NAMED = 3  # workable codes that a refusal names
+CHOICES_NAMED = 3  # number of alternative codes that an error message suggests
 
 
 class CrowdedNodeError(ConfigError):
-    """A machine would hold more than m shards of a set; the message names the nearest choices that work."""
+    """A machine would hold more than m drives of a set. The message suggests alternatives."""
 
 
 def assign_positions(code: str | None, drives: int) -> tuple[str, list[tuple[int, int]]]:
-    """Places the drives of a new store on one node: the code, and (set, position) of each drive in order.
+    """Returns the code of a new single-node store, and the (set, position) of each of its drives in order.
 
-    Drive i goes to set i mod sets. Raises ConfigError where the drives make no whole sets.
+    Drive i goes to set i modulo the number of sets. Raises ConfigError if the drives do not form whole sets.
     """
     profile = parse_profile(code) if code is not None else default_profile(drives)
     sets = whole_sets(drives, profile)
@@ -29,7 +29,7 @@ def assign_positions(code: str | None, drives: int) -> tuple[str, list[tuple[int
 def form_sets(
     places: Sequence[tuple[DriveId, NodeId, int, int]], profile: Profile
 ) -> tuple[ErasureSet, ...]:
-    """Builds the sets from (drive, node, set, position). Each position must be given once."""
+    """Builds the sets from (drive, node, set, position) tuples. Each position must occur exactly once."""
     by_set: dict[int, dict[int, Position]] = {}
     for drive, node, set_id, position in places:
         assert position not in by_set.setdefault(set_id, {})
@@ -44,7 +44,7 @@ def form_sets(
 def interleave(
     drives_of: Mapping[NodeId, Sequence[DriveId]], machines: Machines | None = None
 ) -> list[DriveRef]:
-    """Orders drives so that machines alternate, and the nodes of a machine, too: N1D0, N2D0, N1D1, N2D1."""
+    """Orders drives round-robin across machines, and across the nodes of each machine: N1D0, N2D0, N1D1, N2D1."""
     rounds = zip_longest(
         *([DriveRef(drive, node) for drive in drives] for node, drives in drives_of.items())
     )
@@ -53,7 +53,7 @@ def interleave(
 
 
 def _alternate_machines(refs: Sequence[DriveRef], machines: Machines) -> list[DriveRef]:
-    """The first drive of every machine, then the second of every machine, and so on."""
+    """Returns the first drive of every machine, then the second drive of every machine, and so on."""
     by_machine = _by_machine(refs, machines).values()
     return [ref for around in zip_longest(*by_machine) for ref in around if ref is not None]
 
@@ -74,10 +74,11 @@ def form_pool(
     since: int = 1,
     force: bool = False,
 ) -> tuple[ErasureSet, ...]:
-    """Forms new sets from these drives, with set ids from `first_set` on. The drives of a machine are spread evenly.
+    """Forms sets with ids from `first_set` upwards, spreading each machine's drives evenly over them.
 
-    Raises ConfigError where drives would be left over, CrowdedNodeError where a set would have more than m drives on
-    one machine and `force` is not given.
+    Raises:
+        ConfigError: Drives would be left over.
+        CrowdedNodeError: A set would have more than m drives on one machine, and `force` is false.
     """
     machines = machines if machines is not None else Machines()
     order = interleave(drives_of, machines)
@@ -97,14 +98,14 @@ def form_pool(
 
 
 def _deal_to_sets(order: Sequence[DriveRef], sets: int, machines: Machines) -> list[list[DriveRef]]:
-    """Deals the drives to the sets in turn, one machine after the other, so that each set gets an equal share."""
+    """Assigns each machine's drives to the sets round-robin, so that every set gets an equal share of them."""
     by_machine = _by_machine(order, machines).values()
     in_a_row = [ref for refs in by_machine for ref in refs]
     return [in_a_row[index::sets] for index in range(sets)]
 
 
 def fullest_machine(refs: Sequence[DriveRef], machines: Machines) -> tuple[str, int]:
-    """The machine that has the most of these drives, and their number."""
+    """Returns the machine that has the most of these drives, and how many it has."""
     return Counter(machines[ref.node] for ref in refs).most_common(1)[0]
 
 
@@ -135,7 +136,7 @@ def _choices(order: Sequence[DriveRef], profile: Profile, machines: Machines) ->
 
 
 def workable_codes(order: Sequence[DriveRef], wanted: Profile, machines: Machines) -> list[Profile]:
-    """The codes nearest to the wanted one that form whole sets of these drives, at most m on one machine."""
+    """Returns the codes closest to `wanted` that form whole sets of these drives, with at most m per machine."""
     most = fullest_machine(order, machines)[1]
     found = []
     for n in range(2, min(MAX_SHARDS, len(order)) + 1):

@@ -1,4 +1,4 @@
-"""Plans how a cluster grows: new sets of free drives, and a system set on more machines. Pure."""
+"""Plans the growth of a cluster: new sets from free drives, and a system set that spans more machines."""
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
@@ -18,8 +18,9 @@ from cluster.topology.changes.system_set import choose_system_drives
 from cluster.topology.formation import interleave
 from cluster.topology.tolerance import Threshold, machines_to_lose
 
-_SYSTEM_SIZES = (3, 5)  # to which the system set grows; more drives would slow down all its changes
-_NAMED = 3  # machines that a message names
+# Sizes to which the system set grows automatically. More drives would slow down all of its writes.
+_SYSTEM_SIZES = (3, 5)
+_NAMED = 3  # number of machines that a message lists
 
 FreeDrives = Mapping[NodeId, Sequence[DriveId]]
 
@@ -28,17 +29,17 @@ class Growth(msgspec.Struct, frozen=True, kw_only=True):
     """The sets that free drives can form."""
 
     sets: int
-    profile: Profile  # their code
-    drives_of: FreeDrives  # those of the new sets, by node
+    profile: Profile  # the code of the new sets
+    drives_of: FreeDrives  # the drives of the new sets, by node
     spare: int  # free drives that are left over
-    shortage: int  # free drives that the next set lacks
-    lacking: str  # the same in words
+    shortage: int  # additional free drives needed for one more set
+    lacking: str  # the shortage, described for operators
 
 
 def plan_growth(layout: Layout, free: FreeDrives, profile: Profile | None = None) -> Growth:
-    """Forms as many sets as possible, with at most m drives of each on one machine.
+    """Plans as many sets as the free drives allow, each with at most m drives on one machine.
 
-    `profile`: their code; None: that of the first pool.
+    `profile` defaults to the code of the first pool.
     """
     profile = profile or Profile(layout.k, layout.m)
     machines, most = layout.machines, _most_on_a_machine(layout, profile)
@@ -46,7 +47,7 @@ def plan_growth(layout: Layout, free: FreeDrives, profile: Profile | None = None
     on_machine = Counter(machines[ref.node] for ref in order)
 
     def shortage(sets: int) -> int:
-        """The number of drives that are missing for so many sets."""
+        """Returns how many more drives this number of sets would need."""
         return sets * profile.n - sum(min(count, sets * most) for count in on_machine.values())
 
     sets = 0
@@ -61,7 +62,7 @@ def plan_growth(layout: Layout, free: FreeDrives, profile: Profile | None = None
 
 
 def grow(layout: Layout, growth: Growth) -> Layout:
-    """Adds the new sets to the layout, as a pool. Raises LayoutRefusedError, ConfigError."""
+    """Adds the planned sets to the layout as a new pool. Raises the errors of add_pool."""
     names = {pool.name for pool in layout.all_pools}
     number = len(names) + 1
     while f"pool-{number}" in names:
@@ -73,9 +74,10 @@ def grow(layout: Layout, growth: Growth) -> Layout:
 
 
 def find_obstacle(layout: Layout, down: Collection[DriveId]) -> str:
-    """Says why free drives form no set without a command now; empty: they do.
+    """Returns the reason why free drives cannot form sets automatically now, or "" if they can.
 
-    `down`: drives that do not answer. Free drives are kept for the positions that may need another drive.
+    Free drives are reserved while a position may need a replacement, because its node is being retired or its drive is
+    in `down`.
     """
     if not layout.auto_grow:
         return "automatic growth is off (`storectl layout auto on` turns it on)"
@@ -98,10 +100,10 @@ def set_auto_grow(layout: Layout, *, is_on: bool) -> Layout:
 
 
 def find_system_size(layout: Layout, down: Collection[DriveId] = ()) -> int | None:
-    """Finds a size at which the system set survives the loss of more machines than now; None: there is none.
+    """Returns a size at which the system set would survive more machine failures than now, or None.
 
-    `down`: drives that do not answer, and so cannot be chosen. After a forced recovery, any regular system set is
-    better than the forced one, and three drives are better than one, even on one machine.
+    Drives in `down` are not eligible. After a forced recovery, any regular system set is preferred to the forced one,
+    and three drives are preferred to one, even on a single machine.
     """
 
     def rate(system: Sequence[DriveRef]) -> tuple[int, bool]:
@@ -121,14 +123,14 @@ def _machines_to_lose(layout: Layout, system: Sequence[DriveRef]) -> int:
 
 
 def _most_on_a_machine(layout: Layout, profile: Profile) -> int:
-    """The most drives of a set that one machine may have. There is no limit with one machine, or without parity."""
+    """Returns how many of a set's drives one machine may have: m, or all with one machine or without parity."""
     machines = layout.machines
     is_alone = len({machines[entry.node] for entry in layout.nodes}) == 1
     return profile.n if is_alone or profile.m == 0 else profile.m
 
 
 def _choose(layout: Layout, profile: Profile, order: Sequence[DriveRef], sets: int) -> FreeDrives:
-    """Chooses the drives of so many sets, from as many machines as possible."""
+    """Chooses the drives for this number of sets, from as many machines as possible."""
     machines, most = layout.machines, sets * _most_on_a_machine(layout, profile)
     taken: Counter[str] = Counter()
     chosen: dict[NodeId, list[DriveId]] = {}

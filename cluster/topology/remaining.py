@@ -1,7 +1,7 @@
-"""Computes how many more losses the cluster survives, as far as its drives know. Pure.
+"""Computes how many more failures the cluster tolerates, based on the status that its drives report.
 
-A drive that lacks some shards may lack those of any object, so it does not count as complete. The result may be too
-low. It is too high only where shards are damaged or gone that nothing has read since: no drive knows of these.
+A drive with missing shards may lack the shard of any object, so it does not count as complete. The result may therefore
+be too low. It is too high only if shards are corrupt or missing and no read has detected that yet.
 """
 
 from collections.abc import Collection, Sequence
@@ -16,7 +16,10 @@ from cluster.topology.tolerance import Tolerance, set_tolerates, tolerates
 
 
 class RemainingTolerance(msgspec.Struct, frozen=True, kw_only=True):
-    """How many drives or nodes may be lost while requests still succeed. -1: they fail now; None: unknown."""
+    """The number of drives or nodes that may fail while requests still succeed.
+
+    -1 means that requests already fail, and None that the number is unknown.
+    """
 
     read_drives: int | None
     read_nodes: int | None
@@ -25,12 +28,12 @@ class RemainingTolerance(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def drives(self) -> int | None:
-        """Drives that reads and writes survive; -1 where writes fail now."""
+        """The number of drive failures that both reads and writes tolerate."""
         return _fewest(self.read_drives, self.write_drives)
 
     @property
     def nodes(self) -> int | None:
-        """Nodes that reads and writes survive; -1 where writes fail now."""
+        """The number of node failures that both reads and writes tolerate."""
         return _fewest(self.read_nodes, self.write_nodes)
 
 
@@ -42,9 +45,9 @@ def remaining_tolerance(
     can_write: bool,
     set_id: int | None = None,
 ) -> RemainingTolerance:
-    """The tolerance of one set, or of the whole cluster.
+    """Returns the remaining tolerance of one set, or of the whole cluster if `set_id` is None.
 
-    `can_write`: a PUT succeeds now, though its data may go to another set than its key's.
+    `can_write` says whether a PUT succeeds now, even if its data has to go to another set than its home set.
     """
 
     def count(known: Layout, lost: Collection[DriveId]) -> Tolerance:
@@ -64,13 +67,13 @@ def remaining_tolerance(
 
 
 def _as_proven(layout: Layout, drives: Sequence[DriveStatus], down: Collection[DriveId]) -> Layout:
-    """The layout with only those drives complete that are known to lack no shard."""
+    """Returns the layout with only those drives marked as complete that are known to have all their shards."""
     lacking = {drive.drive for drive in drives if drive.heal_debt != 0}
 
     def known(erasure_set: ErasureSet) -> ErasureSet:
         members = {position.drive for position in erasure_set.positions}
-        # A hint says that a drive of the set missed rows, and so may lack shards without knowing. A drive that is down
-        # explains the hint.
+        # A hint means that some drive of the set missed rows, and may lack shards without knowing it. If a drive of the
+        # set is down, the hint is attributed to that drive.
         is_behind = not members & set(down) and any(
             drive.holds_hints for drive in drives if drive.drive in members
         )
@@ -90,7 +93,7 @@ def _as_proven(layout: Layout, drives: Sequence[DriveStatus], down: Collection[D
 
 
 def _known_or_none(proven: int, best: int) -> int | None:
-    """None: enough drives answer, but too many lack shards, and these may be shards of the same object."""
+    """Returns `proven`, or None if enough drives respond but too many lack shards, possibly of the same object."""
     return None if proven < 0 <= best else proven
 
 

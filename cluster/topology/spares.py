@@ -1,4 +1,4 @@
-"""Chooses free drives for positions that need another one. Pure."""
+"""Chooses spare drives for positions whose drives are leaving."""
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
@@ -12,10 +12,10 @@ from cluster.topology.changes.positions import PositionRef, find_place, is_crowd
 
 
 class Successors(msgspec.Struct, frozen=True):
-    """The free drives for some positions."""
+    """The free drives that were chosen for some positions."""
 
     chosen: Mapping[PositionRef, DriveRef]
-    lacking: Sequence[PositionRef]  # no free drive fits these
+    lacking: Sequence[PositionRef]  # positions for which no free drive is suitable
 
 
 def choose_successors(
@@ -23,7 +23,8 @@ def choose_successors(
 ) -> Successors:
     """Chooses a free drive for each position of the leaving drives.
 
-    The best one is on the same node, then on the same machine, then where the set has the fewest drives.
+    It prefers a drive on the same node, then on the same machine, then on the machine with the fewest drives of the
+    set.
     """
     chosen: dict[PositionRef, DriveRef] = {}
     lacking = []
@@ -38,12 +39,12 @@ def choose_successors(
         best = min(fitting, key=_Distance(layout, place))
         left.remove(best)
         chosen[place] = best
-        layout = _place(layout, place, best)  # the next choice counts this one
+        layout = _place(layout, place, best)  # later choices take this one into account
     return Successors(chosen, lacking)
 
 
 class _Distance:
-    """The order in which free drives are taken for a position."""
+    """The sort key that ranks free drives for a position, best first."""
 
     def __init__(self, layout: Layout, place: PositionRef) -> None:
         positions = layout.erasure_set(place.set_id).positions
@@ -57,7 +58,7 @@ class _Distance:
 
 
 def _place(layout: Layout, place: PositionRef, ref: DriveRef) -> Layout:
-    """The layout as if the drive had the position already."""
+    """Returns the layout as if the drive already held the position."""
     erasure_set = layout.erasure_set(place.set_id)
     positions = list(erasure_set.positions)
     positions[place.position] = replace(positions[place.position], drive=ref.drive, node=ref.node)

@@ -1,6 +1,6 @@
-"""Decides whether enough drives are left when some nodes stop. Pure.
+"""Decides whether enough drives remain when some nodes stop.
 
-It counts drives. Whether those that are left also hold their shards is for cluster.healing.repair.exposure to find out.
+This module only counts drives. cluster.healing.repair.exposure checks whether they also hold their shards.
 """
 
 from collections.abc import Collection, Set as AbstractSet
@@ -12,12 +12,12 @@ from cluster.topology.tolerance import set_tolerates
 
 
 def drives_on(layout: Layout, nodes: Collection[NodeId]) -> set[DriveId]:
-    """The drives that the layout names on these nodes."""
+    """Returns the layout's drives on these nodes."""
     return {ref.drive for ref in layout.all_drives() if ref.node in nodes}
 
 
 def sets_with(layout: Layout, drives: AbstractSet[DriveId]) -> list[int]:
-    """The erasure sets in which one of these drives has a position, or still serves the data of one."""
+    """Returns the sets in which one of these drives holds a position, or still serves data as its predecessor."""
     return [
         one.set_id
         for one in layout.sets
@@ -31,9 +31,11 @@ def describe_shortfall(
     down: AbstractSet[DriveId] = frozenset(),
     full: AbstractSet[DriveId] = frozenset(),
 ) -> str:
-    """Says what would fail without the `stopping` drives; empty: nothing that works now.
+    """Describes what would stop working without the `stopping` drives, or returns "" if nothing would.
 
-    `down`: drives that are out of service, or soon will be. `full`: drives that vote, but take no shards.
+    Args:
+        down: Drives that are out of service, or soon will be.
+        full: Drives that vote, but have no space for shards.
     """
     stopping = stopping - down
     gone = stopping | down

@@ -1,8 +1,8 @@
-"""Computes how many losses a layout survives. Pure.
+"""Computes how many drive and machine failures a layout tolerates.
 
-Requests succeed while all their thresholds are met: of the drives M, at least t must be left. The fewest losses that
-break a threshold are |M| - t + 1 drives. For whole machines the same number is reached soonest by taking those with the
-most drives of M first. The weakest threshold decides, so the result is exact.
+Requests succeed while all of their thresholds are met. A threshold requires at least t of the drives M, so it takes |M|
+- t + 1 drive failures to break it. Machine failures reach that number soonest if the machines with the most drives of M
+fail first. The weakest threshold determines the result, which is therefore exact.
 """
 
 from collections import Counter
@@ -18,20 +18,20 @@ from cluster.layout.votes import voters_of
 
 
 class Tolerance(msgspec.Struct, frozen=True, kw_only=True):
-    """How many losses requests survive in the worst case, if they begin afterwards.
+    """The number of failures after which new requests still succeed, in the worst case.
 
-    -1: they fail already, for example while too many drives rebuild.
+    -1 means that they already fail, for example because too many drives are rebuilding.
     """
 
     read_drives: int
     write_drives: int
-    full_drives: int  # lost drives up to which PUTs keep the full code (beyond: adaptive k)
-    read_nodes: int  # the nodes of one machine are lost together, and count as one
+    full_drives: int  # drive failures after which PUTs still use all k data shards
+    read_nodes: int  # the nodes of one machine fail together, and count as one
     write_nodes: int
 
     @property
     def drives(self) -> int:
-        """How many drives may be lost without any effect on requests."""
+        """The number of drive failures that both reads and writes tolerate."""
         return min(self.read_drives, self.write_drives)
 
 
@@ -43,10 +43,7 @@ class Threshold(msgspec.Struct, frozen=True):
 
 
 def tolerates(layout: Layout, down: Collection[DriveId] = ()) -> Tolerance:
-    """The tolerance of the weakest set, the system set included.
-
-    `down`: drives that are lost already; the result counts further ones.
-    """
+    """Returns the tolerance of the weakest set, including the system set, beyond the drives that are `down`."""
     needs = _needs_of_the_system_set(layout, down)
     for erasure_set in layout.sets:
         needs.add(_needs_of_a_set(layout, erasure_set, down))
@@ -54,7 +51,7 @@ def tolerates(layout: Layout, down: Collection[DriveId] = ()) -> Tolerance:
 
 
 def set_tolerates(layout: Layout, set_id: int, down: Collection[DriveId] = ()) -> Tolerance:
-    """The tolerance of one set. Raises KeyError for an unknown one."""
+    """Returns the tolerance of one set. Raises KeyError for an unknown set."""
     return _needs_of_a_set(layout, layout.erasure_set(set_id), down).tolerance(layout.machines)
 
 
@@ -100,7 +97,7 @@ def _needs_of_a_set(layout: Layout, erasure_set: ErasureSet, down: Collection[Dr
 
 
 def fewest_live_for_a_put(k: int, m: int, lost: int = 0) -> int:
-    """The fewest live drives with which the adaptive rule still accepts a PUT."""
+    """Returns the minimum number of live drives with which the adaptive rule still accepts a PUT."""
     n = k + m
     return min(
         live for live in range(1, n + 1) if adaptive_data_shards(k, m, live, lost) is not None
@@ -108,8 +105,8 @@ def fewest_live_for_a_put(k: int, m: int, lost: int = 0) -> int:
 
 
 def _needs_of_the_system_set(layout: Layout, down: Collection[DriveId]) -> _Needs:
-    """The thresholds of system drives that are not a set of the layout. No bucket is found without them."""
-    groups = (layout.system_next, layout.system_previous)  # joint: an ACCEPT needs all of them
+    """Returns the thresholds of system drives that are listed separately. Bucket lookups depend on them."""
+    groups = (layout.system_next, layout.system_previous)  # an ACCEPT needs a majority of each
     accepts = [_threshold(refs, Quorum(len(refs)).accept, down) for refs in groups if refs]
     reads: list[Threshold] = []
     if layout.system_set == SYSTEM:
@@ -130,7 +127,7 @@ def _drives_to_lose(thresholds: Sequence[Threshold]) -> int:
 
 
 def machines_to_lose(threshold: Threshold, machines: Machines) -> int:
-    """How many whole machines may be lost, in the worst case; -1: the threshold is not met now."""
+    """Returns how many machines may fail in the worst case, or -1 if the threshold is already broken."""
     left = len(threshold.refs)
     if left < threshold.needed:
         return -1

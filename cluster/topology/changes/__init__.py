@@ -1,1 +1,1 @@
-"""Layout changes: each function returns the layout of the next epoch, or refuses it with advice. Pure."""
+"""Layout changes, as pure functions that return the layout of the next epoch or raise an error with advice."""

@@ -1,7 +1,8 @@
-"""Makes the layout with which the survivors go on after a quorum is lost for good (ADR 21). Pure.
+"""Builds the layout with which the surviving drives continue after a quorum is permanently lost (ADR 21).
 
-The forced layout is the only one that no quorum has chosen. It gives up every drive and node that does not answer, and
-reduces the quorums to the drives that are left (cluster.layout.votes). Everything after it is an ordinary change.
+The forced layout is the only layout that is not chosen by a quorum. It abandons every drive and node that does not
+respond, and reduces the quorums to the remaining drives (see cluster.layout.votes). All later changes are ordinary
+ones.
 """
 
 import enum
@@ -25,7 +26,7 @@ from cluster.topology.changes.history import add_to_history
 from cluster.topology.changes.positions import next_epoch
 from cluster.topology.changes.refusals import LayoutRefusedError, TooFewRemainError, WrongStepError
 
-# More changes than the lost side can have made without the survivors.
+# Exceeds the number of layout changes that the lost nodes can have made without the survivors.
 _EPOCH_GAP = 1_000_000
 
 
@@ -34,7 +35,7 @@ class QuorumExistsError(LayoutRefusedError):
 
 
 class Survivors(msgspec.Struct, frozen=True, kw_only=True):
-    """The nodes and drives that answer. All others are given up."""
+    """The nodes and drives that respond. All others are abandoned."""
 
     nodes: frozenset[NodeId]
     drives: frozenset[DriveId]  # including those that were rolled back
@@ -46,7 +47,7 @@ class Survivors(msgspec.Struct, frozen=True, kw_only=True):
         return self.drives - self.rolled_back
 
     def keep(self, ref: DriveRef | None) -> DriveRef | None:
-        """The drive if it has survived, otherwise None."""
+        """Returns the drive if it has survived, otherwise None."""
         return ref if ref is not None and ref.drive in self.drives else None
 
 
@@ -55,24 +56,29 @@ class Risk(enum.Enum):
 
     NONE = "none"
     DELETIONS = "deletions"  # a rolled-back drive may bring back keys whose tombstones were purged
-    WRITES = "writes"  # and deletions: an accept quorum may have consisted of lost drives alone
+    WRITES = "writes"  # writes and deletions, whose quorum may have been lost drives only
 
 
 class ForcedRecovery(msgspec.Struct, frozen=True, kw_only=True):
-    """A forced recovery that is possible now."""
+    """The plan of a forced recovery."""
 
     survivors: Survivors
-    layout: Layout  # the forced one
+    layout: Layout  # the forced layout
     risks: Mapping[int, Risk]  # by set, including SYSTEM
 
 
 def plan_recovery(
     layout: Layout, survivors: Survivors, now_ms: int, wall_ms: int
 ) -> ForcedRecovery:
-    """Makes the forced layout. `now_ms`: a hybrid time above all ballots that the survivors hold.
+    """Returns the forced layout and the risks of applying it.
 
-    `wall_ms` is the date for the history.
-    Raises QuorumExistsError, and other LayoutRefusedErrors where the recovery is not needed or not possible.
+    Args:
+        now_ms: A hybrid time above all ballots that the survivors hold.
+        wall_ms: The date to record in the layout's history.
+
+    Raises:
+        QuorumExistsError: Every set still has its write quorum.
+        LayoutRefusedError: The recovery is unnecessary for another reason, or impossible.
     """
     _refuse_needless(layout, survivors)
     # Of two recoveries from the same layout, the later one has the higher epoch.
@@ -81,7 +87,7 @@ def plan_recovery(
     forced = replace(
         _force_system_set(layout, survivors),
         epoch=epoch,
-        # The lost side may have taken a set into use without the survivors' knowledge.
+        # The lost nodes may have started to use a set without the survivors' knowledge.
         sets=tuple(
             replace(_force_set(layout, one, survivors, epoch), is_used=True) for one in layout.sets
         ),
@@ -101,7 +107,7 @@ def plan_recovery(
 
 
 def resume_gc(layout: Layout) -> Layout:
-    """Ends the pause of garbage collection. Raises WrongStepError if there is none."""
+    """Resumes garbage collection. Raises WrongStepError if it is not paused."""
     if layout.recovery is None or not layout.recovery.gc_paused:
         raise WrongStepError("garbage collection is not paused")
     return next_epoch(layout, recovery=replace(layout.recovery, gc_paused=False))
@@ -123,7 +129,7 @@ def _can_write(layout: Layout, set_id: int, survivors: Survivors) -> bool:
 
 
 def _find_risk(layout: Layout, set_id: int, survivors: Survivors) -> Risk:
-    """Every acknowledged value is on at least one drive of every read quorum."""
+    """Returns what a set may lose. Any intact read quorum holds every acknowledged value."""
     if not _can_read(layout, set_id, survivors):
         return Risk.WRITES
     return Risk.DELETIONS if voters_of(layout, set_id).bitmap(survivors.rolled_back) else Risk.NONE
@@ -146,9 +152,10 @@ def _refuse_needless(layout: Layout, survivors: Survivors) -> None:
 
 
 def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
-    """Whether new drives would pass the activation rule. For that, the nodes of the old ones must let them go.
+    """Returns whether ordinary drive replacements could restore the set's write quorum.
 
-    A drive that was rolled back is not replaced in such a set: its index may hold small shards that objects need.
+    The new drives must be able to pass the activation rule, which requires the nodes of the old drives to release them.
+    A rolled-back drive is not replaced in such a set, because its index may hold small shards that objects still need.
     """
     erasure_set = layout.erasure_set(set_id)
     refs = [ref for p in erasure_set.positions for ref in (p.ref, p.previous) if ref is not None]
@@ -163,7 +170,7 @@ def _is_replaceable(layout: Layout, set_id: int, survivors: Survivors) -> bool:
 def _force_set(
     layout: Layout, erasure_set: ErasureSet, survivors: Survivors, epoch: int
 ) -> ErasureSet:
-    """Gives up the dead drives of a set. A set that has lost nothing keeps its quorums."""
+    """Abandons the dead drives of a set. A set that has lost nothing keeps its quorums."""
     is_whole = _can_write(layout, erasure_set.set_id, survivors) and all(
         p.drive in survivors.intact and (p.voting or p.previous == survivors.keep(p.previous))
         for p in erasure_set.positions
@@ -184,7 +191,7 @@ def _force_set(
 
 
 def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:
-    """Ends a change of the system set that is under way, and keeps the drives that may hold its rows."""
+    """Ends any change of the system set in progress, and keeps the surviving drives that may hold its rows."""
     settled = replace(layout, system_next=(), system_previous=(), system_since=0)
     everyone = voters_of(layout, SYSTEM).refs
     if not any(map(survivors.keep, everyone)):
@@ -195,7 +202,7 @@ def _force_system_set(layout: Layout, survivors: Survivors) -> Layout:
     if layout.system_set != SYSTEM and (
         not layout.system_next or _can_read(layout, SYSTEM, survivors)
     ):
-        return settled  # the quorums are those of the set, and each accept has needed that set
+        return settled  # every accept needed that erasure set, so its quorums apply
     if layout.system_set == SYSTEM and all(ref.drive in survivors.intact for ref in everyone):
         return layout
     left = tuple(ref for ref in everyone if ref.drive in survivors.drives)

@@ -1,4 +1,4 @@
-"""Describes changes of the layout in words. The layout itself remembers the last ones. Pure."""
+"""Describes layout changes for operators, and records the most recent ones in the layout."""
 
 from collections.abc import Iterator
 
@@ -13,14 +13,14 @@ _MAX_TEXT = 500
 
 
 class LayoutAdopted(msgspec.Struct, frozen=True):
-    """Event: this node has adopted another layout."""
+    """The event that this node has adopted a new layout."""
 
     epoch: int
     change: str
 
 
 def add_to_history(old: Layout, new: Layout, at_ms: int) -> Layout:
-    """The new layout, which remembers how it differs from the old one."""
+    """Returns `new`, with a history entry that describes how it differs from `old`."""
     text = describe_change(old, new)
     if len(text) > _MAX_TEXT:
         text = f"{text[:_MAX_TEXT]}…"
@@ -29,7 +29,7 @@ def add_to_history(old: Layout, new: Layout, at_ms: int) -> Layout:
 
 
 def describe_change(old: Layout, new: Layout) -> str:
-    """Describes all differences between two layouts of one cluster, also if there were others in between."""
+    """Describes all differences between two layouts of one cluster, whose epochs need not be consecutive."""
     return "; ".join(
         text
         for describe in (_of_recovery, _of_nodes, _of_sets, _of_the_system_set)

@@ -1,4 +1,4 @@
-"""Adds and removes nodes, and adds sets of new drives: each function returns the layout of the next epoch. Pure."""
+"""Layout changes that add, update and remove nodes, and that add pools of new drives."""
 
 from collections.abc import Mapping, Sequence
 from typing import Literal
@@ -25,7 +25,7 @@ from cluster.topology.formation import form_pool
 
 
 def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "draining"]) -> Layout:
-    """Begins to empty a node, or stops that. Raises NotInLayoutError, WrongStepError."""
+    """Starts or stops draining a node. Raises NotInLayoutError, or WrongStepError if it is already in that state."""
     entry = next((known for known in layout.nodes if known.node == node), None)
     if entry is None:
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
@@ -37,7 +37,7 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
 
 
 def add_node(layout: Layout, node: NodeEntry) -> Layout:
-    """Adds a node without drives. Raises DriveInUseError for an id that is taken."""
+    """Adds a node without drives. Raises DriveInUseError if its id is already a member or was excluded."""
     if node.node in layout.excluded:
         raise DriveInUseError(EXCLUDED)
     if any(node.node == known.node for known in layout.nodes):
@@ -46,7 +46,7 @@ def add_node(layout: Layout, node: NodeEntry) -> Layout:
 
 
 def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
-    """Replaces these fields of a member's entry, and keeps the others. Raises NotInLayoutError."""
+    """Replaces the given fields of a node's entry. Raises NotInLayoutError for an unknown node."""
     if all(node != known.node for known in layout.nodes):
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
     nodes = tuple(
@@ -56,7 +56,12 @@ def change_node(layout: Layout, /, node: NodeId, **fields: object) -> Layout:
 
 
 def remove_node(layout: Layout, node: NodeId) -> Layout:
-    """Removes a node. Its drives must be formatted before they can be used again. Raises StillInUseError."""
+    """Removes a node, whose drives must then be formatted before they can be reused.
+
+    Raises:
+        NotInLayoutError: There is no such node.
+        StillInUseError: The layout still uses drives of the node.
+    """
     if all(node != known.node for known in layout.nodes):
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
     uses, name = sorted(uses_of(layout, node)), name_of(layout, node)
@@ -69,7 +74,7 @@ def remove_node(layout: Layout, node: NodeId) -> Layout:
 
 
 def uses_of(layout: Layout, node: NodeId) -> set[str]:
-    """What the layout still has on a node, in words."""
+    """Returns descriptions of the positions and system drives that a node still holds."""
     uses = {
         str(PositionRef(s.set_id, number))
         for s in layout.sets
@@ -88,9 +93,12 @@ def add_pool(
     profile: Profile | None = None,
     force: bool = False,
 ) -> Layout:
-    """Adds unused sets of new drives on member nodes, by default with the code of the first pool.
+    """Adds a pool of unused sets formed from new drives on member nodes, by default with the first pool's code.
 
-    Raises LayoutRefusedError, CrowdedNodeError, ConfigError.
+    Raises:
+        LayoutRefusedError: Another change is in progress, or a drive or the name is already in use.
+        CrowdedNodeError: A set would have more than m drives on one machine, and `force` is false.
+        ConfigError: The drives do not form whole sets.
     """
     refuse_in_flight(layout)
     for node, drives in drives_of.items():

@@ -1,7 +1,7 @@
-"""Carries the move of a position on, step by step, until its successor has it. Pure.
+"""Advances the move of a position step by step, until its successor holds it.
 
-Between two steps the layout alone says what is under way: a position names its successor as the learner. So any node
-can continue after any restart. A drive that holds system registers passes these on first.
+The layout alone records the progress of a move, by naming the successor as the position's learner, so any node can
+continue it after a restart. If the old drive holds system registers, they are moved first.
 """
 
 from collections.abc import Collection
@@ -25,25 +25,26 @@ from cluster.topology.changes.system_set import (
 
 
 def continue_move(layout: Layout, place: PositionRef, down: Collection[DriveId]) -> Layout:
-    """Does the next step. Raises LayoutRefusedError while that has to wait.
+    """Returns the layout after the next step of a move. Raises LayoutRefusedError if that step has to wait.
 
-    `down`: drives that do not answer. If the present drive of the position is one, it is replaced like a dead one.
+    `down` holds the drives that do not respond. If the position's current drive is among them, it is replaced like a
+    dead drive.
     """
     old = position_at(layout, place)
     if old.learner is None:
         raise WrongStepError(f"{place} does not move")
     is_down = old.drive in down
     if is_down and old.ref in layout.system_next:
-        return cancel_system_change(layout)  # which would wait for this drive
+        return cancel_system_change(layout)  # that change would wait for this drive
     if holds_system_registers(layout, place):
         return _leave_system_set(layout, {old.drive, *down})
-    if is_down:  # whoever named the successor has accepted what that means
+    if is_down:  # the risks were accepted when the successor was designated
         return replace_drive(layout, place, old.learner, accept_data_loss=True, force=True)
     return switch_move(layout, place)
 
 
 def _leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:
-    """Begins to move the system registers to other drives: as many as now, or as many as there are."""
+    """Begins to move the system registers to other drives, keeping their number if enough drives are eligible."""
     size = 1
     for larger in SYSTEM_SIZES:
         if larger <= max(len(layout.system_drives), 1):

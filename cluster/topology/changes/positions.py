@@ -1,23 +1,23 @@
-"""Changes the drive of a position: each function returns the layout of the next epoch, or refuses it with advice. Pure.
+"""Layout changes that give a position to another drive.
 
 A drive that takes over a position goes through three layouts:
 
-    replace_drive or switch_move   it has no vote, and copies rows
+    replace_drive or switch_move   it does not vote, and copies rows
     activate                       it votes
-    complete_data                  it has all shards, and the previous drive is forgotten
+    complete_data                  it has all shards, and the previous drive is dropped from the layout
 
-`activate` has three conditions (the activation rule):
+`activate` checks three conditions, which together are called the activation rule:
 
-1. The drive has the rows of Qr other drives, copied after these adopted the epoch in which it came.
-2. Qw of the drives that voted before it came hold that epoch. Else a coordinator on the far side of a partition could
-   still read Qr of them, and miss what was written with the new drive's vote.
-3. The drive has the ceilings of Qw of these. The promises of its predecessor are lost, and a proposal that relies on
-   them would outrank what the new drive helps to choose.
+1. The drive has copied the rows of Qr other drives, after they adopted the epoch in which it got the position.
+2. Qw of the drives that voted before that epoch have adopted it. Otherwise a partitioned coordinator could still read
+   Qr of them in the old epoch, and miss a value that was chosen with the new drive's vote.
+3. The drive has copied the ceilings of Qw of those drives. Its predecessor's promises are lost, and a proposal that
+   relies on them could otherwise outrank a value that the new drive helps to choose.
 
-For 2 and 3 only drives count that *voted* then: a coordinator of an old epoch needs no answer of a rebuilding drive, so
-a rebuilding drive's epoch proves nothing.
+Conditions 2 and 3 only count drives that were *voting* at the time. A coordinator in an old epoch needs no reply from a
+rebuilding drive, so the epoch of such a drive proves nothing.
 
-After a forced recovery another rule applies: see cluster.topology.changes.refilling.
+After a forced recovery, the rule of cluster.topology.changes.refilling applies instead.
 """
 
 from collections.abc import Collection, Mapping
@@ -52,7 +52,7 @@ from cluster.topology.formation import CrowdedNodeError
 
 
 class PositionRef(msgspec.Struct, frozen=True):
-    """Names a position of a set."""
+    """A reference to one position of a set."""
 
     set_id: int
     position: int
@@ -62,23 +62,25 @@ class PositionRef(msgspec.Struct, frozen=True):
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """What drives have answered about themselves: the proof that a step is safe."""
+    """The state that drives have reported, which proves that a step is safe."""
 
+    # The layout epoch that each drive holds durably.
     epochs: Mapping[DriveId, int] = msgspec.field(
         default_factory=dict
-    )  # of the layout that each holds durably
-    # A new drive -> the drives whose rows it has copied completely, after they adopted the epoch in which it came.
+    )
+    # For each new drive, the drives whose rows it has fully copied after they adopted the epoch in which it joined.
     synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
+    # Drives that the operator has declared permanently gone.
     gone: Collection[
         DriveId
-    ] = ()  # drives of which the operator vouches that they will never answer again
+    ] = ()
 
     def holds(self, drive: DriveId, epoch: int) -> bool:
-        """Whether the drive can no longer vote in an epoch before this one."""
+        """Returns whether the drive can no longer vote in any epoch before `epoch`."""
         return self.epochs.get(drive, 0) >= epoch or drive in self.gone
 
 
-# -- a dead drive
+# -- replacing a dead drive
 
 
 def begin_replacement(
@@ -89,9 +91,10 @@ def begin_replacement(
     accept_data_loss: bool = False,
     force: bool = False,
 ) -> Layout:
-    """Replaces a dead drive; if it holds system registers, names its successor, which takes over after these moved.
+    """Begins to replace a dead drive, like replace_drive.
 
-    See replace_drive, and moves.py for what follows.
+    If the dead drive holds system registers, the new drive is only designated as its successor, and takes over after
+    they have moved (see cluster.topology.changes.moves).
     """
     _check_replacement(layout, place, new, accept_data_loss=accept_data_loss, force=force)
     old = position_at(layout, place)
@@ -108,10 +111,10 @@ def replace_drive(
     accept_data_loss: bool = False,
     force: bool = False,
 ) -> Layout:
-    """Gives the position of a dead drive to a new one, which rebuilds. The dead drive may itself have been rebuilding.
+    """Gives the position of a dead drive, which may itself have been rebuilding, to a new drive that rebuilds.
 
-    Needs Qr other voting drives, whose rows the new drive copies; in the system set Qw. Several positions may rebuild
-    at once.
+    This needs Qr other voting drives to copy rows from, or Qw if the set holds the system registers. Several positions
+    may rebuild at once.
     """
     _refuse_system_member(layout, place)
     _check_replacement(layout, place, new, accept_data_loss=accept_data_loss, force=force)
@@ -126,14 +129,14 @@ def _check_replacement(
         refuse_used(layout, new)
     _refuse_crowded(layout, place, new, force=force)
     if position_at(layout, place).recovery:
-        return  # the forced recovery has accepted what the loss of this position means
+        return  # the loss of this position was accepted with the forced recovery
     if layout.erasure_set(place.set_id).is_recovering:
         raise ChangeInFlightError(
             f"set {place.set_id} still has reduced quorums after a forced recovery: first replace the drives that were "
             "lost then, and wait until the new ones vote. If the set has lost its quorum again, the last resort is "
             "`storectl cluster recover`"
         )
-    # The layout itself lies in the system set: without its accept quorum the new drive could never be given its vote.
+    # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
     code = layout.code_of(place.set_id)
     quorum, is_system = Quorum(code.n), place.set_id == layout.system_set
     needed = quorum.accept if is_system else quorum.read
@@ -173,9 +176,10 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
 
 
 def begin_move(layout: Layout, place: PositionRef, to: DriveRef, *, force: bool = False) -> Layout:
-    """First step of a move: names the drive that is to have the position, and the present drive still votes.
+    """Begins a move by designating the position's successor. The current drive continues to vote.
 
-    `to` receives no rows yet. It would keep rows that all members purge meanwhile, and bring them back when it votes.
+    The successor receives no rows yet. Otherwise it would keep rows that all members purge in the meantime, and would
+    revive them once it votes.
     """
     old = position_at(layout, place)
     if old.learner is not None:
@@ -189,7 +193,7 @@ def begin_move(layout: Layout, place: PositionRef, to: DriveRef, *, force: bool 
 
 
 def switch_move(layout: Layout, place: PositionRef) -> Layout:
-    """Second step of a move: the learner gets the position and copies its rows, also from the previous drive."""
+    """Gives the position to its learner, which then copies rows from the other drives and from its predecessor."""
     _refuse_system_member(layout, place)
     old = position_at(layout, place)
     if old.learner is None:
@@ -199,7 +203,7 @@ def switch_move(layout: Layout, place: PositionRef) -> Layout:
 
 
 def cancel_move(layout: Layout, place: PositionRef) -> Layout:
-    """Cancels a move before its second step."""
+    """Cancels a move that has not reached switch_move yet."""
     old = position_at(layout, place)
     if old.learner is None:
         raise WrongStepError(
@@ -208,11 +212,17 @@ def cancel_move(layout: Layout, place: PositionRef) -> Layout:
     return _with_position(layout, place, replace(old, learner=None))
 
 
-# -- the end of both
+# -- finishing a replacement or a move
 
 
 def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
-    """Gives the rebuilding drive its vote. Raises NotSyncedError, NotAdoptedError, WrongStepError."""
+    """Lets a rebuilding drive vote, if the evidence satisfies the activation rule.
+
+    Raises:
+        NotSyncedError: The drive has not copied the rows or ceilings of enough drives.
+        NotAdoptedError: Too few of the former voters have adopted the new epoch.
+        WrongStepError: The position is not rebuilding.
+    """
     old = position_at(layout, place)
     if old.voting:
         raise WrongStepError(f"{place} votes already: only its data may be incomplete")
@@ -253,7 +263,11 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
 
 
 def complete_data(layout: Layout, place: PositionRef) -> Layout:
-    """Notes that the drive has every shard of its position, and forgets the previous one. Raises WrongStepError."""
+    """Records that the drive has all shards of its position, and drops the previous drive from the layout.
+
+    Raises:
+        WrongStepError: The position does not vote yet, or is already complete.
+    """
     old = position_at(layout, place)
     if not old.voting or old.data_complete:
         raise WrongStepError(
@@ -265,7 +279,7 @@ def complete_data(layout: Layout, place: PositionRef) -> Layout:
 
 
 def _voters_before(layout: Layout, place: PositionRef) -> set[DriveId]:
-    """The drives that certainly voted in the last epoch in which the position voted."""
+    """Returns the drives that certainly voted in the last epoch in which this position voted."""
     mine = position_at(layout, place)
     voted = {mine.previous.drive} if mine.previous is not None else set()
     for other in _others(layout, place):
@@ -277,11 +291,11 @@ def _voters_before(layout: Layout, place: PositionRef) -> set[DriveId]:
     return voted
 
 
-# -- shared
+# -- helpers
 
 
 def placed_drives(layout: Layout) -> set[DriveId]:
-    """The drives that hold data of the layout, or held some until their successors have it."""
+    """Returns the drives that hold data, including predecessors whose successors are not yet complete."""
     positions = [position for erasure_set in layout.sets for position in erasure_set.positions]
     refs = [ref for p in positions for ref in (p.ref, p.previous) if ref is not None]
     refs += (*layout.system, *layout.system_next, *layout.system_previous)
@@ -289,7 +303,7 @@ def placed_drives(layout: Layout) -> set[DriveId]:
 
 
 def find_place(layout: Layout, drive: DriveId) -> PositionRef | None:
-    """The position that a drive has; None: it has none."""
+    """Returns the position that a drive holds, or None."""
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
             if position.drive == drive:
@@ -298,7 +312,7 @@ def find_place(layout: Layout, drive: DriveId) -> PositionRef | None:
 
 
 def position_at(layout: Layout, place: PositionRef) -> Position:
-    """The position. Raises NotInLayoutError."""
+    """Returns the referenced position. Raises NotInLayoutError if it does not exist."""
     erasure_set = layout.find_set(place.set_id)
     if erasure_set is not None and 0 <= place.position < len(erasure_set.positions):
         return erasure_set.positions[place.position]
@@ -322,13 +336,13 @@ def refuse_in_flight(layout: Layout) -> None:
 
 
 def _others(layout: Layout, place: PositionRef) -> list[Position]:
-    position_at(layout, place)  # refuses a set that was removed
+    position_at(layout, place)  # raises if the set was removed
     positions = layout.erasure_set(place.set_id).positions
     return [p for number, p in enumerate(positions) if number != place.position]
 
 
 def _require_whole_set(layout: Layout, place: PositionRef) -> None:
-    """Refuses an optional change unless the rest of the set is whole and can accept writes."""
+    """Refuses a voluntary move unless all other positions are voting and complete, and form an accept quorum."""
     others = _others(layout, place)
     for number, position in enumerate(layout.erasure_set(place.set_id).positions):
         if number != place.position and not (position.voting and position.data_complete):
@@ -348,7 +362,7 @@ def _require_voters(place: PositionRef, remain: int, needed: int, instead: str) 
 
 
 def refuse_used(layout: Layout, new: DriveRef) -> None:
-    """Raises LayoutRefusedError for a drive that has a place already, or whose node is no member."""
+    """Raises LayoutRefusedError if the drive is already in the layout, or its node is not a member."""
     if layout.nodes and all(new.node != node.node for node in layout.nodes):
         raise NotInLayoutError(f"node {new.node} is no member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
@@ -358,14 +372,14 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
 
 
 def is_crowded(layout: Layout, place: PositionRef, node: NodeId) -> bool:
-    """Whether a drive of this node at the position would put more than m drives of the set on another machine."""
+    """Returns whether the position would move to another machine, which then has more than m of the set's drives."""
     machines = layout.machines
     is_elsewhere = machines[node] != machines[position_at(layout, place).node]
     return is_elsewhere and _count_with(layout, place, node) > layout.code_of(place.set_id).m
 
 
 def _count_with(layout: Layout, place: PositionRef, node: NodeId) -> int:
-    """The drives of the set on the node's machine, with the position on that node, and others where they will be."""
+    """Returns how many of the set's drives the node's machine would have after this move and all pending ones."""
     machines = layout.machines
     others = [(other.learner or other).node for other in _others(layout, place)]
     return 1 + sum(machines[other] == machines[node] for other in others)
@@ -385,7 +399,7 @@ def _refuse_crowded(layout: Layout, place: PositionRef, new: DriveRef, *, force:
 
 
 def holds_system_registers(layout: Layout, place: PositionRef) -> bool:
-    """Whether the position has to keep its drive until the system set has changed."""
+    """Returns whether the position must keep its drive until the system set has changed."""
     old = position_at(layout, place)
     system = (*layout.system, *layout.system_next, *layout.system_previous)
     changing = bool(layout.system_next or layout.system_previous)
@@ -408,7 +422,7 @@ def _with_position(layout: Layout, place: PositionRef, position: Position) -> La
 
 
 def next_epoch(layout: Layout, **changes: object) -> Layout:
-    """The layout of the next epoch with these changes. Raises LayoutRefusedError."""
+    """Returns the layout of the next epoch with these fields changed. Raises LayoutRefusedError if it is invalid."""
     changed = replace(layout, epoch=layout.epoch + 1, **changes)
     try:
         check_layout(changed)

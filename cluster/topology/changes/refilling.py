@@ -1,7 +1,8 @@
-"""Decides when a drive that is refilling after a forced recovery may be activated (ADR 21). Pure.
+"""The activation rule for a drive that is refilling after a forced recovery (ADR 21).
 
-Unlike a rebuilding drive, it counts in the quorums from the epoch in which it came, and each read asks one drive more
-for it (cluster.layout.votes). So it only has to copy the values that were chosen before that epoch.
+Unlike a rebuilding drive, a refilling drive counts in the quorums from the epoch in which it got its position, and each
+read queries one more drive to compensate (see cluster.layout.votes). It therefore only has to copy the values that were
+chosen before that epoch.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,9 +14,10 @@ from cluster.topology.changes.refusals import NotSyncedError, WrongStepError
 
 
 def refill_sources(erasure_set: ErasureSet, number: int) -> tuple[list[DriveRef], int]:
-    """The drives from which the drive at a position copies rows, and of how many it needs all rows.
+    """Returns the drives from which position `number` copies rows, and how many of them it must copy completely.
 
-    These are Qr drives that vote. Where there are fewer, any row may be on only one drive, so it needs all drives.
+    Any Qr voting drives suffice. If there are fewer, a row may exist on only one drive, so all remaining drives are
+    needed.
     """
     others = [one for at, one in enumerate(erasure_set.positions) if at != number]
     voters, needed = [p.ref for p in others if p.voting], Quorum(len(erasure_set.positions)).read
@@ -31,7 +33,10 @@ def require_refilled(
     synced: Mapping[DriveId, Collection[DriveId]],
     epochs: Mapping[DriveId, int],
 ) -> None:
-    """Raises NotSyncedError or WrongStepError unless the drive at a position has copied enough. See Evidence."""
+    """Raises NotSyncedError or WrongStepError unless the drive at position `number` has copied enough rows.
+
+    `synced` and `epochs` are the fields of Evidence.
+    """
     position, place = (
         erasure_set.positions[number],
         f"position {number} of set {erasure_set.set_id}",

@@ -1,4 +1,4 @@
-"""Errors for refused changes of the layout. Every message says what to do instead."""
+"""Errors for refused layout changes. Each message says what the operator can do instead."""
 
 from cluster.base.errors import ConfigError
 
@@ -12,15 +12,15 @@ class NotInLayoutError(LayoutRefusedError):
 
 
 class DriveInUseError(LayoutRefusedError):
-    """The drive has a place in the layout already."""
+    """The drive, node id or pool name is already in the layout."""
 
 
 class ChangeInFlightError(LayoutRefusedError):
-    """Another change is under way."""
+    """Another change is in progress."""
 
 
 class WrongStepError(LayoutRefusedError):
-    """The position or the system set is in another step of its change."""
+    """The requested step does not apply to the current state of the position, node or system set."""
 
 
 class TooFewRemainError(LayoutRefusedError):
@@ -32,16 +32,16 @@ class DataLossError(LayoutRefusedError):
 
 
 class NotSyncedError(LayoutRefusedError):
-    """A drive that is to vote does not have the rows of enough other drives yet."""
+    """A drive cannot vote yet, because it has not copied the rows of enough other drives."""
 
 
 class NotAdoptedError(LayoutRefusedError):
-    """Too few drives hold the epoch of the last step durably: a coordinator of an older epoch could find a quorum."""
+    """Too few drives have adopted the last step's epoch, so a coordinator in an older one could find a quorum."""
 
 
 class SystemMemberError(LayoutRefusedError):
-    """The drive holds system registers: change the system set first."""
+    """The drive holds system registers, so the system set must be changed first."""
 
 
 class StillInUseError(LayoutRefusedError):
-    """The node still has drives in the layout."""
+    """The node or set cannot be removed, because it is still in use."""

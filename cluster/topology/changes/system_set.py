@@ -1,21 +1,22 @@
-"""Changes the drives of the system set, 1 -> 3 -> 5 -> 7 and back, by joint quorums. Pure.
+"""Layout changes that move the system set to 1, 3, 5 or 7 other drives by joint consensus (ADR 8).
 
 The old drives O hand over to the new drives N in three epochs:
 
-    epoch  an ACCEPT needs  a read asks  step                      allowed when
+    epoch  an ACCEPT needs  a read uses  step                      allowed when
     e+1    O and N          O            begin_system_change
     e+2    O and N          N            switch_system_set         N has the rows of Qr of O, and Qw of O hold e+1
     e+3    N                N            finish_system_change      N has the ceilings of Qw of O, and these hold e+2
 
-To drop O with e+2 would be unsafe: a coordinator still at e+1 would read O while another at e+2 writes to N alone, and
-the two would not meet. With the joint quorum in force for one epoch more, the reads of each epoch meet the accepts of
-the epochs beside it, and drives that hold a newer epoch refuse older ones.
+Dropping O at e+2 would be unsafe: a coordinator still at e+1 could read from O while another at e+2 writes only to N,
+and their quorums would not intersect. Keeping the joint quorum for one more epoch makes the reads of each epoch
+intersect the accepts of both adjacent epochs, and drives that hold a newer epoch refuse older ones.
 
-Drives that are in O and in N copy rows, too: each of them may lack what Qw of O have chosen, and N may be so small that
-one drive counts.
+Drives that are in both O and N also copy rows, because each may lack a value that Qw of O have chosen, and N may be so
+small that a single drive matters.
 
-A proposal that O alone prepared, and few drives accepted, must not outrank what N alone chooses later at a lower
-ballot. So every drive of N takes the ceilings of Qw of O as its floor before O leaves, as for a replaced drive.
+A proposal that was prepared by O alone and accepted by a minority must not outrank a value that N alone later chooses
+at a lower ballot. Before O leaves, every drive of N therefore raises its floor to the ceilings of Qw of O, as the
+replacement of a drive does.
 """
 
 from collections import Counter
@@ -40,9 +41,10 @@ from cluster.topology.changes.unused_sets import with_used_sets
 def choose_system_drives(
     layout: Layout, size: int, avoid: Collection[DriveId] = ()
 ) -> tuple[DriveRef, ...]:
-    """Chooses `size` drives on as many machines as possible; present system drives are preferred.
+    """Chooses `size` drives on as many machines as possible, preferring the current system drives.
 
-    Raises NotInLayoutError for too few drives, and for a size that is not allowed.
+    Raises:
+        NotInLayoutError: The size is not allowed, or too few drives are eligible.
     """
     if size not in SYSTEM_SIZES:
         raise NotInLayoutError(f"no system set of {size} drives: take 1, 3, 5 or 7")
@@ -54,7 +56,7 @@ def choose_system_drives(
         for p in s.positions
         if p.voting and p.data_complete and p.learner is None and p.node not in draining
     ]
-    # Present members first; the rest in the order of positions, which is interleaved across machines.
+    # Current members first, then the others in order of position, which alternates between machines.
     wanted = [s for s in dict.fromkeys((*present, *voters)) if s.drive not in avoid and s in voters]
     if len(wanted) < size:
         raise NotInLayoutError(
@@ -72,10 +74,10 @@ def choose_system_drives(
 
 
 def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId] = ()) -> Layout:
-    """First epoch: the new drives copy the system registers, and accepts need a majority of them, too.
+    """Returns epoch e+1, in which the new drives copy the system registers and accepts also need their majority.
 
-    `avoid`: drives that are dead or about to leave. The caller must know them: from now on nothing is accepted without
-    a majority of the new drives, not even the end of this change.
+    `avoid` must list the drives that are dead or about to leave. From this epoch on, nothing can be accepted without a
+    majority of the new drives, not even the cancellation of this change.
     """
     _refuse_another_change(layout)
     new = choose_system_drives(layout, size, avoid)
@@ -88,7 +90,7 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
 
 
 def _refuse_another_change(layout: Layout) -> None:
-    """Raises ChangeInFlightError while the drives of the system set change already, or one of them has no vote."""
+    """Raises ChangeInFlightError if the system set is already changing, or one of its drives does not vote."""
     if layout.system_next or layout.system_previous:
         raise ChangeInFlightError("the system set is changing: finish or cancel that first")
     if layout.system_set != SYSTEM:
@@ -100,7 +102,7 @@ def _refuse_another_change(layout: Layout) -> None:
 
 
 def cancel_system_change(layout: Layout) -> Layout:
-    """Returns to the old drives. Allowed before the second epoch: until then each accept needed them."""
+    """Returns to the old drives. This is allowed only in epoch e+1, while every accept still needs them."""
     if not layout.system_next:
         raise WrongStepError(
             "no change of the system set can be cancelled now: once reads ask the new drives, finish it and change back"
@@ -109,7 +111,13 @@ def cancel_system_change(layout: Layout) -> Layout:
 
 
 def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
-    """Second epoch: reads ask the new drives. Raises NotSyncedError, NotAdoptedError, WrongStepError."""
+    """Returns epoch e+2, in which reads use the new drives.
+
+    Raises:
+        NotSyncedError: A new drive has not copied the rows of enough old drives.
+        NotAdoptedError: Too few old drives have adopted epoch e+1.
+        WrongStepError: The layout is not at epoch e+1 of a change.
+    """
     if not layout.system_next:
         raise WrongStepError("the system set is not changing: begin that first")
     old = layout.system_drives
@@ -142,7 +150,13 @@ def switch_system_set(layout: Layout, evidence: Evidence) -> Layout:
 
 
 def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
-    """Third epoch: the new drives alone. Raises NotAdoptedError, NotSyncedError, WrongStepError."""
+    """Returns epoch e+3, in which only the new drives are used.
+
+    Raises:
+        NotSyncedError: A new drive has not copied the ceilings of enough old drives.
+        NotAdoptedError: Too few old drives have adopted epoch e+2.
+        WrongStepError: The layout is not at epoch e+2 of a change.
+    """
     if not layout.system_previous:
         raise WrongStepError(
             "reads do not ask the new system drives yet: begin the change, and switch first"
@@ -157,7 +171,7 @@ def _require_ceilings(layout: Layout, evidence: Evidence) -> None:
     needed = Quorum(len(old)).accept
     left = [ref for ref in layout.system if ref.drive not in evidence.gone]
     if len(left) < Quorum(len(layout.system)).accept:
-        left = list(layout.system)  # the others could not decide anything
+        left = list(layout.system)  # the remaining drives alone would have no quorum
     for ref in left:  # a drive that is gone will never vote
         copied = {ref.drive, *evidence.synced.get(ref.drive, ())}
         fenced = {

@@ -1,8 +1,9 @@
-"""Marks new sets as used, and removes sets that never were. Pure.
+"""Layout changes that mark new sets as used, and that remove sets that were never used (ADR 19).
 
-A set is formed unused. Before a node names it in a bucket's record, writes a shard to it or gives it system registers,
-the layout must say that it is used, and that is never taken back. A removal requires that the set is unused. Both are
-compare-and-set operations on the layout's register, so only one of them succeeds, whatever the nodes know meanwhile.
+A new set starts out unused. The layout must mark it as used, irreversibly, before any node lists it in a bucket's
+record, writes a shard to it, or moves system registers to it. Only an unused set can be removed. Marking and removal
+are both compare-and-set operations on the layout register, so at most one of them succeeds, however stale a node's
+layout is.
 """
 
 from collections.abc import Collection
@@ -16,14 +17,14 @@ from cluster.topology.changes.refusals import NotInLayoutError, StillInUseError,
 
 
 def with_used_sets(layout: Layout, set_ids: Collection[int]) -> tuple[ErasureSet, ...]:
-    """The sets of the layout, with these marked as used."""
+    """Returns the layout's sets, with the given ones marked as used."""
     return tuple(
         replace(one, is_used=True) if one.set_id in set_ids else one for one in layout.sets
     )
 
 
 def mark_used(layout: Layout, set_ids: Collection[int]) -> Layout:
-    """Marks those of the sets as used that still exist. Raises WrongStepError if that changes nothing."""
+    """Marks the given sets as used, ignoring removed ones. Raises WrongStepError if that changes nothing."""
     sets = with_used_sets(layout, set_ids)
     if sets == layout.sets:
         raise WrongStepError("these sets are in use already, or were removed")
@@ -31,9 +32,11 @@ def mark_used(layout: Layout, set_ids: Collection[int]) -> Layout:
 
 
 def remove_sets(layout: Layout, set_ids: Collection[int]) -> Layout:
-    """Removes unused sets, and turns automatic growth off, which would form them again.
+    """Removes unused sets, and turns off automatic growth, which would otherwise form them again.
 
-    Raises NotInLayoutError, StillInUseError.
+    Raises:
+        NotInLayoutError: One of the sets does not exist.
+        StillInUseError: One of the sets is in use.
     """
     for set_id in set_ids:
         erasure_set = layout.find_set(set_id)
@@ -60,6 +63,6 @@ def remove_sets(layout: Layout, set_ids: Collection[int]) -> Layout:
 
 
 def freed_drives(old: Layout, new: Layout) -> set[DriveId]:
-    """The drives of the sets that were removed between two layouts."""
+    """Returns the drives of the sets that were removed between two layouts."""
     removed = (one for one in old.sets if new.find_set(one.set_id) is None)
     return {position.drive for one in removed for position in one.positions}
