@@ -103,7 +103,7 @@ class AccessKeyLookup:
         read = self._reads.get(name)
         if read is None:
             kept = self.leases.find(name)
-            is_unknown = (kept is None or kept.known is None) and self._looks_made_up(name)
+            is_unknown = (kept is None or kept.known is None) and self._looks_forged(name)
             if is_unknown and self._unknown >= MAX_UNKNOWN:
                 raise OverloadedError("too many unknown access keys are being looked up")
             self._unknown += is_unknown
@@ -111,7 +111,7 @@ class AccessKeyLookup:
             self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
         return read
 
-    def _looks_made_up(self, name: bytes) -> bool:
+    def _looks_forged(self, name: bytes) -> bool:
         """Returns whether the register belongs to a key id that was not issued under the current master key."""
         if not name.startswith(KEYS):
             return False  # only the record of a real key leads to users and policies
@@ -155,15 +155,15 @@ class AccessKeyLookup:
             return (None, None) if root is None else (self._vault.unseal(root[0]), root[1].stamp)
         if name.startswith(KEYS):
             key = await read_record(self._table, name, AccessKey)
-            return (None, None) if key is None else (self._unseal_key(key[0]), key[1])
+            return (None, None) if key is None else (self._decrypt_key(key[0]), key[1])
         if name.startswith(USERS):
             return await read_record(self._table, name, User) or (None, None)
         return await read_record(self._table, name, Policy) or (None, None)
 
-    def _unseal_key(self, key: AccessKey) -> KnownKey:
+    def _decrypt_key(self, key: AccessKey) -> KnownKey:
         pair = self._vault.unseal(key.sealed)
         if pair.access_key != key.key_id:
-            raise RecordError(f"access key {key.key_id} holds the secret of another")
+            raise RecordError(f"access key {key.key_id} holds the secret of another key")
         return KnownKey(
             user=key.user, user_id=key.user_id, disabled=key.disabled, secret=pair.secret_key
         )

@@ -30,7 +30,7 @@ PLAIN = ""  # the key used when the client does not specify one
 AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # "aws/s3" is the alias of S3's default KMS key
 KIND = "encryption key"  # for NotFoundError
 DATA_KEYS_DOCUMENT = b"data-keys"
-_MOST_KEYS = 1000
+_MAX_KEYS = 1000
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
 
@@ -63,7 +63,7 @@ class DataKeys:
         )
         self._vault, self._runtime = vault, runtime
         self._keys: _Keys = {}
-        self._opened: dict[bytes, bytes] = {}  # secrets by their ids
+        self._decrypted: dict[bytes, bytes] = {}  # secrets by their ids
         self._read_at = -_FRESH_SECONDS
         self._reading = trio.Lock()
 
@@ -84,9 +84,9 @@ class DataKeys:
             newest = await self._newest(name)
         if newest is None:
             raise SealedError(
-                f"encryption key {name} was sealed with a sealing key that is lost: rotate it"
+                f"encryption key {name} was encrypted with a master key that is lost: rotate it"
             )
-        return newest, self._opened[newest]
+        return newest, self._decrypted[newest]
 
     async def default_secrets(self) -> Sequence[bytes]:
         """Returns all usable secrets of the default key, newest first. Raises the errors of `current`.
@@ -95,12 +95,12 @@ class DataKeys:
         """
         await self.current()
         secrets = reversed(self._keys[PLAIN].secrets)
-        return [self._opened[secret.secret_id] for secret in secrets if self._open(secret)]
+        return [self._decrypted[secret.secret_id] for secret in secrets if self._decrypt(secret)]
 
     async def _newest(self, name: str) -> bytes | None:
         key = await self._find_key(name)
         secrets = key.secrets if key is not None else ()
-        return next((s.secret_id for s in reversed(secrets) if self._open(s)), None)
+        return next((s.secret_id for s in reversed(secrets) if self._decrypt(s)), None)
 
     async def find(self, secret_id: bytes, name: str = PLAIN) -> bytes:
         """Returns the secret with this id. Raises the errors of `current`."""
@@ -108,14 +108,14 @@ class DataKeys:
             await self._read()  # another node may have just created it
             if not await self._has_secret(secret_id, name):
                 raise SealedError(
-                    "the data key of this object was sealed with a sealing key that is lost"
+                    "the key-encryption key of this object was encrypted with a master key that is lost"
                 )
-        return self._opened[secret_id]
+        return self._decrypted[secret_id]
 
     async def _has_secret(self, secret_id: bytes, name: str) -> bool:
         key = await self._find_key(name)
         return key is not None and any(
-            secret.secret_id == secret_id and self._open(secret) for secret in key.secrets
+            secret.secret_id == secret_id and self._decrypt(secret) for secret in key.secrets
         )
 
     def draw(self, count: int) -> bytes:
@@ -136,12 +136,12 @@ class DataKeys:
             raise DisabledError(f"encryption key {name} is disabled")
         return key
 
-    def _open(self, secret: _Secret) -> bool:
+    def _decrypt(self, secret: _Secret) -> bool:
         """Decrypts and caches a secret, and returns whether that succeeded."""
-        if secret.secret_id not in self._opened and self._vault.can_open(secret.sealed):
+        if secret.secret_id not in self._decrypted and self._vault.can_open(secret.sealed):
             opened = self._vault.unseal(secret.sealed).secret_key
-            self._opened[secret.secret_id] = bytes.fromhex(opened)
-        return secret.secret_id in self._opened
+            self._decrypted[secret.secret_id] = bytes.fromhex(opened)
+        return secret.secret_id in self._decrypted
 
     # -- for operators
 
@@ -157,8 +157,8 @@ class DataKeys:
         def add(keys: _Keys) -> _Keys:
             if name in keys:
                 raise ExistsError(f"encryption key {name} exists")
-            if len(keys) >= _MOST_KEYS:
-                raise ConfigError(f"there are {_MOST_KEYS} encryption keys: no more are possible")
+            if len(keys) >= _MAX_KEYS:
+                raise ConfigError(f"there are {_MAX_KEYS} encryption keys: that is the limit")
             return self._with_secret(keys, name)
 
         await self._change(add)
@@ -170,14 +170,14 @@ class DataKeys:
     async def set_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a key. Raises NotFoundError or UnavailableError."""
 
-        def turn(keys: _Keys) -> _Keys:
+        def toggle(keys: _Keys) -> _Keys:
             return keys | {name: replace(_require(keys, name)[name], disabled=disabled)}
 
-        await self._change(turn)
+        await self._change(toggle)
 
     def _with_first_secret(self, keys: _Keys, name: str) -> _Keys:
         """Adds a secret unless another node already has, because all nodes must encrypt ETags identically."""
-        if name in keys and any(map(self._open, keys[name].secrets)):
+        if name in keys and any(map(self._decrypt, keys[name].secrets)):
             return keys
         return self._with_secret(keys, name)
 

@@ -71,12 +71,12 @@ def tell_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
         async with trio.open_nursery() as nursery:
             for peer in peers():
                 if peer.is_up:
-                    nursery.start_soon(_tell_peer, peer, names)
+                    nursery.start_soon(_notify_peer, peer, names)
 
     return notify
 
 
-async def _tell_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
+async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
     with suppress(*CALL_ERRORS):
         await peer.invalidate_documents(names)
 
@@ -151,7 +151,7 @@ class Directory:
             raise ConfigError(f"account {name} is built in")
         users = [user.name for user in await self.users() if user.account == name]
         if users:
-            raise ConfigError(f"account {name} has {_some(users)}: remove the users first")
+            raise ConfigError(f"account {name} has {_abbreviate(users)}: remove the users first")
         await self._remove(account_name(name), Account)
 
     # -- users
@@ -216,7 +216,7 @@ class Directory:
             for key in await self.keys():
                 if key.user_id == user.user_id:
                     with suppress(NotFoundError):
-                        await self._remove(key_name(key.key_id), AccessKey, tell=False)
+                        await self._remove(key_name(key.key_id), AccessKey, notify=False)
         except UnavailableError as error:
             raise OutcomeUnknownError(
                 f"user {name} is gone, and its keys are refused; some are still listed: {error}"
@@ -275,9 +275,9 @@ class Directory:
         try:
             await self._table.write_document(ROOT, sealed)
         except OutcomeUnknownError:
-            await self._tell(ROOT, certain=False)
+            await self._announce(ROOT, certain=False)
             raise
-        await self._tell(ROOT)
+        await self._announce(ROOT)
 
     # -- policies
 
@@ -298,7 +298,7 @@ class Directory:
                 return await self._write(policy, None if found is None else found[1])
             except PreconditionError:
                 continue
-        raise UnavailableError(f"policy {name} is being changed by others")
+        raise UnavailableError(f"policy {name} is being changed concurrently: try again")
 
     async def policy(self, name: str) -> str:
         """Reads the document of a stored policy. Raises NotFoundError("policy")."""
@@ -323,7 +323,7 @@ class Directory:
             raise ConfigError(f"policy {name} is built in")
         holders = [user.name for user in await self.users() if name in user.policies]
         if holders:
-            raise ConfigError(f"policy {name} is attached to {_some(holders)}: detach it")
+            raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
         await self._remove(policy_name(name), Policy)
 
     async def _require_policy(self, name: str) -> None:
@@ -352,9 +352,9 @@ class Directory:
                 return await self._write(change(record), stamp)
             except PreconditionError:
                 continue  # another request has changed the record
-        raise UnavailableError(f"{name.decode()} is being changed by others")
+        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
-    async def _remove(self, name: bytes, kind: type[R], *, tell: bool = True) -> R:
+    async def _remove(self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
         """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
         for _ in range(_MAX_TRIES):
             record, stamp = await self._read(name, kind)
@@ -363,32 +363,32 @@ class Directory:
             except PreconditionError:
                 continue
             except OutcomeUnknownError:
-                await self._tell(name, certain=False)
+                await self._announce(name, certain=False)
                 raise
-            if tell:
-                await self._tell(name)
+            if notify:
+                await self._announce(name)
             else:
                 self._credentials.invalidate([name])
             return record
-        raise UnavailableError(f"{name.decode()} is being changed by others")
+        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
 
     async def _write(self, record: Record, over: Ballot | None) -> None:
         try:
             await write_record(self._table, record, over)
         except OutcomeUnknownError:
-            await self._tell(document_name(record), certain=False)
+            await self._announce(document_name(record), certain=False)
             raise
-        await self._tell(document_name(record))
+        await self._announce(document_name(record))
 
-    async def _tell(self, name: bytes, *, certain: bool = True) -> None:
-        """Applies a change here at once, and tells the peers. After the lease they read the register anyway."""
+    async def _announce(self, name: bytes, *, certain: bool = True) -> None:
+        """Invalidates a register here and on the peers. After one lease it stops waiting, as their copies expire."""
         self._runtime.emit(AccessChanged(name.decode(), certain))
         self._credentials.invalidate([name])
         with trio.move_on_after(self._credentials.leases.settings.lease):
             await self._notify([name])
 
 
-def _some(names: Sequence[str]) -> str:
+def _abbreviate(names: Sequence[str]) -> str:
     return ", ".join(names[:5]) + (", …" if len(names) > 5 else "")
 
 

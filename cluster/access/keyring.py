@@ -61,9 +61,7 @@ class ClusterKeys:
     _runtime: Runtime
     _shares: KeyShares | None = None  # shares of the master key on this node's drives
     # Returns a secret that all members share. It may block.
-    _members_secret: Callable[[], bytes | None] = lambda: (
-        None
-    )
+    _members_secret: Callable[[], bytes | None] = lambda: None
     _saving: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _saved: KeyPair | None = attrs.field(default=None, init=False)
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
@@ -82,11 +80,11 @@ class ClusterKeys:
         """
         known = await self._table.read_document(ROOT)
         if known is None and not may_make:
-            raise UnavailableError("the first node has not made the root key pair yet")
+            raise UnavailableError("the first node has not created the root key pair yet")
         if known is None:
             key, pair = await self._make()
         else:
-            key, pair = await self._unseal(known[0])
+            key, pair = await self._load_keys(known[0])
         if self.given not in {None, pair}:
             raise ConfigError(
                 "the root key pair that was given is not this cluster's (was it rotated?): leave "
@@ -97,7 +95,7 @@ class ClusterKeys:
         await self._share(key)
         if has_peers:
             with suppress(ClusterError):  # another node or the next start will retry
-                await self._hand_on_unless_done(key)
+                await self._escrow_unless_present(key)
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
@@ -114,11 +112,11 @@ class ClusterKeys:
         if known is None:
             raise ConfigError("this cluster has no root key pair yet: it was never started")
         try:
-            await self._unseal(known[0])
+            await self._load_keys(known[0])
         except SealedError:
             key = self._runtime.rng.randbytes(KEY_BYTES)
             pair = self.given or draw_key_pair(self._runtime.rng)
-            await self._hand_on(key)
+            await self._escrow(key)
             await self._directory.write_root(seal(pair, key, self._runtime.rng))
             await self._keep(key)
             self._vault.open(key)
@@ -152,7 +150,7 @@ class ClusterKeys:
         await self._table.write_document(ROOT, sealed, expect=(HeadIs(stamp=None),))
         return key, pair
 
-    async def _unseal(self, document: bytes) -> tuple[bytes, KeyPair]:
+    async def _load_keys(self, document: bytes) -> tuple[bytes, KeyPair]:
         state = self.folder.path
         try:
             key = await self._runtime.offload(self.folder.read_key)
@@ -165,8 +163,8 @@ class ClusterKeys:
                     self._runtime.emit(SealingKeyRecovered(str(self.folder.key_path)))
                     return key, pair
             raise SealedError(
-                f"{error}. Without the key that was made at the first start no access key can be checked. Is there "
-                "another state folder? Name it by --state. Is there a backup? storectl cluster restore FILE "
+                f"{error}. Access keys cannot be verified without the master key from the first start. Is there "
+                "another state directory? Specify it with --state. Is there a backup? storectl cluster restore FILE "
                 f"--state {state}. "
                 f"Otherwise: storectl cluster replace-key --state {state}"
             ) from error
@@ -174,10 +172,10 @@ class ClusterKeys:
     async def _find_keys(self) -> list[bytes]:
         """Returns candidates for the master key, from the shares on this node's drives and from the escrow register."""
         found = await self._shares.candidates() if self._shares is not None else []
-        left, _ = await self._read_handed_on()
+        left, _ = await self._read_escrow()
         return found if left is None else [*found, left]
 
-    async def _read_handed_on(self) -> tuple[bytes | None, HeadIs]:
+    async def _read_escrow(self) -> tuple[bytes | None, HeadIs]:
         """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
         secret = await self._runtime.offload(self._members_secret)
         left = await self._table.read_document(HANDED_ON) if secret is not None else None
@@ -187,13 +185,13 @@ class ClusterKeys:
                 return bytes.fromhex(unseal(left[0], secret).secret_key), unchanged
         return None, unchanged
 
-    async def _hand_on_unless_done(self, key: bytes) -> None:
+    async def _escrow_unless_present(self, key: bytes) -> None:
         """Escrows the key unless a readable one exists, which another node may just have written as a replacement."""
-        left, unchanged = await self._read_handed_on()
+        left, unchanged = await self._read_escrow()
         if left is None:
-            await self._hand_on(key, unchanged)
+            await self._escrow(key, unchanged)
 
-    async def _hand_on(self, key: bytes, *expect: HeadIs) -> None:
+    async def _escrow(self, key: bytes, *expect: HeadIs) -> None:
         """Stores the master key in the escrow register, for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:

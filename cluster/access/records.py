@@ -15,9 +15,7 @@ _VERSION = 1
 MAX_DOCUMENT = 20_480  # maximum bytes of a policy, as for bucket policies in AWS
 MAX_POLICIES = 16  # per user
 # These are never stored. The S3 front end defines their documents.
-BUILT_IN_POLICIES = frozenset(
-    {"readonly", "readwrite"}
-)
+BUILT_IN_POLICIES = frozenset({"readonly", "readwrite"})
 
 ROOT = b"root-key"  # holds the encrypted root key pair, in the format of `AccessKey.sealed`
 USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
@@ -115,7 +113,7 @@ def is_name(text: str) -> bool:
 def check_name(what: str, name: str) -> str:
     """Returns the name of a user, policy or account unchanged. Raises ConfigError if it is invalid."""
     if not is_name(name):
-        raise ConfigError(f"{what} {name!r}: 1 to 64 letters, digits and ._+=@-")
+        raise ConfigError(f"{what} {name!r}: a name must be 1 to 64 letters, digits and ._+=@-")
     return name
 
 
@@ -123,7 +121,7 @@ def check_account_name(name: str) -> str:
     """Returns the name of a new account unchanged. Raises ConfigError if it is invalid or all digits."""
     if name.isdecimal():
         raise ConfigError(
-            f"account {name!r}: at least one letter; policies that name a number mean the account {DEFAULT_ACCOUNT}"
+            f"account {name!r}: a name must not be a number, because in policies a number means the account {DEFAULT_ACCOUNT}"
         )
     return check_name("account", name)
 
@@ -152,7 +150,7 @@ def encode_record(record: Record) -> bytes:
 def decode_record(name: bytes, data: bytes, kind: type[R]) -> R:
     """Decodes the content of the register `name`. Raises RecordError unless it is that register's valid record."""
     if data[: len(_MAGIC)] != _MAGIC:
-        raise RecordError(f"{name.decode()} is no record of users, keys or policies")
+        raise RecordError(f"{name.decode()} is not a record of users, keys or policies")
     version = data[len(_MAGIC) : len(_MAGIC) + 1]
     if version != bytes([_VERSION]):
         raise RecordError(

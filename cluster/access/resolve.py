@@ -20,7 +20,7 @@ from cluster.state.secrets import KeyPair
 
 @attrs.frozen(kw_only=True, cache_hash=True)
 class Holder:
-    """The user of an access key, with its secret and its policies. Without any policy nothing is allowed."""
+    """The user of an access key, with the key's secret and the user's policies."""
 
     user: str  # empty for the root key pair, which may do everything
     account: str = DEFAULT_ACCOUNT

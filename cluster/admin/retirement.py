@@ -89,7 +89,7 @@ async def cancel_drive_retirement(node: Node, drive: KnownDrive) -> None:
         raise ConfigError(
             f"{drive.name} has already handed over its position: to move it back, retire the new drive"
         )
-    await node.core.agreement.propose(node.table, partial(cancel_move, place=drive.position))
+    await node.core.agreement.propose(node.table, partial(cancel_move, target=drive.position))
 
 
 def describe_node_retirement(node: Node, target: NodeId) -> NodeRetirement:

@@ -1,7 +1,8 @@
-"""Decides whether a wall clock can be trusted to expire data: it has not jumped, and it agrees with the majority.
+"""Decides whether a wall clock can be trusted to expire data (ADR 22).
 
-Pure. A wall clock is described by its offset from this process's steady clock (`Runtime.steady_ms`), so a reading stays
-true until somebody sets that clock. All times are in milliseconds.
+A clock is trusted if it has not jumped and agrees with the majority. It is described by its offset from this process's
+steady clock (`Runtime.steady_ms`), so a reading stays valid until that wall clock is set. All times are in
+milliseconds.
 """
 
 from collections.abc import Collection

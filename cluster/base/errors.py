@@ -60,7 +60,7 @@ class StaleBucketError(UnavailableError):
     """
 
     def __init__(self) -> None:
-        super().__init__("the bucket was changed meanwhile")
+        super().__init__("the bucket was changed concurrently")
 
 
 class OverloadedError(UnavailableError):

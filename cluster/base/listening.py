@@ -30,7 +30,7 @@ async def open_listeners(host: str, port: int, backlog: int = 1024) -> list[trio
     found = await trio.socket.getaddrinfo(
         None if host in {"", "::"} else host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
-    addresses = list(dict.fromkeys(_numeric_host(place) for *_, place in found))
+    addresses = list(dict.fromkeys(_numeric_host(sockaddr) for *_, sockaddr in found))
     for _ in range(0 if port else _PORT_TRIES):
         try:
             return await _open_each(addresses, port, backlog)
@@ -60,10 +60,10 @@ def address_group(address: str) -> str:
     return str(parsed.ipv4_mapped or f"{IPv6Address(int(parsed) >> 64 << 64)}/64")
 
 
-def _numeric_host(place: tuple[str | int | bytes, ...]) -> str:
+def _numeric_host(sockaddr: tuple[str | int | bytes, ...]) -> str:
     """Returns the address of a getaddrinfo result. A link-local IPv6 address keeps its zone (RFC 4007, 11)."""
-    zone = place[3] if len(place) == 4 else 0
-    return f"{place[0]!s}%{zone!s}" if zone else str(place[0])
+    zone = sockaddr[3] if len(sockaddr) == 4 else 0
+    return f"{sockaddr[0]!s}%{zone!s}" if zone else str(sockaddr[0])
 
 
 async def _open_each(

@@ -78,7 +78,7 @@ def refuse_header(header: Header, *, cluster: ClusterId) -> CallRefused | None:
     An old epoch is not refused here, because registers check the epoch themselves, and shards do not depend on it.
     """
     if header.cluster != cluster:
-        return CallRefused(Refusal.WRONG_CLUSTER, "the call is meant for another cluster")
+        return CallRefused(Refusal.WRONG_CLUSTER, "the RPC is meant for another cluster")
     if header.hlc > LAST_PLAUSIBLE_HLC:
         return CallRefused(Refusal.MALFORMED, f"no clock can show the time {header.hlc}")
     return None

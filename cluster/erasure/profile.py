@@ -55,7 +55,7 @@ def parse_profile(text: str) -> Profile:
     if not (
         plus and k.isdecimal() and m.isdecimal() and len(k) <= 2 and len(m) <= 2 and int(k) >= 1
     ):
-        raise ConfigError(f"{text!r} is no erasure code: write data+parity, for example 4+2")
+        raise ConfigError(f"{text!r} is not an erasure code: write data+parity, for example 4+2")
     return Profile(int(k), int(m))
 
 
@@ -73,7 +73,7 @@ def default_profile(drives: int) -> Profile:
         if drives > 0 and drives % size == 0:
             return Profile(*DEFAULT_CODES[size])
     raise ConfigError(
-        f"{drives} drives make no whole sets of 6 to 12; the nearest numbers that do: {_nearest(drives)}"
+        f"{drives} drives cannot form whole sets of 6 to 12; the nearest numbers that do: {_nearest(drives)}"
     )
 
 
@@ -95,6 +95,6 @@ def whole_sets(drives: int, profile: Profile) -> int:
         return sets
     choices = " or ".join(str(s * profile.n) for s in (sets, sets + 1) if s)
     raise ConfigError(
-        f"{drives} drives make no whole sets of {profile} ({profile.n} drives each): give {choices} drives, "
+        f"{drives} drives cannot form whole sets of {profile} ({profile.n} drives each): give {choices} drives, "
         f"or another code"
     )

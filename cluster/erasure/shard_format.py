@@ -27,9 +27,7 @@ SHARD_HEADER_BYTES = 128
 CRC_BYTES = 4
 DIGEST_BYTES = 16
 # Fields: magic, version, k, m, position, length of the codec name, block size, codec, data id, cluster id, owner hash.
-_HEADER = struct.Struct(
-    "<8sHBBHHI24s16s16s16s"
-)
+_HEADER = struct.Struct("<8sHBBHHI24s16s16s16s")
 _TRAILER = struct.Struct("<8sQI16s")
 TRAILER_BYTES = _TRAILER.size + CRC_BYTES
 _CRC = struct.Struct("<I")

@@ -183,9 +183,7 @@ class Recovery(_Document, frozen=True):
     epoch: int  # of the forced layout
     floor_ms: int  # hybrid time; drives refuse all ballots up to it
     # Nodes excluded by this or an earlier recovery. They can never become members again.
-    excluded: tuple[
-        NodeId, ...
-    ]
+    excluded: tuple[NodeId, ...]
     gc_paused: bool = True
     rolled_back: tuple[DriveId, ...] = ()  # drives whose loss of commits the operator has accepted
 
@@ -197,9 +195,7 @@ class Layout(_Document, frozen=True):
     cluster: ClusterId
     nodes: tuple[NodeEntry, ...]
     # Sorted by id. Removed sets leave gaps in the ids.
-    sets: tuple[
-        ErasureSet, ...
-    ]
+    sets: tuple[ErasureSet, ...]
     system_set: int  # the set whose drives hold the system registers, or SYSTEM
     k: int  # with m, the code of the first pool and the default for new ones; see code_of
     m: int
@@ -323,7 +319,9 @@ def encode_layout(layout: Layout) -> bytes:
 def decode_layout(data: bytes) -> Layout:
     """Decodes the result of encode_layout. Raises LayoutError for any other input."""
     if len(data) > MAX_LAYOUT_BYTES:
-        raise LayoutError(f"{len(data)} bytes are no layout; {MAX_LAYOUT_BYTES} is the limit")
+        raise LayoutError(
+            f"{len(data)} bytes are too long for a layout; {MAX_LAYOUT_BYTES} is the limit"
+        )
     if data[: len(LAYOUT_MAGIC)] != LAYOUT_MAGIC:
         raise LayoutError("not a layout")
     version = data[len(LAYOUT_MAGIC) : len(LAYOUT_MAGIC) + 1]
@@ -366,7 +364,7 @@ def check_layout(layout: Layout) -> None:
 
 def _check(holds: bool, what: str) -> None:
     if not holds:
-        raise LayoutError(f"the layout does not hold together: {what}")
+        raise LayoutError(f"the layout is inconsistent: {what}")
 
 
 def _check_nodes(layout: Layout) -> None:
@@ -392,7 +390,7 @@ def _check_sets(layout: Layout) -> None:
     for index, erasure_set in enumerate(layout.sets):
         set_id, code = erasure_set.set_id, erasure_set.code or Code(layout.k, layout.m)
         is_next = before < set_id <= max(before, layout.last_removed_set or -1) + 1
-        _check(is_next, f"set {set_id} stands at {index}")
+        _check(is_next, f"set {set_id} is out of order at index {index}")
         before = set_id
         _check(code.k >= 1 and 0 <= code.m <= code.k, f"set {set_id}: no code {code}")
         _check(
@@ -404,12 +402,14 @@ def _check_sets(layout: Layout) -> None:
             _check(1 <= position.since <= layout.epoch, f"{where}: since epoch {position.since}")
             voting = position.vote_since
             _check(1 <= voting <= layout.epoch, f"{where}: vote since epoch {voting}")
-            _check(not (position.recovery and position.voting), f"{where}: votes, and recovers")
+            _check(
+                not (position.recovery and position.voting), f"{where}: both voting and recovering"
+            )
             refs = [s for s in (position.ref, position.learner, position.previous) if s]
             taken.update(ref.drive for ref in refs)
     _check(all(len(drive) == DRIVE_ID_BYTES for drive in taken), "a drive id is not 16 bytes long")
     twice = [drive.hex() for drive, count in taken.items() if count > 1]
-    _check(not twice, f"drives with two places: {', '.join(twice)}")
+    _check(not twice, f"drives that appear twice: {', '.join(twice)}")
 
 
 def _check_pools(layout: Layout) -> None:
@@ -417,7 +417,7 @@ def _check_pools(layout: Layout) -> None:
         pooled = sorted(set_id for pool in layout.pools for set_id in pool.sets)
         _check(pooled == [one.set_id for one in layout.sets], "not every set is in one pool")
         names = [pool.name for pool in layout.pools]
-        _check(len(set(names)) == len(names), "two pools have one name")
+        _check(len(set(names)) == len(names), "two pools have the same name")
         _check(all(len(name) <= _MAX_TEXT for name in names), "the name of a pool")
 
 
@@ -430,7 +430,7 @@ def _check_system(layout: Layout) -> None:
         _check(not layout.system, "the system set is both a set and a list of drives")
     for refs in (layout.system, layout.system_next, layout.system_previous):
         drives = {ref.drive for ref in refs}
-        _check(len(drives) == len(refs), "a drive is twice in the system set")
+        _check(len(drives) == len(refs), "a drive appears twice in the system set")
         _check(all(len(drive) == DRIVE_ID_BYTES for drive in drives), "the id of a system drive")
     following, leaving = layout.system_next, layout.system_previous
     changing = bool(following or leaving)

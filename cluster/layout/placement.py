@@ -16,12 +16,12 @@ from cluster.layout.document import ErasureSet, Layout
 _NEARLY_EVEN = 0.9  # a set with this fraction of the average free space keeps all its bodies
 
 
-def home_set(bucket: BucketId, key: bytes, generation: Sequence[int]) -> int:
+def home_set(bucket: BucketId, key: bytes, placement_sets: Sequence[int]) -> int:
     """Returns the set that holds the register of a key, chosen by hash from the bucket's ordered placement sets."""
-    if len(generation) == 1:
-        return generation[0]
+    if len(placement_sets) == 1:
+        return placement_sets[0]
     digest = blake2b(bucket + key, digest_size=8).digest()
-    return generation[int.from_bytes(digest, "big") % len(generation)]
+    return placement_sets[int.from_bytes(digest, "big") % len(placement_sets)]
 
 
 def spread_body(home: int, homes: Collection[int], free: Mapping[int, int], roll: float) -> int:

@@ -1,6 +1,6 @@
-"""Runs one ballot of an operation: PREPARE, ACCEPT, then LEARN.
+"""Runs one ballot of an operation: PREPARE, ACCEPT, and then LEARN.
 
-The answers themselves drive it: there is no task switch between PREPARE and ACCEPT.
+The reply callbacks drive the attempt, so there is no task switch between PREPARE and ACCEPT.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -43,9 +43,10 @@ FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 
 
 class EarlyPrepare:
-    """A PREPARE that is sent before its operation is ready, and keeps the answers.
+    """A PREPARE that is sent before its operation is ready, and that buffers the replies (ADR 7).
 
-    So the promises cost a PUT with shards no extra round trip. Pass it to an Attempt, or close it.
+    It lets a PUT collect its promises while its shards become durable, which saves a round trip. It must be either
+    passed to an Attempt or closed.
     """
 
     def __init__(self, members: Members, timer: RoundTimer, message: Prepare) -> None:
@@ -63,7 +64,7 @@ class EarlyPrepare:
         return False
 
     def close(self) -> None:
-        """Ignores the answers: there will be no operation."""
+        """Abandons the PREPARE, and ignores further replies."""
         self.round.close()
 
 
@@ -93,7 +94,7 @@ class Attempt:
         self._is_sending = False
         self._held_step: Step | None = None
         self._prepare: Request
-        self._unasked: Sequence[int] = ()  # voters that have not got that
+        self._unasked: Sequence[int] = ()  # voters that have not been sent the PREPARE yet
 
     async def run(
         self,
@@ -103,12 +104,12 @@ class Attempt:
         hedge_seconds: float,
         straggler_seconds: float,
     ) -> AttemptEnd:
-        """Runs the ballot, and returns how it ended. It can be cancelled until the ACCEPT is sent.
+        """Runs the ballot, and returns how it ended. It can be cancelled only until an ACCEPT has been sent.
 
-        The PREPARE goes to the nearest read quorum, and after a refusal or `hedge_seconds` to all voters.
+        The first PREPARE goes to the nearest read quorum, and to the other voters after a refusal or `hedge_seconds`.
         """
         members = self._members
-        # An ACCEPT of an earlier attempt may have taken effect: then this one must run to its end.
+        # If an earlier attempt sent an ACCEPT, it may have taken effect, so this attempt must not be cancelled.
         self._round.shielded = self._proposer.first_accept is not None
         message = self._proposer.begin(ballot, members.epoch, members.electorate).message
         self._prepare = message
@@ -120,12 +121,13 @@ class Attempt:
             self._round.on_hedge = self._ask_others
             self._broadcast(message, voters[:nearest])
         else:
-            early, self._early = self._early, None  # which refers to this attempt from now on
+            # Drop the reference, because `early` is about to refer back to this attempt.
+            early, self._early = self._early, None
             self._use_early(early)
         try:
             await self._wait(round_seconds)
         except trio.Cancelled:
-            self._round.close()  # else late promises would still send the ACCEPT
+            self._round.close()  # otherwise late promises would still trigger the ACCEPT
             raise
         assert self._ended is not None
         if self._sent is not None and isinstance(self._ended, Committed | Declined):
@@ -143,7 +145,7 @@ class Attempt:
                 await self._supply_bodies()
 
     def _broadcast(self, message: Request, indexes: Iterable[int]) -> None:
-        # Local drives often answer within `submit`: the next step waits until this loop has ended.
+        # Local drives often reply synchronously from `submit`, so the next step is deferred until the loop ends.
         is_first, self._is_sending = not self._is_sending, True
         for index in indexes:
             self._round.ask(index, message)
@@ -211,12 +213,13 @@ class Attempt:
                 self._round.ask(index, replace(self._sent, bodies=fetched))
 
     def _send_learn(self, ballot: Ballot, straggler_seconds: float) -> None:
-        """Tells all drives that the state is chosen, and later its acceptors which drives missed it.
+        """Tells all drives that the state is chosen, and later tells its acceptors which drives missed it.
 
-        Nobody waits for that: a drive that misses it hears of the state from the next reader.
+        The messages are not acknowledged. If one is lost, the drive later finds the outcome through a quorum read.
         """
         drives = self._members.drives
-        chosen = Learn(row=self._row, ballot=ballot)  # one for all: each node gets it once
+        # Sharing one message object lets it be sent only once to each node.
+        chosen = Learn(row=self._row, ballot=ballot)
         for drive in drives:
             drive.submit(chosen, ignore_reply)
 

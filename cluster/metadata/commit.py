@@ -1,4 +1,4 @@
-"""Repeats an operation on a register until its outcome is known."""
+"""Retries an operation on a register until its outcome is known, or it runs out of attempts."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -42,24 +42,24 @@ from cluster.register.proposer import (
 from cluster.register.records import BodyId, KeyState
 
 ReadBodies = Callable[[KeyState, Mapping[BodyId, bytes]], Awaitable[Mapping[BodyId, bytes] | None]]
-Revise = Callable[[], Mutation | None]  # None: the mutation stays as it is
+Revise = Callable[[], Mutation | None]  # returns None to keep the mutation
 
 
 @attrs.frozen(kw_only=True)
 class TableSettings:
-    """Times of quorum operations; the simulator uses extreme ones."""
+    """The timeouts and delays of quorum operations. The simulator uses extreme values."""
 
     round_seconds: float = (
-        5.0  # drives that have not answered by then count as silent for this attempt
+        5.0  # An attempt gives up on drives that have not replied within this time.
     )
     lock_seconds: float = (
-        30.0  # a writer waits so long for the per-key write lock, and then goes on without it
+        30.0  # A writer waits this long for the per-key write lock, and then continues without it.
     )
-    hedge_seconds: float = 0.05  # after which a read asks further drives
-    reread_seconds: float = 0.02  # before a state that is not known to be chosen is read again
-    backoff_seconds: float = 0.005  # before another attempt; it grows with each
-    adoption_seconds: float = 0.05  # the same while drives have not adopted this node's layout yet
-    straggler_seconds: float = 1.0  # for late accepts, before the acceptors get hints
+    hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
+    reread_seconds: float = 0.02  # delay before rereading a state not known to be chosen
+    backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt
+    adoption_seconds: float = 0.05  # the same, while drives have yet to adopt this node's layout
+    straggler_seconds: float = 1.0  # how long to wait for late accepts before storing hints
     op_ttl_ms: int = 5 * 60 * 1000
     ring_kept: int = 64
 
@@ -81,7 +81,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
         early: EarlyPrepare | None = None,
         revise: Revise | None = None,
     ) -> Committed:
-        """Runs an operation. It cannot be cancelled from the first ACCEPT on. Raises like Table.commit."""
+        """Runs an operation, which cannot be cancelled after its first ACCEPT. Raises the errors of Table.commit."""
         try:
             members = members_now()
             _require_quorum(members)
@@ -103,7 +103,7 @@ class Committer(msgspec.Struct, frozen=True, kw_only=True):
                 early=early,
             )
             ballot = self.clock.tick() if early is None else early.message.ballot
-            early = None  # it serves one ballot
+            early = None  # its promises are valid for one ballot only
             step = await attempt.run(
                 ballot,
                 round_seconds=settings.round_seconds,
@@ -135,7 +135,7 @@ async def _fetch_bodies(
 
 
 def _require_quorum(members: Members) -> None:
-    """Raises QuorumError where too few drives can accept: an ACCEPT would only leave the outcome unknown."""
+    """Raises QuorumError if too few drives can accept, because an ACCEPT would only make the outcome unknown."""
     unable = members.unable()
     if unable and members.electorate.cannot_accept(unable):
         raise _no_quorum(members)
@@ -156,11 +156,11 @@ def _out_of_tries(proposer: Proposer, members: Members) -> UnavailableError:
     if members.electorate.cannot_accept(members.unable()):
         return _no_quorum(members)
     needed = members.electorate.read.needed
-    return QuorumError(needed, proposer.promised.bit_count(), "promised at last")
+    return QuorumError(needed, proposer.promised.bit_count(), "responded in the last attempt")
 
 
 def _update_mutation(proposer: Proposer, revise: Revise) -> None:
-    """Updates the mutation after a change of the layout: shards on a drive that lost its position do not count."""
+    """Lets the caller revise the mutation, since shards on a drive that has lost its position no longer count."""
     try:
         mutation = revise()
     except UnavailableError as error:
@@ -173,18 +173,18 @@ def _update_mutation(proposer: Proposer, revise: Revise) -> None:
 
 
 def date_version(mutation: Mutation | None, op_hlc: int) -> Mutation | None:
-    """Writes the start of the commit into the version that a mutation introduces. The age rule needs it."""
+    """Stores the commit's start time in the version that a mutation introduces, for the age rule (I8)."""
     if isinstance(mutation, PutVersion | CompleteUpload):
         return replace(mutation, version=replace(mutation.version, op_hlc=op_hlc))
     return mutation
 
 
 def refusal_error(refused: Refused) -> ClusterError:
-    """The error for a precondition that does not hold."""
+    """Returns the exception that corresponds to a failed precondition."""
     if refused.reason == "no-upload":
         return NotFoundError("upload")
     if refused.reason == "moved":
-        return MovedError("the version moves between registers")
+        return MovedError("the version's metadata is being moved")
     if refused.reason == "no-room":
         return TooManyVersionsError(len(refused.base.versions))
     if refused.reason == "uploads":

@@ -35,13 +35,13 @@ class Document(Generic[_T]):
         return (await self._read())[0]
 
     async def update(self, change: Callable[[_T], _T]) -> _T:
-        """Replaces the value by `change(value)`, and returns the new value. An equal value is not written.
+        """Replaces the value with `change(value)`, and returns the new value. An unchanged value is not written.
 
-        `change` is called again whenever another writer was faster, so it must not have side effects.
+        `change` is called again after each conflict with another writer, so it must not have side effects.
 
         Raises:
             OutcomeUnknownError: The new value may or may not have been stored.
-            UnavailableError: Nothing was stored, because there is no quorum or other writers won eight times.
+            UnavailableError: Nothing was stored, because there is no quorum or all eight attempts had conflicts.
             ConfigError: As for `read`.
         """
         for _ in range(_MAX_TRIES):

@@ -1,4 +1,4 @@
-"""The drives of a set, their votes and their free space, under one layout."""
+"""The drives of a set under one layout, with their votes and their capacity for new records."""
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
@@ -11,9 +11,8 @@ from cluster.layout.document import Layout
 from cluster.layout.quorum import Electorate
 from cluster.layout.votes import voters_of
 
-DrivesOf = Callable[
-    [int], Sequence[Drive]
-]  # of a set, or of the system registers, in the order of their voters
+# Returns the drives of a set, or of the system registers, in the order of `Voters.refs`.
+DrivesOf = Callable[[int], Sequence[Drive]]
 MembersOf = Callable[[int], "Members"]
 _STATE = attrgetter("state")
 _CROWDED = frozenset({DriveState.CROWDED})
@@ -35,23 +34,23 @@ class Members:
         return [index for index in range(len(self.drives)) if members >> index & 1]
 
     def unable(self) -> int:
-        """The bitmap of the drives that are known to be unable to vote now."""
+        """Returns the bitmap of the drives that are known to be unable to vote now."""
         return self._bitmap(_UNABLE)
 
     @property
     def takes_bodies(self) -> bool:
-        """Whether the drives have room for small bodies in records."""
+        """Whether the drives have enough free space for inline objects."""
         full = self._bitmap(FULL)
         return not full or not (self._bitmap(_CROWDED) or self.electorate.cannot_accept(full))
 
     @property
     def takes_records(self) -> bool:
-        """Whether the drives have room for new records. They must keep some space, since deletions need it, too."""
+        """Whether the drives have enough free space for new records. Some space is reserved for deletions."""
         crowded = self._bitmap(_CROWDED)
         return not crowded or not self.electorate.cannot_accept(crowded)
 
     def require_room(self) -> None:
-        """Raises StorageFullError unless the drives have room for new records."""
+        """Raises StorageFullError unless the drives have enough free space for new records."""
         if not self.takes_records:
             count = self._bitmap(_CROWDED).bit_count()
             raise StorageFullError(
@@ -60,12 +59,12 @@ class Members:
 
     def _bitmap(self, states: frozenset[DriveState]) -> int:
         if states.isdisjoint(map(_STATE, self.drives)):
-            return 0  # nearly always, and each write asks several times
+            return 0  # fast path: every write calls this several times
         return sum(1 << i for i, drive in enumerate(self.drives) if drive.state in states)
 
 
 def members_under(layout: Callable[[], Layout], drives_of: DrivesOf) -> MembersOf:
-    """Makes a function that gives a set's members under the layout in force; it caches them."""
+    """Returns a function that looks up, and caches, a set's members under the current layout."""
     cache: dict[int, Members] = {}
     cached_for: Layout | None = None
 

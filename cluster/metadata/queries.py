@@ -1,4 +1,4 @@
-"""Asks drives without changing anything: a read quorum, the nearest drive with a body, or given drives."""
+"""Read-only requests to drives: to a read quorum, to the nearest drive that has a body row, or to given drives."""
 
 from collections.abc import Callable, Sequence
 
@@ -21,7 +21,7 @@ from cluster.register.messages import (
 
 
 class QuorumQuery:
-    """Asks the nearest read quorum of drives, and the other voting drives when some fail or are late."""
+    """A hedged read from the nearest read quorum, which falls back to the other voters if drives fail or are slow."""
 
     def __init__(
         self,
@@ -31,7 +31,7 @@ class QuorumQuery:
         *,
         beside: Request | None = None,
     ) -> None:
-        """`beside`: a smaller request, for the drives that are asked together with the nearest one."""
+        """Prepares the query. The nearest drive gets `request`, and the rest of its quorum the smaller `beside`."""
         self._request, self._beside = request, beside or request
         self.members = members
         self.needed = members.electorate.read.needed
@@ -44,11 +44,11 @@ class QuorumQuery:
         self.values: dict[int, Value] = {}
         self.pages: dict[int, Page] = {}
         self.is_fenced = False  # the bucket is fenced at a higher epoch
-        self.newer_epoch = 0  # of a layout that a drive has and this node has not
+        self.newer_epoch = 0  # a drive's layout epoch, if it is newer than this node's
         self._is_ahead = False  # a drive has not adopted this node's layout yet
 
     async def run(self, *, ask_all: bool, hedge_seconds: float, round_seconds: float) -> None:
-        """Asks. There are fewer than `needed` answers when too many drives failed, or `round_seconds` passed."""
+        """Collects replies, of which there are fewer than `needed` if too many drives fail or time out."""
         self._asks_all = ask_all
         if ask_all:
             self._ask_rest()
@@ -64,7 +64,7 @@ class QuorumQuery:
 
     @property
     def is_too_early(self) -> bool:
-        """Whether drives lack for a quorum that will answer as soon as they have adopted this node's layout."""
+        """Whether there was no quorum, and some drives refused because they have yet to adopt this node's layout."""
         return self._is_ahead and self._answered < self.needed
 
     def _is_enough(self) -> bool:
@@ -105,7 +105,7 @@ class QuorumQuery:
 
 
 class BodySearch:
-    """Reads a body row from the nearest drive, and asks the next one when a drive lacks it, fails or is late."""
+    """A hedged read of a body row from the nearest drive, moving on if a drive lacks it, fails or is slow."""
 
     def __init__(
         self,
@@ -120,10 +120,10 @@ class BodySearch:
         self._hedge_seconds = 0.0
         self._round = Round(members.drives, self._on_reply, timer)
         self.data: bytes | None = None
-        self.is_corrupt = False  # a drive has a damaged copy
+        self.is_corrupt = False  # a drive returned a corrupt copy
 
     async def run(self, *, hedge_seconds: float, round_seconds: float) -> None:
-        """Asks. `data` stays None when no drive has the body, or none that has it answered within `round_seconds`."""
+        """Runs the search. `data` stays None if no drive returns an intact copy within `round_seconds`."""
         self._hedge_seconds = hedge_seconds
         self._ask_next()
         if not self._round.done:
@@ -159,7 +159,7 @@ class BodySearch:
 async def ask_each(
     questions: Sequence[tuple[Drive, Request]], timer: RoundTimer, seconds: float
 ) -> list[Reply | None]:
-    """Asks several drives at once. The answers are in the same order; None: a drive did not answer in time."""
+    """Sends requests to several drives concurrently. Returns their replies in order, with None for a timeout."""
     answers: list[Reply | None] = [None] * len(questions)
     missing = len(questions)
 
@@ -181,6 +181,6 @@ async def ask_each(
 async def ask_one(
     drive: Drive, request: Request, timer: RoundTimer, seconds: float
 ) -> Reply | None:
-    """Asks one drive; None: it did not answer in time."""
+    """Sends a request to one drive, and returns its reply, or None on timeout."""
     (answer,) = await ask_each([(drive, request)], timer, seconds)
     return answer

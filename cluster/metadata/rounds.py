@@ -1,8 +1,8 @@
-"""Asks several drives at once with a single waiting task; one timer serves all deadlines.
+"""Sends requests to several drives with a single waiting task, and one timer for all deadlines (ADR 4).
 
-A quorum operation is a Round. Each drive's answer calls `on_reply`, and the waiting task is rescheduled once, when that
-has enough answers. There is no nursery and no cancel scope per operation: at thousands of operations a second these
-would cost more than the operation.
+Each quorum operation is a Round. Every reply calls `on_reply`, and the waiting task is woken once, when that callback
+reports enough replies. Rounds use no nursery or cancel scope, because at thousands of operations per second those would
+cost more than the operation itself.
 """
 
 import math
@@ -15,18 +15,19 @@ import trio
 from cluster.drives.drive import Drive
 from cluster.register.messages import Reply, Request
 
-TICK_SECONDS = 0.02  # the least time between two checks of all rounds
-_LATENESS = 0.25  # a call may be late by this share of its delay, so that several share a wake-up
+TICK_SECONDS = 0.02  # minimum interval between two checks of all rounds
+# A callback may be late by this fraction of its delay, so that several share a wake-up.
+_LATENESS = 0.25
 
-OnReply = Callable[
-    [int, Reply], bool
-]  # index of the drive, and its answer; True: these answers are enough
+# Called with a drive's index and its reply. Returns whether the round has enough replies.
+OnReply = Callable[[int, Reply], bool]
 
 
 class Round:
-    """Collects the answers of several drives. Late answers still reach `on_reply`, until `close`.
+    """A collector of replies from several drives. Late replies still reach `on_reply` until `close` is called.
 
-    `hedge_at` and `on_hedge` must be set before `wait`, or by the hedge itself: only then does the timer look at them.
+    `hedge_at` and `on_hedge` must be set before `wait` or from within `on_hedge`, because the timer only reads them at
+    those times.
     """
 
     __slots__ = (
@@ -53,7 +54,8 @@ class Round:
         self.hedge_at = 0.0
         self.on_hedge: Callable[[], None] | None = None
         self.shielded = (
-            False  # set when the operation may have taken effect: then it must run to its end
+            # Set once the operation may have taken effect, after which it must not be cancelled.
+            False
         )
 
     def ask(self, index: int, request: Request) -> None:
@@ -61,7 +63,7 @@ class Round:
         self._drives[index].submit(request, partial(self.answer, index))
 
     def answer(self, index: int, reply: Reply) -> None:
-        """Handles the answer of drive `index`: the callback of `ask`. A caller may also answer in the drive's place."""
+        """Handles the reply of drive `index`. Callers may also use it to inject a reply on a drive's behalf."""
         if self._on_reply is None:
             return
         if self._on_reply(index, reply) and not self._done:
@@ -75,30 +77,30 @@ class Round:
 
     @property
     def done(self) -> bool:
-        """Whether there are enough answers."""
+        """Whether the round has enough replies, or has expired."""
         return self._done
 
     @property
     def due(self) -> float:
-        """When the timer has to hedge or end the round."""
+        """The time at which the timer must next hedge or expire the round."""
         return self.deadline if self.on_hedge is None else min(self.deadline, self.hedge_at)
 
     def reopen(self) -> None:
-        """Lets `wait` wait again, for further answers."""
+        """Allows `wait` to be called again for further replies."""
         self._done = False
 
     def close(self) -> None:
-        """Ignores all further answers, and forgets who waited for them: else only the cycle collector frees both."""
+        """Ignores further replies, and breaks the reference cycle with the callbacks."""
         self._on_reply = self.on_hedge = None
 
     def expire(self) -> None:
-        """Ends the wait: the timer calls this at the deadline."""
+        """Ends the wait. The timer calls this at the deadline."""
         if not self._done:
             self._is_late = True
             self._finish()
 
     async def wait(self, seconds: float) -> bool:
-        """Waits for enough answers; False: `seconds` have passed first. Not cancellable while `shielded` is set."""
+        """Waits for enough replies, and returns False on timeout. It cannot be cancelled while `shielded` is set."""
         if self._done:
             return True
         self._is_late = False
@@ -121,22 +123,22 @@ class Round:
 
 
 class RoundTimer:
-    """Ends rounds at their deadlines, and hedges those that wait too long, with one task for all.
+    """A single task that expires all rounds at their deadlines, and hedges those that wait too long.
 
-    It wakes only when something is due: a wake-up costs a tenth of a small PUT.
+    It wakes only when something is due, because a wake-up costs a tenth as much CPU as a small PUT.
     """
 
     def __init__(self) -> None:
         self._rounds: dict[Round, None] = {}
         self._calls: deque[tuple[float, Callable[[], None]]] = deque()
-        self._slack = 0.0  # seconds that the calls may be late
+        self._slack = 0.0  # seconds by which callbacks may be late
         self._sleep = trio.CancelScope()
         self._checked_at = -math.inf
-        self._due = math.inf  # the earliest time for which a round or a call has asked
+        self._due = math.inf  # the earliest time at which a round or a callback is due
         self._is_stopped = False
 
     def add(self, waiting: Round) -> bool:
-        """Serves a round until `discard`; False: the timer has stopped."""
+        """Tracks a round until `discard`. Returns False if the timer has stopped."""
         if self._is_stopped:
             return False
         self._rounds[waiting] = None
@@ -159,9 +161,9 @@ class RoundTimer:
             self._sleep.deadline = max(due, self._checked_at + TICK_SECONDS)
 
     async def run(self) -> None:
-        """Checks all rounds whenever one is due.
+        """Checks all rounds whenever one is due. Runs until cancelled.
 
-        All rounds end when this ends. Else the shielded rounds of commits would keep the node from stopping.
+        On exit it expires all rounds, because the shielded rounds of commits would otherwise block the node's shutdown.
         """
         self._is_stopped = False
         try:

@@ -1,16 +1,16 @@
-"""Lists rows by quorum: merges the pages of several drives by key, and takes the newest copy of each row.
+"""Lists rows by quorum, merging the pages of several drives and taking the newest copy of each row.
 
-A drive's page is complete for all rows below its `next`. So the pages of Qr drives are complete together below the
-smallest `next`. A row that is corrupt, or not known to be chosen, is read by a quorum of its own.
+A drive's page is complete for all rows below its `next`, so the pages of Qr drives are jointly complete below the
+smallest `next`. A row that is corrupt, or not known to be chosen, is resolved by its own quorum read.
 
-With a delimiter a drive returns one row per common prefix, the witness: the first row that is live or not known to be
-chosen. A witness on which all asked drives agree is accepted. Otherwise the prefix is searched for a live row, because
-an unchosen tombstone on a minority may hide a chosen live row.
+With a delimiter, a drive returns one witness row per common prefix: the first row that is live or not known to be
+chosen. A live witness on which all queried drives agree proves that the prefix exists. Otherwise the prefix is searched
+for a live row, because an unchosen tombstone on a minority of drives may hide a chosen live row.
 
-Drives leave out rows that they know to be dead, so that a listing does not pay for deleted objects. Of Qr drives at
-least one holds the newest chosen state of a row: where all of them leave a row out, it is dead. Where only some leave
-it out, these may hold a newer tombstone, or may have missed the row. From there on the scan asks for dead rows too,
-until all drives show the same rows again.
+Drives omit rows that they know to be dead, so that a listing does not pay for deleted objects. At least one of any Qr
+drives holds the newest chosen state of a row, so a row that all of them omit is dead. If only some omit it, they may
+hold a newer tombstone or may have missed the row. The scan then requests dead rows as well, until all drives return the
+same rows again.
 """
 
 import heapq
@@ -37,12 +37,12 @@ from cluster.register.messages import (
 )
 from cluster.register.records import KeyState, decode_state, encode_state
 
-_PAGE_ROWS = 1024  # one more than S3 asks for in one round
+_PAGE_ROWS = 1024  # enough for an S3 page of 1000 keys and a look at the next row
 _RESOLVED_AT_ONCE = 64
 
 
 class ScannedRow(msgspec.Struct, frozen=True, gc=False):
-    """A row with its chosen state. With `prefix_end` it stands for a common prefix: `row` is the prefix itself."""
+    """A row with its chosen state or, if `prefix_end` is set, the common prefix `row`."""
 
     row: RowKey
     encoded: bytes
@@ -50,12 +50,12 @@ class ScannedRow(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def state(self) -> KeyState | None:
-        """Decodes the state, at each call; None: this is a common prefix."""
+        """The state, which is decoded on every access, or None for a common prefix."""
         return decode_state(self.encoded) if self.prefix_end is None else None
 
 
 class Span(msgspec.Struct, frozen=True, kw_only=True):
-    """The rows to scan: start <= row < stop, of one bucket. `stop` None: to the end of the index."""
+    """The range [start, stop) of one bucket's rows to scan. A `stop` of None means the end of the index."""
 
     start: RowKey
     stop: RowKey | None
@@ -73,10 +73,12 @@ class Scanner:
     async def scan(
         self, sets: Sequence[int], span: Span, limit: int, *, only_live: bool = True
     ) -> tuple[list[ScannedRow], RowKey | None]:
-        """Returns up to `limit` rows in order, and where to go on (None: there are no more).
+        """Returns up to `limit` rows in order, and the start of the next page, or None after the last page.
 
-        `only_live` leaves out rows without a live version; otherwise only tombstones are left out. Raises QuorumError
-        rather than return an incomplete page.
+        Tombstones are always omitted. With `only_live`, so are all other rows without a live version.
+
+        Raises:
+            QuorumError: A set has no read quorum. An incomplete page is never returned.
         """
         pages: dict[int, tuple[list[ScannedRow], RowKey | None]] = {}
 
@@ -120,18 +122,18 @@ class Scanner:
                 return found, None
             ask = partial(_scan, span, cursor, min(_PAGE_ROWS, rows), skip)
             pages = await self._ask(set_id, ask)
-            rows *= 4  # where one page is not enough, many may follow
+            rows *= 4  # if one page is not enough, many more may be needed
             if skip is dead and (plain := _plain_page(pages)) is not None:
-                room = limit - len(found)
-                found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:room]]
-                if len(plain.rows) > room:
-                    return found, plain.rows[room].row
+                remaining = limit - len(found)
+                found += [ScannedRow(row.row, row.encoded) for row in plain.rows[:remaining]]
+                if len(plain.rows) > remaining:
+                    return found, plain.rows[remaining].row
                 cursor = plain.next
                 continue
             cursor, merged_rows = _complete_rows(pages)
             if skip is Skip.NOTHING and all(merged.is_on_all for merged in merged_rows):
                 skip = dead
-            items = await self._show_all(set_id, span, merged_rows, only_live=only_live)
+            items = await self._resolve_rows(set_id, span, merged_rows, only_live=only_live)
             for merged, item in zip(merged_rows, items, strict=True):
                 if found and found[-1].prefix_end is not None and merged.row < found[-1].prefix_end:
                     continue
@@ -157,20 +159,20 @@ class Scanner:
             raise QuorumError(query.needed, len(query.pages))
         return query.pages
 
-    async def _show_all(
+    async def _resolve_rows(
         self, set_id: int, span: Span, merged_rows: Sequence["_MergedRow"], *, only_live: bool
     ) -> Sequence[ScannedRow | None]:
-        """Resolves the rows of a page, those that take a quorum of their own side by side.
+        """Resolves the rows of a page, running the quorum reads that some of them need concurrently.
 
-        After a crash these may be most of a page: it loses the chosen flags of the last second.
+        After a crash, most of a page may need one, because a crash loses the chosen flags of the last second.
         """
         items: list[ScannedRow | None] = [None] * len(merged_rows)
         unknown: list[int] = []
         for at, merged in enumerate(merged_rows):
             if merged.is_chosen and not merged.rolled_up:
-                items[at] = _show_chosen(merged.newest, only_live=only_live)
+                items[at] = _chosen_item(merged.newest, only_live=only_live)
             elif merged.rolled_up and merged.is_agreed and merged.newest.live:
-                items[at] = _show_prefix(span, merged.row)
+                items[at] = _prefix_item(span, merged.row)
             else:
                 unknown.append(at)
         left = iter(unknown)
@@ -198,7 +200,7 @@ class Scanner:
         self, set_id: int, span: Span, merged: "_MergedRow"
     ) -> ScannedRow | None:
         """Searches a common prefix for a live row."""
-        item = _show_prefix(span, merged.row)
+        item = _prefix_item(span, merged.row)
         inside = Span(
             start=max(item.row, span.start), stop=item.prefix_end, bucket_epoch=span.bucket_epoch
         )
@@ -222,7 +224,7 @@ def _scan_uploads(
 
 
 class _MergedRow(msgspec.Struct, frozen=True, gc=False):
-    """The copies of one row on the asked drives, compared."""
+    """The result of comparing the copies of one row on the queried drives."""
 
     row: RowKey
     newest: ScanRow
@@ -232,12 +234,12 @@ class _MergedRow(msgspec.Struct, frozen=True, gc=False):
     is_on_all: bool = True  # every asked drive returned the row
 
     def is_dead(self, dead: Skip) -> bool:
-        """Whether the row is certainly dead, so that drives may leave it out."""
+        """Returns whether the row is certainly dead, which explains why some drives omitted it."""
         return self.is_chosen and dead.hides(self.newest.flags)
 
 
 def _plain_page(pages: dict[int, Page]) -> Page | None:
-    """Returns the page that all drives have, if it holds nothing but live objects, as most pages do."""
+    """Returns the page if all drives returned the same one and it has only chosen live rows, which is typical."""
     first, *others = pages.values()
     if any(page != first for page in others):
         return None
@@ -245,26 +247,26 @@ def _plain_page(pages: dict[int, Page]) -> Page | None:
     return first if kinds == {(CHOSEN | LIVE, False, False)} else None
 
 
-def _show_prefix(span: Span, row: RowKey) -> ScannedRow:
+def _prefix_item(span: Span, row: RowKey) -> ScannedRow:
     cut = row.index(span.delimiter, span.prefix_len) + len(span.delimiter)
     end = successor(row[:cut])
-    assert end is not None  # a row key begins with a bucket id and a kind, never only with 0xff
+    assert end is not None  # the prefix contains a kind byte, so it is not all 0xff
     return ScannedRow(RowKey(row[:cut]), b"", RowKey(end))
 
 
-def _show_chosen(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
+def _chosen_item(row: ScanRow, *, only_live: bool) -> ScannedRow | None:
     # Not every copy of a chosen row has the flag CHOSEN.
     is_hidden = not row.flags & LIVE if only_live else row.flags & GONE
     return None if is_hidden else ScannedRow(row.row, row.encoded)
 
 
 def _complete_rows(pages: dict[int, Page]) -> tuple[RowKey | None, list[_MergedRow]]:
-    """Returns up to where all pages together are complete, and every row below that, in order."""
+    """Returns the row key below which the pages are jointly complete, and the merged rows below it, in order."""
     bounds = [page.next for page in pages.values() if page.next is not None]
     horizon = min(bounds) if bounds else None
     first, *others = (page.rows for page in pages.values())
     if all(rows == first for rows in others):
-        # The usual case, when nothing is being written: whole pages are compared, not single rows.
+        # Fast path when nothing is being written: whole pages are equal, so rows need no comparison.
         return horizon, [_merge_equal(copy) for copy in first]
     rows: dict[RowKey, list[ScanRow]] = {}
     for page in pages.values():
@@ -297,7 +299,7 @@ def _merge_copies(row: RowKey, copies: list[ScanRow], asked: int) -> _MergedRow:
 def _merge_sets(
     results: list[tuple[list[ScannedRow], RowKey | None]], limit: int
 ) -> tuple[list[ScannedRow], RowKey | None]:
-    """Merges the pages of several sets by row. A common prefix of several sets appears once."""
+    """Merges the pages of several sets by row key. A common prefix that occurs in several sets appears once."""
     if len(results) == 1:
         return results[0]
     bounds = [cursor for _, cursor in results if cursor is not None]

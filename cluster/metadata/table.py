@@ -1,11 +1,11 @@
-"""Reads and writes linearizable registers on the drives of their sets.
+"""Reads and writes linearizable registers on the drives of their sets, with CASPaxos (ADR 1).
 
-    read      asks Qr drives for the newest state, and confirms it first where it is not known to be chosen
-    confirm   writes a state back at a fresh ballot
-    commit    prepares, applies preconditions and mutation to the newest state, and succeeds when a majority holds the
-              result durably
+    read      gets the newest state from Qr drives, and first confirms it if it is not known to be chosen (I11)
+    confirm   writes a state back at a new ballot
+    commit    prepares, applies the preconditions and the mutation to the newest state, and succeeds once a majority
+              holds the result durably
 
-From its first ACCEPT on a commit cannot be cancelled: a client that hangs up must not leave it half done.
+A commit cannot be cancelled after its first ACCEPT, so that a client that disconnects does not leave it half done.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -34,7 +34,7 @@ from cluster.register.mutations import Mutation, Precondition, PutVersion
 from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_register
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
 
-_LAYOUTS_TRIED = 4  # for one question, where each answer names a newer layout
+_LAYOUTS_TRIED = 4  # attempts of one query while the replies keep reporting a newer layout
 
 
 class RegisterRef(msgspec.Struct, frozen=True):
@@ -56,16 +56,16 @@ class Reading(msgspec.Struct, frozen=True):
 class _Newest(msgspec.Struct, frozen=True):
     query: QuorumQuery
     register: Register
-    is_chosen: bool  # as far as the answers show
+    is_chosen: bool  # according to the replies
 
 
 async def _fetch_nothing(_: int) -> None:
-    """The default where no newer layout can be fetched."""
+    """Does nothing. It is the `fetch_layout` of a table that cannot fetch newer layouts."""
     await trio.lowlevel.checkpoint()
 
 
 class Table:
-    """Reads and writes registers by quorum. `run` must be running, since it keeps the deadlines."""
+    """The quorum interface to all registers. `run` must be running, because it enforces the deadlines."""
 
     def __init__(
         self,
@@ -78,13 +78,14 @@ class Table:
         fetch_layout: Callable[[int], Awaitable[None]] = _fetch_nothing,
         locks: ProcessLocks | None = None,
     ) -> None:
-        """`fetch_layout` returns when the layout of an epoch is here, or could not be fetched for a while.
+        """Creates a table.
 
-        `locks`: the write locks that the processes of this node share.
+        `fetch_layout` must wait until the layout of the given epoch is in force here, or give up after a timeout.
+        `locks` are the per-key write locks that the processes of this node share.
         """
         self.members_of: MembersOf = members_under(layout, drives_of)
         self.clock = clock
-        self.wall_ms = runtime.wall_ms  # for the dates that people see
+        self.wall_ms = runtime.wall_ms  # for user-visible dates only
         self.rng = runtime.rng
         self._runtime = runtime
         self._settings = settings if settings is not None else TableSettings()
@@ -96,7 +97,7 @@ class Table:
         )  # fmt: skip
 
     def with_members(self, members: Mapping[int, Members]) -> "Table":
-        """A table that asks only these members. This table's `run` keeps its deadlines."""
+        """Returns a table that uses only these members. It shares this table's timer, and needs no `run` of its own."""
         other = copy(self)
         other.members_of = members.__getitem__
         other._fetch_layout = _fetch_nothing  # noqa: SLF001 - the same class
@@ -104,23 +105,25 @@ class Table:
 
     @property
     def op_ttl_ms(self) -> int:
-        """The time for which registers remember an operation."""
+        """How long a register's op ring remembers an operation, in milliseconds of hybrid time."""
         return self._settings.op_ttl_ms
 
     async def run(self) -> None:
-        """Keeps the deadlines of all operations. Runs until cancelled."""
+        """Enforces the deadlines of all operations. Runs until cancelled."""
         await self.timer.run()
 
     # -- reading
 
     async def read(self, ref: RegisterRef, *, bodies: bool = False) -> Reading:
-        """Reads a register, linearizably. It takes one round trip where the state is known to be chosen.
+        """Reads a register linearizably. This takes one round trip if the state is known to be chosen.
 
-        Raises QuorumError, StaleBucketError when the bucket is fenced at a higher epoch.
+        Raises:
+            QuorumError: Too few drives replied.
+            StaleBucketError: The bucket is fenced at a higher epoch.
         """
         newest = await self._read_newest(ref, bodies=bodies, ask_all=False)
         if not newest.is_chosen:
-            await trio.sleep(self._settings.reread_seconds)  # the write may just be ending
+            await trio.sleep(self._settings.reread_seconds)  # the write may be about to finish
             newest = await self._read_newest(ref, bodies=bodies, ask_all=True)
         chosen = newest.register if newest.is_chosen else await self.confirm(ref)
         for value in newest.query.values.values():
@@ -147,11 +150,14 @@ class Table:
         ask_all: bool = False,
         ask_beside: Callable[[int], Request] | None = None,
     ) -> QuorumQuery:
-        """Asks a read quorum of a set, or all its voters. There may be too few answers. Raises StaleBucketError.
+        """Queries a read quorum of a set, or all of its voters. The caller must check that enough drives replied.
 
-        `ask` makes the request from the layout's epoch, and `ask_beside` a smaller one for those drives of the quorum
-        that are not the nearest. After a change of the layout, drives of other nodes adopt it a moment later than this
-        one's, and refuse until then: they are asked again.
+        `ask` builds the request for a layout epoch, and `ask_beside` a smaller one for the drives of the quorum other
+        than the nearest. The query is retried while drives refuse it because they have yet to adopt this node's layout,
+        and after fetching a newer layout that a drive reports.
+
+        Raises:
+            StaleBucketError: The bucket is fenced at a higher epoch.
         """
         tried = 0
         while True:
@@ -173,9 +179,10 @@ class Table:
                 return query
 
     async def read_body(self, ref: RegisterRef, body: BodyRef) -> bytes | None:
-        """Reads a body row from any drive that has it; None: no drive has it any more, so read the register again.
+        """Reads a body row from any drive. If none returns it, the result is None: read the register again.
 
-        Raises CorruptError where there are copies, and none matches the digest.
+        Raises:
+            CorruptError: Drives returned copies, but none matches the digest.
         """
         members = self.members_of(ref.set_id)
         search = BodySearch(
@@ -188,7 +195,7 @@ class Table:
             hedge_seconds=self._settings.hedge_seconds, round_seconds=self._settings.round_seconds
         )
         if search.data is None and search.is_corrupt:
-            raise CorruptError("no copy of the record's body matches its digest")
+            raise CorruptError("every copy of the inline data fails its checksum")
         return search.data
 
     # -- writing
@@ -204,19 +211,29 @@ class Table:
         revise: Revise | None = None,
         op_id: OpId | None = None,
     ) -> Committed:
-        """Applies a mutation to the newest state, if the preconditions hold on it.
+        """Applies a mutation to the newest state of a register, atomically with checking its preconditions.
 
-        `revise` may replace the mutation before every attempt, since the layout may have changed. Several callers may
-        carry out one operation with the same `op_id`: it is applied once, and each caller gets its result. Raises
-        PreconditionError, NotFoundError("upload") where UploadOpen does not hold, StaleBucketError, QuorumError
-        (nothing took effect), OutcomeUnknownError.
+        Args:
+            ref: The register.
+            mutation: The change to apply.
+            expect: The preconditions that the newest state must meet.
+            bodies: The body rows that the mutation introduces.
+            early: The result of an earlier call of `prepare`.
+            revise: Called before every attempt. It may replace the mutation, for example after a layout change.
+            op_id: Lets several callers run one operation, which is applied once and gives each its result.
+
+        Raises:
+            PreconditionError: A precondition does not hold. Some raise other errors; see `refusal_error`.
+            StaleBucketError: The bucket is fenced at a higher epoch, and nothing took effect.
+            QuorumError: Too few drives replied, and nothing took effect.
+            OutcomeUnknownError: The mutation may or may not take effect.
         """
         row, locks = ref.row, self._locks
-        # `confirm` takes no lock: the write that holds the lock may need it to fetch the layout.
+        # `confirm` takes no lock, because the lock's holder may need it to fetch the layout.
         is_ours = locks.try_acquire(row)
         if not is_ours:
             if early is not None:
-                early.close()  # the writer before this one preempts these promises
+                early.close()  # the preceding writer invalidates these promises
                 early = None
             is_ours = await locks.acquire(row, self._settings.lock_seconds)
         try:
@@ -227,9 +244,9 @@ class Table:
                 locks.release(row)
 
     def prepare(self, ref: RegisterRef) -> EarlyPrepare | None:
-        """Asks for promises before the mutation is known. Pass the result to one `commit`, or close it.
+        """Requests promises before the mutation is known. The result must be passed to one `commit`, or closed.
 
-        None: another writer of this node is at the register, and would only be preempted.
+        Returns None if another writer on this node is using the register, because the PREPARE would only preempt it.
         """
         if not self._locks.try_acquire(ref.row):
             return None
@@ -244,9 +261,9 @@ class Table:
         return EarlyPrepare(members, self.timer, message)
 
     async def confirm(self, ref: RegisterRef, *, rewrite: bool = False) -> Register:
-        """Returns the state of a register, after writing it back at a fresh ballot unless it is known to be chosen.
+        """Returns the chosen state of a register, writing it back at a new ballot unless it is known to be chosen.
 
-        `rewrite`: writes it back in any case, which fences all older ballots and replaces corrupt copies.
+        With `rewrite`, the state is always written back, which fences all older ballots and replaces corrupt copies.
         """
         operation = replace(self._new_operation(ref, None), rewrite=rewrite)
         done = await self._run_operation(ref, operation)
@@ -268,10 +285,7 @@ class Table:
     async def read_bodies(
         self, ref: RegisterRef, state: KeyState, own_bodies: Mapping[BodyId, bytes]
     ) -> Mapping[BodyId, bytes] | None:
-        """Reads all body rows of a state, for drives that lack them; None: one is missing.
-
-        `own_bodies` need not be read.
-        """
+        """Returns all body rows of a state, reading those not in `own_bodies`, or None if one is unavailable."""
         bodies: dict[BodyId, bytes] = {}
         for version in state.versions:
             if version.body is not None:
@@ -306,11 +320,11 @@ class Table:
     # -- system documents
 
     def system_ref(self, name: bytes) -> RegisterRef:
-        """The register of a system document."""
+        """Returns the address of a system document's register."""
         return RegisterRef(system_row(name), SYSTEM)
 
     async def read_document(self, name: bytes) -> tuple[bytes, Version] | None:
-        """Reads a system document, and the version that holds it; None: there is none."""
+        """Returns a system document and the version that holds it, or None if there is none."""
         ref = self.system_ref(name)
         while True:
             reading = await self.read(ref, bodies=True)
@@ -327,7 +341,7 @@ class Table:
     async def write_document(
         self, name: bytes, data: bytes, *, expect: tuple[Precondition, ...] = ()
     ) -> Committed:
-        """Writes a system document. Raises like `commit`."""
+        """Writes a system document. Raises the errors of `commit`."""
         body = BodyRef(
             id=BodyId(self._runtime.rng.randbytes(16)),
             size=len(data),

@@ -1,7 +1,8 @@
-"""Queues the writers of one register on this node, because proposers that preempt each other waste round trips.
+"""Per-key write locks within a node, because proposers that preempt each other waste round trips.
 
-This is only an optimisation (ADR 10). A writer that has waited too long goes on beside the others, which is as safe,
-and slower. The writers of one process form a queue, and the first of each process competes for a lock of the kernel.
+The locks are only an optimization (ADR 10). A writer that has waited too long continues without the lock, which is
+slower but equally safe. The writers of one process form a queue, and the first writer of each process competes for a
+kernel lock.
 """
 
 import fcntl
@@ -13,15 +14,16 @@ import xxhash
 
 from cluster.base.ids import RowKey
 
-_NEXT_POLL_SECONDS, _LATER_POLL_SECONDS = 0.001, 0.005  # of the next writer, and of those after it
+# Poll intervals for the process that is next in line, and for the others.
+_NEXT_POLL_SECONDS, _LATER_POLL_SECONDS = 0.001, 0.005
 
 
 class ProcessLocks:
-    """One lock for each register, among processes that are forked after this object was made.
+    """One lock per register, shared by all processes that are forked after this object is created.
 
-    The locks are POSIX record locks on an empty file, so the kernel releases those of a process that dies. A register
-    has two bytes. The second is the lock itself. The first is held by the process that is next, which keeps the holder
-    from taking the lock again and again.
+    The locks are POSIX record locks on an empty file, so the kernel releases those of a process that dies. Each
+    register has two bytes. The second is the lock itself. The first is held by the process that is next in line, which
+    keeps the holder from reacquiring the lock and starving it.
     """
 
     def __init__(self) -> None:
@@ -66,21 +68,21 @@ def _offset_of(row: RowKey) -> int:
 
 
 class WriteLocks:
-    """The per-key write locks of a process. `shared`: those of the node; None: it has no other processes."""
+    """The per-key write locks of one process. `shared` extends them to the node's other processes, if it has any."""
 
     def __init__(self, shared: ProcessLocks | None = None) -> None:
         self._shared = shared
         self._queues: dict[RowKey, OrderedDict[trio.Event, None]] = {}
 
     def try_acquire(self, row: RowKey) -> bool:
-        """Takes the lock if it is free. True: the caller must release it."""
+        """Takes the lock if it is free. Returns True if it did, in which case the caller must release it."""
         if row in self._queues or (self._shared is not None and not self._shared.try_acquire(row)):
             return False
         self._queues[row] = OrderedDict()
         return True
 
     async def acquire(self, row: RowKey, seconds: float) -> bool:
-        """Waits for the lock, for at most `seconds`. True: the caller must release it."""
+        """Waits at most `seconds` for the lock. Returns whether the caller must release it."""
         is_first = trio.Event()
         if row in self._queues:
             self._queues[row][is_first] = None

@@ -50,22 +50,26 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     Raises:
         ConfigError: There is no drive, a running node has one open, or they belong to different clusters.
     """
-    founds = inspect_folders(list(dict.fromkeys(paths)))
-    clusters = {found.format.cluster: found.path for found in founds if found.format is not None}
+    inspected = inspect_folders(list(dict.fromkeys(paths)))
+    clusters = {found.format.cluster: found.path for found in inspected if found.format is not None}
     problems = [
         f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
-        for found in founds
+        for found in inspected
         if found.format is None
     ]
     if not clusters:
         raise ConfigError(f"no drive was found. {'; '.join(problems)}")
     if len(clusters) > 1:
         listed = ", ".join(f"{path} ({cluster.hex()[:8]})" for cluster, path in clusters.items())
-        raise ConfigError(f"these drives belong to different clusters: {listed}. Name those of one")
-    marked = {m.drive for found in founds if found.format for m in found.format.members if m.faulty}
+        raise ConfigError(
+            f"these drives belong to different clusters: {listed}. List the drives of only one"
+        )
+    marked = {
+        m.drive for found in inspected if found.format for m in found.format.members if m.faulty
+    }
     with ExitStack() as stack:
         drives = []
-        for found in founds:
+        for found in inspected:
             if found.format is None and found.content is not FolderContent.DAMAGED:
                 continue
             _lock(found.path, stack)

@@ -28,7 +28,7 @@ class OfflineShards:
 
     def __init__(self, layout: Layout, drives: Sequence[OfflineDrive]) -> None:
         self._layout, self._files = layout, FileOps()
-        places = {
+        positions = {
             position.drive: (erasure_set.set_id, number)
             for erasure_set in layout.sets
             for number, position in enumerate(erasure_set.positions)
@@ -36,8 +36,8 @@ class OfflineShards:
         self._placed: dict[tuple[int, int], list[OfflineDrive]] = {}
         self._unplaced: list[OfflineDrive] = []
         for one in drives:
-            if one.drive is not None and one.drive in places:
-                self._placed.setdefault(places[one.drive], []).append(one)
+            if one.drive is not None and one.drive in positions:
+                self._placed.setdefault(positions[one.drive], []).append(one)
             else:
                 self._unplaced.append(one)
 

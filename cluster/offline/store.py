@@ -110,7 +110,7 @@ class OfflineStore:
                 )
         if not self._knows_all_buckets:
             gaps.append(
-                "too few drives of the system set are intact: a bucket whose name is lost is called by its id"
+                "too few drives of the system set are intact: a bucket whose name is lost is named after its id"
             )
         return gaps
 
@@ -118,7 +118,7 @@ class OfflineStore:
         """Describes the drives that a finished call of `objects` could not read fully. No data need be lost."""
         found = self._found
         damaged = [one.path for one in found.drives if one.index and one.index.is_damaged]
-        return [*found.problems, *(f"the index of {path} is damaged in part" for path in damaged)]
+        return [*found.problems, *(f"the index of {path} is partly corrupt" for path in damaged)]
 
     @property
     def _knows_all_buckets(self) -> bool:
@@ -149,7 +149,7 @@ def _find_layout(found: OfflineDrives) -> Layout:
     if layout is None:
         problems = "".join(f"; {problem}" for problem in found.problems)
         raise ConfigError(
-            f"no drive has a readable index with the cluster's layout: name further drives{problems}"
+            f"no drive has a readable index with the cluster's layout: list more drives{problems}"
         )
     return layout
 

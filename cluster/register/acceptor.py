@@ -54,9 +54,7 @@ from cluster.register.records import (
 )
 
 # Limits the total length of the row keys whose promises are kept, because clients choose the length of keys.
-PROMISED_BYTES = (
-    8 << 20
-)
+PROMISED_BYTES = 8 << 20
 # Number of corrupt rows whose ballot bound is remembered. The others are bounded by the current ceiling.
 CORRUPT_KEPT = 1024
 _NOTHING: frozenset[BodyId] = frozenset()
@@ -255,9 +253,11 @@ class Acceptor:
         debt: tuple[Part, ...] = ()
         if stored.names_data:
             # Versions that return from a spill register may also be new to this drive.
-            is_new = missed or _brings_old(held.state, message.state, ballot)
+            is_new = missed or _adds_older_versions(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
-            debt = self._owed((*parts, *_listed(message, bodies_held)), missed=is_new)
+            debt = self._missing_parts(
+                (*parts, *_parts_in_new_lists(message, bodies_held)), missed=is_new
+            )
         held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
@@ -322,7 +322,9 @@ class Acceptor:
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
-            debt=self._owed((*all_parts(state), *_listed(message, bodies_held)), missed=True),
+            debt=self._missing_parts(
+                (*all_parts(state), *_parts_in_new_lists(message, bodies_held)), missed=True
+            ),
             superseded=_superseded(held, state),
             names_data=state.names_data or held.state.names_data,
         )
@@ -370,7 +372,7 @@ class Acceptor:
                         return True
         return False
 
-    def _owed(self, parts: Iterable[Part], *, missed: bool) -> tuple[Part, ...]:
+    def _missing_parts(self, parts: Iterable[Part], *, missed: bool) -> tuple[Part, ...]:
         """Returns the parts whose shard belongs on this drive, but may be missing.
 
         If the drive `missed` states, `Part.staged` is ignored: it may describe the previous drive at this position.
@@ -422,7 +424,7 @@ def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
     return tuple(v for v in held.state.versions if v.parts and v.stamp not in present)
 
 
-def _brings_old(held: KeyState, state: KeyState, ballot: Ballot) -> bool:
+def _adds_older_versions(held: KeyState, state: KeyState, ballot: Ballot) -> bool:
     """Returns whether `state` has versions that `held` lacks, apart from the one introduced at `ballot`."""
     known = {version.stamp for version in held.versions}
     known.add(ballot)
@@ -444,7 +446,9 @@ def introduced_parts(state: KeyState, ballot: Ballot) -> tuple[Part, ...]:
     )
 
 
-def _listed(message: Accept | Install, bodies_held: Collection[BodyId]) -> tuple[Part, ...]:
+def _parts_in_new_lists(
+    message: Accept | Install, bodies_held: Collection[BodyId]
+) -> tuple[Part, ...]:
     """Returns the parts of the long part lists that a message adds to this drive.
 
     They need repair queue entries of their own, because the entries of the part registers are deleted with the upload.

@@ -283,7 +283,7 @@ def _violation(condition: Precondition, base: KeyState) -> str | None:
         case UploadOpen(upload_id=upload_id):
             return None if find_upload(base, upload_id) is not None else "no-upload"
         case RoomForVersion() | RoomForUpload():
-            return _missing_room(condition, base)
+            return _exceeded_limit(condition, base)
 
 
 def _compare(live: Version | None, is_equal: bool) -> str | None:
@@ -292,13 +292,13 @@ def _compare(live: Version | None, is_equal: bool) -> str | None:
     return None if is_equal else "mismatch"
 
 
-def _missing_room(condition: RoomForVersion | RoomForUpload, base: KeyState) -> str | None:
+def _exceeded_limit(condition: RoomForVersion | RoomForUpload, base: KeyState) -> str | None:
     if isinstance(condition, RoomForUpload):
         return None if len(base.uploads) < MAX_UPLOADS else "uploads"
-    return None if _has_room(base) else "no-room"
+    return None if _fits_another_version(base) else "no-room"
 
 
-def _has_room(base: KeyState) -> bool:
+def _fits_another_version(base: KeyState) -> bool:
     if len(base.versions) >= MAX_VERSIONS:
         return False
     # A drive that missed some states gets the whole next one, with all bodies, in one message.

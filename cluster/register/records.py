@@ -65,9 +65,7 @@ class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
     """The leading fields of a version, which are all that an object listing needs to decode."""
 
     # The packed version ballot, or None for S3's "null" version, of which a key has at most one.
-    version_id: (
-        bytes | None
-    )
+    version_id: bytes | None
     delete_marker: bool
     # The version ballot, at which the version was introduced. It never changes, and orders the versions of a key.
     stamp: Ballot
@@ -112,9 +110,7 @@ class Applied(_Record, frozen=True):
     op_id: OpId
     ballot: Ballot
     # The data that the operation replaced, which becomes garbage once the state is chosen.
-    removed: tuple[
-        DataId, ...
-    ]
+    removed: tuple[DataId, ...]
 
 
 class Move(enum.IntEnum):

@@ -52,9 +52,7 @@ class BodyVerdict(enum.Enum):
     KEEP = "keep"  # referenced; drives that lack their shard queue a repair
     OPEN = "open"  # its upload is open; like KEEP, and check again later
     COLLECT = "collect"  # garbage; delete it after the grace period
-    FENCE = (
-        "fence"  # inconclusive; rewrite the state at a new ballot and check again
-    )
+    FENCE = "fence"  # inconclusive; rewrite the state at a new ballot and check again
     UNNAMED = "unnamed"  # its PUT failed or is still running; check again later
     LATER = "later"  # nothing can be decided yet
 

@@ -50,9 +50,8 @@ class LayoutAgreement:
     ) -> None:
         """Starts with `layout` in force.
 
-        Args:
-            copies: Returns the layout copies of the node's current drives.
-            on_change: Called with the old and the new layout whenever the epoch changes.
+        `copies` returns the layout copies of the node's current drives. `on_change` is called with the old and the new
+        layout whenever the epoch changes.
         """
         self._on_change = on_change
         self.current = layout
@@ -146,7 +145,7 @@ class LayoutAgreement:
             if await self._write(table, changed, version):
                 return changed
         raise LayoutRacedError(
-            f"the layout was changed meanwhile, to epoch {self.current.epoch}: check it, and try again"
+            f"the layout was changed concurrently, to epoch {self.current.epoch}: check it, and try again"
         )
 
     async def _write(self, table: Table, changed: Layout, version: Version | None) -> bool:

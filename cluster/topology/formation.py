@@ -27,11 +27,11 @@ def assign_positions(code: str | None, drives: int) -> tuple[str, list[tuple[int
 
 
 def form_sets(
-    places: Sequence[tuple[DriveId, NodeId, int, int]], profile: Profile
+    assignments: Sequence[tuple[DriveId, NodeId, int, int]], profile: Profile
 ) -> tuple[ErasureSet, ...]:
     """Builds the sets from (drive, node, set, position) tuples. Each position must occur exactly once."""
     by_set: dict[int, dict[int, Position]] = {}
-    for drive, node, set_id, position in places:
+    for drive, node, set_id, position in assignments:
         assert position not in by_set.setdefault(set_id, {})
         by_set[set_id][position] = Position(drive=drive, node=node)
     assert all(sorted(taken) == list(range(profile.n)) for taken in by_set.values())
@@ -84,7 +84,7 @@ def form_pool(
     order = interleave(drives_of, machines)
     sets = whole_sets(len(order), profile)
     if not force:
-        _refuse_crowded(order, sets, profile, machines)
+        _require_spread(order, sets, profile, machines)
     return tuple(
         ErasureSet(
             set_id=first_set + index,
@@ -93,15 +93,17 @@ def form_pool(
                 for s in _alternate_machines(refs, machines)
             ),
         )
-        for index, refs in enumerate(_deal_to_sets(order, sets, machines))
+        for index, refs in enumerate(_distribute_to_sets(order, sets, machines))
     )
 
 
-def _deal_to_sets(order: Sequence[DriveRef], sets: int, machines: Machines) -> list[list[DriveRef]]:
+def _distribute_to_sets(
+    order: Sequence[DriveRef], sets: int, machines: Machines
+) -> list[list[DriveRef]]:
     """Assigns each machine's drives to the sets round-robin, so that every set gets an equal share of them."""
     by_machine = _by_machine(order, machines).values()
-    in_a_row = [ref for refs in by_machine for ref in refs]
-    return [in_a_row[index::sets] for index in range(sets)]
+    by_machine_order = [ref for refs in by_machine for ref in refs]
+    return [by_machine_order[index::sets] for index in range(sets)]
 
 
 def fullest_machine(refs: Sequence[DriveRef], machines: Machines) -> tuple[str, int]:
@@ -109,7 +111,7 @@ def fullest_machine(refs: Sequence[DriveRef], machines: Machines) -> tuple[str, 
     return Counter(machines[ref.node] for ref in refs).most_common(1)[0]
 
 
-def _refuse_crowded(
+def _require_spread(
     order: Sequence[DriveRef], sets: int, profile: Profile, machines: Machines
 ) -> None:
     machine, drives = fullest_machine(order, machines)
@@ -132,7 +134,7 @@ def _choices(order: Sequence[DriveRef], profile: Profile, machines: Machines) ->
             ways.append("give every machine the same number of drives")
     if codes:
         ways.append(f"take {' or '.join(map(str, codes))}")
-    return ", or ".join(ways) if ways else "no code keeps these drives apart; add nodes"
+    return ", or ".join(ways) if ways else "no erasure code fits these machines; add nodes"
 
 
 def workable_codes(order: Sequence[DriveRef], wanted: Profile, machines: Machines) -> list[Profile]:

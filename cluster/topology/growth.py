@@ -147,7 +147,7 @@ def _describe(profile: Profile, lacking: int, full: Sequence[str], most: int) ->
     if most == profile.n:
         return f"the next set needs {drives}"
     listed = ", ".join(full[:_NAMED]) + (" and others" if len(full) > _NAMED else "")
-    where = f" on other machines than {listed}" if full else ""
+    where = f" on machines other than {listed}" if full else ""
     return (
         f"the next set needs {drives}{where}: of its {profile.n} drives at most {most} may be on one machine, so that "
         "its loss costs no data"

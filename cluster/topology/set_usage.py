@@ -1,4 +1,4 @@
-"""Takes new sets into use before anything is stored in them. See cluster.topology.changes.unused_sets."""
+"""Marks new sets as used before anything is stored in them. See cluster.topology.changes.unused_sets."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -14,21 +14,21 @@ from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.changes.unused_sets import mark_used
 
-# Returns those of the given sets that may be used from now on; the others were removed. Raises UnavailableError.
+# Marks the given sets as used, and returns those that have not been removed. Raises UnavailableError on failure.
 UseSets: TypeAlias = Callable[[Sequence[int]], Awaitable[tuple[int, ...]]]
 
 
 class SetUsage:
-    """Marks sets as used for one node."""
+    """A node's implementation of UseSets."""
 
     def __init__(self, agreement: LayoutAgreement, table: Table) -> None:
         self._agreement, self._table = agreement, table
-        self._changing: trio.Event | None = None  # set at the end of the change that is under way
+        self._changing: trio.Event | None = None  # set when the change in progress ends
 
     async def use(self, set_ids: Sequence[int]) -> tuple[int, ...]:
-        """See UseSets. Only the first use of a set changes the layout, or waits at all."""
+        """Implements UseSets. Only the first use of a set changes the layout, and later ones do not block."""
         if has_unused_sets(self._agreement.current, set_ids) and self._changing is not None:
-            await self._changing.wait()  # it is probably about the same sets
+            await self._changing.wait()  # that change probably marks the same sets
         if has_unused_sets(self._agreement.current, set_ids):
             await self._mark(set_ids)
         return _used(self._agreement.current, set_ids)
@@ -45,12 +45,12 @@ class SetUsage:
 
 
 def has_unused_sets(layout: Layout, set_ids: Sequence[int]) -> bool:
-    """Whether one of these sets is in the layout, and has not been taken into use yet."""
+    """Returns whether any of these sets exists and is not yet marked as used."""
     return any(one is not None and not one.is_used for one in map(layout.find_set, set_ids))
 
 
 async def find_used_sets(layout: Callable[[], Layout], set_ids: Sequence[int]) -> tuple[int, ...]:
-    """UseSets for a store whose layout never changes."""
+    """Implements UseSets for a store whose layout never changes."""
     return _used(layout(), set_ids)
 
 

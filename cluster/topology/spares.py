@@ -29,26 +29,26 @@ def choose_successors(
     chosen: dict[PositionRef, DriveRef] = {}
     lacking = []
     left = [DriveRef(drive, node) for node, drives in free.items() for drive in drives]
-    found = [place for drive in leaving if (place := find_place(layout, drive)) is not None]
-    places = sorted(found, key=lambda place: (place.set_id, place.position))
-    for place in places:
-        fitting = [ref for ref in left if not is_crowded(layout, place, ref.node)]
+    found = [target for drive in leaving if (target := find_place(layout, drive)) is not None]
+    positions = sorted(found, key=lambda target: (target.set_id, target.position))
+    for target in positions:
+        fitting = [ref for ref in left if not is_crowded(layout, target, ref.node)]
         if not fitting:
-            lacking.append(place)
+            lacking.append(target)
             continue
-        best = min(fitting, key=_Distance(layout, place))
+        best = min(fitting, key=_Distance(layout, target))
         left.remove(best)
-        chosen[place] = best
-        layout = _place(layout, place, best)  # later choices take this one into account
+        chosen[target] = best
+        layout = _with_drive(layout, target, best)  # later choices take this one into account
     return Successors(chosen, lacking)
 
 
 class _Distance:
     """The sort key that ranks free drives for a position, best first."""
 
-    def __init__(self, layout: Layout, place: PositionRef) -> None:
-        positions = layout.erasure_set(place.set_id).positions
-        self._machines, self._old = layout.machines, positions[place.position]
+    def __init__(self, layout: Layout, target: PositionRef) -> None:
+        positions = layout.erasure_set(target.set_id).positions
+        self._machines, self._old = layout.machines, positions[target.position]
         self._on_machine = Counter(self._machines[position.node] for position in positions)
 
     def __call__(self, ref: DriveRef) -> tuple[bool, bool, int]:
@@ -57,9 +57,9 @@ class _Distance:
         return ref.node != self._old.node, is_elsewhere, self._on_machine[machine]
 
 
-def _place(layout: Layout, place: PositionRef, ref: DriveRef) -> Layout:
+def _with_drive(layout: Layout, target: PositionRef, ref: DriveRef) -> Layout:
     """Returns the layout as if the drive already held the position."""
-    erasure_set = layout.erasure_set(place.set_id)
+    erasure_set = layout.erasure_set(target.set_id)
     positions = list(erasure_set.positions)
-    positions[place.position] = replace(positions[place.position], drive=ref.drive, node=ref.node)
+    positions[target.position] = replace(positions[target.position], drive=ref.drive, node=ref.node)
     return replace(layout, sets=layout.sets_with(replace(erasure_set, positions=tuple(positions))))

@@ -33,9 +33,7 @@ def describe_shortfall(
 ) -> str:
     """Describes what would stop working without the `stopping` drives, or returns "" if nothing would.
 
-    Args:
-        down: Drives that are out of service, or soon will be.
-        full: Drives that vote, but have no space for shards.
+    The drives in `down` are out of service, or soon will be. Those in `full` vote, but have no space for shards.
     """
     stopping = stopping - down
     gone = stopping | down

@@ -142,7 +142,7 @@ class Recovering(Spread):
         self.start(NEW_NODE)
         for place, drive in zip(places, self.new_drives, strict=True):
             new = DriveRef(drive.drive_id, NEW_NODE)
-            await self.propose(partial(begin_replacement, place=place, new=new, force=True))
+            await self.propose(partial(begin_replacement, target=place, new=new, force=True))
             await trio.sleep(self.rng.choice([0, 0, 0.1, 3]))
         with trio.fail_after(120):
             while not _is_whole(self.core.layout):

@@ -277,7 +277,7 @@ def test_a_drive_that_takes_over_a_position_owes_what_other_sets_registers_keep_
             DriveId(b"N" * 16), world.runtime, world.nursery, set_id=1, position=2, limits=limits
         )
         world.lives[node].core._own()[new.drive_id] = Face(new, world.lives[node].died)
-        replace = partial(replace_drive, place=place, new=DriveRef(new.drive_id, node))
+        replace = partial(replace_drive, target=place, new=DriveRef(new.drive_id, node))
         await life.core.agreement.propose(life.core.table, replace)
         old.vanish()
         with trio.fail_after(60):

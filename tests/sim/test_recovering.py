@@ -305,7 +305,7 @@ async def replaced_while_away(rng, trace, *, is_older, holders):
         world.start(NEW_NODE)
         new = DriveRef(spare.drive_id, NEW_NODE)
         await world.propose(
-            partial(begin_replacement, place=PositionRef(0, 1), new=new, force=True)
+            partial(begin_replacement, target=PositionRef(0, 1), new=new, force=True)
         )
         await trio.sleep(60)
         position = world.core.layout.sets[0].positions[1]

@@ -262,7 +262,7 @@ def test_nodes_join_without_data_and_leave_when_nothing_is_theirs():
     sources = [drive_ref(i, 0) for i in (2, 3, 4, 5)]
     voting = activate(replaced, FIRST, evidence(replaced, drive_ref(9, 0), sources))
     assert len(remove_node(complete_data(voting, FIRST), NodeId(1)).nodes) == 6
-    with pytest.raises(LayoutRefusedError, match="hold together"):
+    with pytest.raises(LayoutRefusedError, match="is inconsistent"):
         add_node(LAYOUT, NodeEntry(NodeId(9), "x" * 300))
 
 

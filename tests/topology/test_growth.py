@@ -26,12 +26,12 @@ def free(**counts):
 @pytest.mark.parametrize(
     ("nodes", "code", "drives", "sets", "lacking"),
     [
-        (2, (1, 1), {"n2": 2}, 0, "1 more free drive on other machines than node 2"),
+        (2, (1, 1), {"n2": 2}, 0, "1 more free drive on machines other than node 2"),
         (3, (1, 1), {"n2": 2, "n3": 2}, 2, "2 more free drives:"),
-        (3, (1, 1), {"n2": 3, "n3": 2}, 2, "1 more free drive on other machines than node 2:"),
-        (3, (2, 1), {"n2": 3, "n3": 3}, 0, "1 more free drive on other machines than node 2, node 3"),
-        (4, (4, 2), {"n2": 2, "n3": 2, "n4": 1}, 0, "1 more free drive on other machines than node 2, node 3: of its 6"),
-        (4, (4, 2), {"n2": 2, "n3": 2, "n4": 9}, 1, "4 more free drives on other machines than node 4:"),
+        (3, (1, 1), {"n2": 3, "n3": 2}, 2, "1 more free drive on machines other than node 2:"),
+        (3, (2, 1), {"n2": 3, "n3": 3}, 0, "1 more free drive on machines other than node 2, node 3"),
+        (4, (4, 2), {"n2": 2, "n3": 2, "n4": 1}, 0, "1 more free drive on machines other than node 2, node 3: of its 6"),
+        (4, (4, 2), {"n2": 2, "n3": 2, "n4": 9}, 1, "4 more free drives on machines other than node 4:"),
         (2, (3, 0), {"n2": 3}, 1, "the next set needs 3 more free drives"),
     ],
 )  # fmt: skip

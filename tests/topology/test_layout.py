@@ -108,7 +108,7 @@ TWICE = replace(
         ({"block": 4096}, "blocks of 4096"),
         ({"chunk": 0}, "chunks of 0"),
         ({"sets": ()}, "sets"),
-        ({"sets": LAYOUT.sets[1:]}, "stands at"),
+        ({"sets": LAYOUT.sets[1:]}, "out of order"),
         ({"k": 3}, "positions"),
         ({"sets": (LAYOUT.sets[0], TWICE)}, "two places"),
         ({"nodes": LAYOUT.nodes[:2]}, "unknown node"),

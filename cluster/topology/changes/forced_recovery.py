@@ -72,9 +72,8 @@ def plan_recovery(
 ) -> ForcedRecovery:
     """Returns the forced layout and the risks of applying it.
 
-    Args:
-        now_ms: A hybrid time above all ballots that the survivors hold.
-        wall_ms: The date to record in the layout's history.
+    `now_ms` must be a hybrid time above all ballots that the survivors hold. `wall_ms` is the date to record in the
+    layout's history.
 
     Raises:
         QuorumExistsError: Every set still has its write quorum.

@@ -32,12 +32,12 @@ def describe_change(old: Layout, new: Layout) -> str:
     """Describes all differences between two layouts of one cluster, whose epochs need not be consecutive."""
     return "; ".join(
         text
-        for describe in (_of_recovery, _of_nodes, _of_sets, _of_the_system_set)
+        for describe in (_describe_recovery, _describe_nodes, _describe_sets, _describe_system_set)
         for text in describe(old, new)
     )
 
 
-def _of_recovery(old: Layout, new: Layout) -> Iterator[str]:
+def _describe_recovery(old: Layout, new: Layout) -> Iterator[str]:
     if new.recovery is not None and new.recovery.epoch > old.epoch:
         yield "forced recovery"
         names = node_names(new.nodes)
@@ -46,7 +46,7 @@ def _of_recovery(old: Layout, new: Layout) -> Iterator[str]:
         yield "garbage collection was resumed"
 
 
-def _of_nodes(old: Layout, new: Layout) -> Iterator[str]:
+def _describe_nodes(old: Layout, new: Layout) -> Iterator[str]:
     before = {entry.node: entry for entry in old.nodes}
     after = {entry.node: entry for entry in new.nodes}
     old_names, names = node_names(old.nodes), node_names(new.nodes)
@@ -54,15 +54,15 @@ def _of_nodes(old: Layout, new: Layout) -> Iterator[str]:
         if node not in before:
             yield f"node {names[node]} joined"
         elif entry != before[node]:
-            yield f"node {old_names[node]} {' and '.join(_of_a_node(before[node], entry))}"
+            yield f"node {old_names[node]} {' and '.join(_describe_node(before[node], entry))}"
     yield from (f"node {old_names[node]} was removed" for node in before if node not in after)
 
 
-def _of_a_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
+def _describe_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
     if new.name != old.name:
         yield f"was renamed to {new.name}"
     if new.address != old.address:
-        yield f"has the address {new.address}" if new.address else "has no address any more"
+        yield f"has the address {new.address}" if new.address else "no longer has an address"
     if new.fingerprint != old.fingerprint:
         yield "has a new key"
     elif new.authority != old.authority:
@@ -73,7 +73,7 @@ def _of_a_node(old: NodeEntry, new: NodeEntry) -> Iterator[str]:
         yield "is being retired" if new.state == "draining" else "is no longer being retired"
 
 
-def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
+def _describe_sets(old: Layout, new: Layout) -> Iterator[str]:
     for pool in new.all_pools:
         fresh = [str(set_id) for set_id in pool.sets if old.find_set(set_id) is None]
         if fresh:
@@ -90,23 +90,23 @@ def _of_sets(old: Layout, new: Layout) -> Iterator[str]:
         pairs = zip(erasure_set.positions, former.positions, strict=True)
         for number, (now, before) in enumerate(pairs):
             if now != before:
-                change = _of_a_position(before, now, name_of(new, now.node))
+                change = _describe_position(before, now, name_of(new, now.node))
                 yield f"{PositionRef(erasure_set.set_id, number)} {change}"
 
 
-def _of_a_position(old: Position, new: Position, node: str) -> str:
+def _describe_position(old: Position, new: Position, node: str) -> str:
     if new.drive != old.drive:
         return f"went to drive {new.drive.hex()[:8]} of node {node}"
     if new.recovery == "lost" and old.recovery != "lost":
         return "has lost its drive"
     if new.learner != old.learner:
-        return "is about to move" if new.learner is not None else "does not move any more"
+        return "is about to move" if new.learner is not None else "is no longer moving"
     if new.voting != old.voting:
         return "votes" if new.voting else "rebuilds"
     return "has all its data" if new.data_complete else "changed"
 
 
-def _of_the_system_set(old: Layout, new: Layout) -> Iterator[str]:
+def _describe_system_set(old: Layout, new: Layout) -> Iterator[str]:
     if new.system_next and not old.system_next:
         yield f"the system set begins to move to {len(new.system_next)} drives"
     elif (new.system_set, new.system) != (old.system_set, old.system):

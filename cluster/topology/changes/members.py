@@ -31,7 +31,7 @@ def set_node_state(layout: Layout, node: NodeId, state: Literal["active", "drain
         raise NotInLayoutError(f"no node {node}: `node list` shows the nodes")
     if entry.state == state:
         raise WrongStepError(
-            f"node {name_of(layout, node)} is {state} already: nothing is to be done"
+            f"node {name_of(layout, node)} is {state} already: there is nothing to do"
         )
     return change_node(layout, node, state=state)
 

@@ -24,23 +24,23 @@ from cluster.topology.changes.system_set import (
 )
 
 
-def continue_move(layout: Layout, place: PositionRef, down: Collection[DriveId]) -> Layout:
+def continue_move(layout: Layout, target: PositionRef, down: Collection[DriveId]) -> Layout:
     """Returns the layout after the next step of a move. Raises LayoutRefusedError if that step has to wait.
 
     `down` holds the drives that do not respond. If the position's current drive is among them, it is replaced like a
     dead drive.
     """
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     if old.learner is None:
-        raise WrongStepError(f"{place} does not move")
+        raise WrongStepError(f"{target} is not moving")
     is_down = old.drive in down
     if is_down and old.ref in layout.system_next:
         return cancel_system_change(layout)  # that change would wait for this drive
-    if holds_system_registers(layout, place):
+    if holds_system_registers(layout, target):
         return _leave_system_set(layout, {old.drive, *down})
     if is_down:  # the risks were accepted when the successor was designated
-        return replace_drive(layout, place, old.learner, accept_data_loss=True, force=True)
-    return switch_move(layout, place)
+        return replace_drive(layout, target, old.learner, accept_data_loss=True, force=True)
+    return switch_move(layout, target)
 
 
 def _leave_system_set(layout: Layout, avoid: Collection[DriveId]) -> Layout:

@@ -65,15 +65,11 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """The state that drives have reported, which proves that a step is safe."""
 
     # The layout epoch that each drive holds durably.
-    epochs: Mapping[DriveId, int] = msgspec.field(
-        default_factory=dict
-    )
+    epochs: Mapping[DriveId, int] = msgspec.field(default_factory=dict)
     # For each new drive, the drives whose rows it has fully copied after they adopted the epoch in which it joined.
     synced: Mapping[DriveId, Collection[DriveId]] = msgspec.field(default_factory=dict)
     # Drives that the operator has declared permanently gone.
-    gone: Collection[
-        DriveId
-    ] = ()
+    gone: Collection[DriveId] = ()
 
     def holds(self, drive: DriveId, epoch: int) -> bool:
         """Returns whether the drive can no longer vote in any epoch before `epoch`."""
@@ -85,7 +81,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
 
 def begin_replacement(
     layout: Layout,
-    place: PositionRef,
+    target: PositionRef,
     new: DriveRef,
     *,
     accept_data_loss: bool = False,
@@ -96,16 +92,16 @@ def begin_replacement(
     If the dead drive holds system registers, the new drive is only designated as its successor, and takes over after
     they have moved (see cluster.topology.changes.moves).
     """
-    _check_replacement(layout, place, new, accept_data_loss=accept_data_loss, force=force)
-    old = position_at(layout, place)
-    if holds_system_registers(layout, place):
-        return _with_position(layout, place, replace(old, learner=new))
-    return _with_position(layout, place, _rebuilding(layout, old, new))
+    _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
+    old = position_at(layout, target)
+    if holds_system_registers(layout, target):
+        return _with_position(layout, target, replace(old, learner=new))
+    return _with_position(layout, target, _rebuilding(layout, old, new))
 
 
 def replace_drive(
     layout: Layout,
-    place: PositionRef,
+    target: PositionRef,
     new: DriveRef,
     *,
     accept_data_loss: bool = False,
@@ -116,39 +112,39 @@ def replace_drive(
     This needs Qr other voting drives to copy rows from, or Qw if the set holds the system registers. Several positions
     may rebuild at once.
     """
-    _refuse_system_member(layout, place)
-    _check_replacement(layout, place, new, accept_data_loss=accept_data_loss, force=force)
-    return _with_position(layout, place, _rebuilding(layout, position_at(layout, place), new))
+    _refuse_system_member(layout, target)
+    _check_replacement(layout, target, new, accept_data_loss=accept_data_loss, force=force)
+    return _with_position(layout, target, _rebuilding(layout, position_at(layout, target), new))
 
 
 def _check_replacement(
-    layout: Layout, place: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
+    layout: Layout, target: PositionRef, new: DriveRef, *, accept_data_loss: bool, force: bool
 ) -> None:
-    others = _others(layout, place)
-    if new != position_at(layout, place).learner:
+    others = _others(layout, target)
+    if new != position_at(layout, target).learner:
         refuse_used(layout, new)
-    _refuse_crowded(layout, place, new, force=force)
-    if position_at(layout, place).recovery:
+    _require_spread(layout, target, new, force=force)
+    if position_at(layout, target).recovery:
         return  # the loss of this position was accepted with the forced recovery
-    if layout.erasure_set(place.set_id).is_recovering:
+    if layout.erasure_set(target.set_id).is_recovering:
         raise ChangeInFlightError(
-            f"set {place.set_id} still has reduced quorums after a forced recovery: first replace the drives that were "
+            f"set {target.set_id} still has reduced quorums after a forced recovery: first replace the drives that were "
             "lost then, and wait until the new ones vote. If the set has lost its quorum again, the last resort is "
             "`storectl cluster recover`"
         )
     # The layout is stored in the system set, so activating the new drive needs that set's accept quorum.
-    code = layout.code_of(place.set_id)
-    quorum, is_system = Quorum(code.n), place.set_id == layout.system_set
+    code = layout.code_of(target.set_id)
+    quorum, is_system = Quorum(code.n), target.set_id == layout.system_set
     needed = quorum.accept if is_system else quorum.read
     instead = (
         "wait until a rebuilding drive votes, or put a drive of this set back first. If they are lost for good, the "
         "last resort is `storectl cluster recover`"
     )
-    _require_voters(place, sum(p.voting for p in others), needed, instead)
+    _require_voters(target, sum(p.voting for p in others), needed, instead)
     complete = sum(p.data_complete for p in others)
     if complete < code.k and not accept_data_loss:
         raise DataLossError(
-            f"set {place.set_id} would have {complete} complete positions, and its code needs {code.k}: data would "
+            f"set {target.set_id} would have {complete} complete positions, and its code needs {code.k}: data would "
             f"be lost. Put drives back, wait for rebuilding ones, or accept the loss explicitly"
         )
 
@@ -175,47 +171,47 @@ def _rebuilding(layout: Layout, old: Position, new: DriveRef) -> Position:
 # -- moving a position
 
 
-def begin_move(layout: Layout, place: PositionRef, to: DriveRef, *, force: bool = False) -> Layout:
+def begin_move(layout: Layout, target: PositionRef, to: DriveRef, *, force: bool = False) -> Layout:
     """Begins a move by designating the position's successor. The current drive continues to vote.
 
     The successor receives no rows yet. Otherwise it would keep rows that all members purge in the meantime, and would
     revive them once it votes.
     """
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     if old.learner is not None:
-        raise ChangeInFlightError(f"{place} is about to move to another drive: cancel that first")
+        raise ChangeInFlightError(f"{target} is about to move to another drive: cancel that first")
     refuse_used(layout, to)
-    _refuse_crowded(layout, place, to, force=force)
+    _require_spread(layout, target, to, force=force)
     if old.previous is not None or not old.data_complete:
-        raise WrongStepError(f"{place} is not complete: wait until it is healed")
-    _require_whole_set(layout, place)
-    return _with_position(layout, place, replace(old, learner=to))
+        raise WrongStepError(f"{target} is not complete: wait until it is healed")
+    _require_whole_set(layout, target)
+    return _with_position(layout, target, replace(old, learner=to))
 
 
-def switch_move(layout: Layout, place: PositionRef) -> Layout:
+def switch_move(layout: Layout, target: PositionRef) -> Layout:
     """Gives the position to its learner, which then copies rows from the other drives and from its predecessor."""
-    _refuse_system_member(layout, place)
-    old = position_at(layout, place)
+    _refuse_system_member(layout, target)
+    old = position_at(layout, target)
     if old.learner is None:
-        raise WrongStepError(f"no move of {place} has begun: begin it first")
-    _require_whole_set(layout, place)
-    return _with_position(layout, place, _rebuilding(layout, old, old.learner))
+        raise WrongStepError(f"no move of {target} has begun: begin it first")
+    _require_whole_set(layout, target)
+    return _with_position(layout, target, _rebuilding(layout, old, old.learner))
 
 
-def cancel_move(layout: Layout, place: PositionRef) -> Layout:
+def cancel_move(layout: Layout, target: PositionRef) -> Layout:
     """Cancels a move that has not reached switch_move yet."""
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     if old.learner is None:
         raise WrongStepError(
-            f"no move of {place} can be cancelled: after its second step, let it end and move back"
+            f"no move of {target} can be cancelled: after its second step, let it end and move back"
         )
-    return _with_position(layout, place, replace(old, learner=None))
+    return _with_position(layout, target, replace(old, learner=None))
 
 
 # -- finishing a replacement or a move
 
 
-def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
+def activate(layout: Layout, target: PositionRef, evidence: Evidence) -> Layout:
     """Lets a rebuilding drive vote, if the evidence satisfies the activation rule.
 
     Raises:
@@ -223,16 +219,16 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
         NotAdoptedError: Too few of the former voters have adopted the new epoch.
         WrongStepError: The position is not rebuilding.
     """
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     if old.voting:
-        raise WrongStepError(f"{place} votes already: only its data may be incomplete")
+        raise WrongStepError(f"{target} votes already: only its data may be incomplete")
     if old.recovery:
-        erasure_set = layout.erasure_set(place.set_id)
-        require_refilled(erasure_set, place.position, evidence.synced, evidence.epochs)
+        erasure_set = layout.erasure_set(target.set_id)
+        require_refilled(erasure_set, target.position, evidence.synced, evidence.epochs)
         voting = replace(old, voting=True, vote_since=layout.epoch + 1, recovery="")
-        return _with_position(layout, place, voting)
-    quorum = Quorum(layout.code_of(place.set_id).n)
-    sources = {p.drive for p in _others(layout, place) if p.voting}
+        return _with_position(layout, target, voting)
+    quorum = Quorum(layout.code_of(target.set_id).n)
+    sources = {p.drive for p in _others(layout, target) if p.voting}
     if old.previous is not None:
         sources.add(old.previous.drive)
     synced = [
@@ -242,47 +238,47 @@ def activate(layout: Layout, place: PositionRef, evidence: Evidence) -> Layout:
     ]
     if len(synced) < quorum.read:
         raise NotSyncedError(
-            f"{place} has the rows of {len(synced)} other drives, and needs those of {quorum.read}: wait for its sync"
+            f"{target} has copied the metadata of {len(synced)} other drives, and needs those of {quorum.read}: wait for its sync"
         )
-    voted = _voters_before(layout, place)
+    voted = _voters_before(layout, target)
     fenced = voted.intersection(synced)
-    others = {p.drive for p in _others(layout, place) if p.voting}
+    others = {p.drive for p in _others(layout, target) if p.voting}
     if len(fenced) < quorum.accept and not (voted | others) - set(synced) <= set(evidence.gone):
         raise NotSyncedError(
-            f"{place} has the ceilings of {len(fenced)} of the drives that voted with the previous one, and needs "
+            f"{target} has the ceilings of {len(fenced)} of the drives that voted with the previous one, and needs "
             f"those of {quorum.accept}, or of all that are not gone: bring their nodes back, or vouch that they are "
             f"gone"
         )
     hold = sum(evidence.holds(drive, old.vote_since) for drive in voted)
     if hold < quorum.accept:
         raise NotAdoptedError(
-            f"{hold} of the drives that voted in set {place.set_id} before epoch {old.vote_since} hold it, and "
+            f"{hold} of the drives that voted in set {target.set_id} before epoch {old.vote_since} hold it, and "
             f"{quorum.accept} must: bring their nodes back, or vouch that the old drive is gone"
         )
-    return _with_position(layout, place, replace(old, voting=True, vote_since=layout.epoch + 1))
+    return _with_position(layout, target, replace(old, voting=True, vote_since=layout.epoch + 1))
 
 
-def complete_data(layout: Layout, place: PositionRef) -> Layout:
+def complete_data(layout: Layout, target: PositionRef) -> Layout:
     """Records that the drive has all shards of its position, and drops the previous drive from the layout.
 
     Raises:
         WrongStepError: The position does not vote yet, or is already complete.
     """
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     if not old.voting or old.data_complete:
         raise WrongStepError(
-            f"{place} is complete: nothing is to be done"
+            f"{target} is complete: there is nothing to do"
             if old.voting
-            else f"{place} is rebuilding: wait until it votes"
+            else f"{target} is rebuilding: wait until it votes"
         )
-    return _with_position(layout, place, replace(old, data_complete=True, previous=None))
+    return _with_position(layout, target, replace(old, data_complete=True, previous=None))
 
 
-def _voters_before(layout: Layout, place: PositionRef) -> set[DriveId]:
+def _voters_before(layout: Layout, target: PositionRef) -> set[DriveId]:
     """Returns the drives that certainly voted in the last epoch in which this position voted."""
-    mine = position_at(layout, place)
+    mine = position_at(layout, target)
     voted = {mine.previous.drive} if mine.previous is not None else set()
-    for other in _others(layout, place):
+    for other in _others(layout, target):
         if other.voting:
             if other.vote_since < mine.vote_since:
                 voted.add(other.drive)
@@ -311,12 +307,12 @@ def find_place(layout: Layout, drive: DriveId) -> PositionRef | None:
     return None
 
 
-def position_at(layout: Layout, place: PositionRef) -> Position:
+def position_at(layout: Layout, target: PositionRef) -> Position:
     """Returns the referenced position. Raises NotInLayoutError if it does not exist."""
-    erasure_set = layout.find_set(place.set_id)
-    if erasure_set is not None and 0 <= place.position < len(erasure_set.positions):
-        return erasure_set.positions[place.position]
-    raise NotInLayoutError(f"no {place}: `cluster status` shows the sets")
+    erasure_set = layout.find_set(target.set_id)
+    if erasure_set is not None and 0 <= target.position < len(erasure_set.positions):
+        return erasure_set.positions[target.position]
+    raise NotInLayoutError(f"no {target}: `cluster status` shows the sets")
 
 
 def refuse_in_flight(layout: Layout) -> None:
@@ -324,99 +320,99 @@ def refuse_in_flight(layout: Layout) -> None:
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
             if position.learner is not None or not position.voting:
-                place = PositionRef(erasure_set.set_id, number)
+                target = PositionRef(erasure_set.set_id, number)
                 if position.recovery == "lost" and position.learner is None:
                     raise ChangeInFlightError(
-                        f"{place} has no drive since a forced recovery: give it one first, by "
+                        f"{target} has no drive since a forced recovery: give it one first, by "
                         "`storectl drive replace` or `storectl node retire`"
                     )
-                raise ChangeInFlightError(f"{place} is changing: wait until that has ended")
+                raise ChangeInFlightError(f"{target} is changing: wait until that has ended")
     if layout.system_next or layout.system_previous:
         raise ChangeInFlightError("the system set is changing: finish or cancel that first")
 
 
-def _others(layout: Layout, place: PositionRef) -> list[Position]:
-    position_at(layout, place)  # raises if the set was removed
-    positions = layout.erasure_set(place.set_id).positions
-    return [p for number, p in enumerate(positions) if number != place.position]
+def _others(layout: Layout, target: PositionRef) -> list[Position]:
+    position_at(layout, target)  # raises if the set was removed
+    positions = layout.erasure_set(target.set_id).positions
+    return [p for number, p in enumerate(positions) if number != target.position]
 
 
-def _require_whole_set(layout: Layout, place: PositionRef) -> None:
+def _require_whole_set(layout: Layout, target: PositionRef) -> None:
     """Refuses a voluntary move unless all other positions are voting and complete, and form an accept quorum."""
-    others = _others(layout, place)
-    for number, position in enumerate(layout.erasure_set(place.set_id).positions):
-        if number != place.position and not (position.voting and position.data_complete):
+    others = _others(layout, target)
+    for number, position in enumerate(layout.erasure_set(target.set_id).positions):
+        if number != target.position and not (position.voting and position.data_complete):
             raise ChangeInFlightError(
-                f"{PositionRef(place.set_id, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
-                "the set is whole"
+                f"{PositionRef(target.set_id, number)} is {'partial' if position.voting else 'rebuilding'}: wait until "
+                "the set is complete"
             )
-    needed = Quorum(layout.code_of(place.set_id).n).accept
-    _require_voters(place, len(others), needed, "put new objects into another set instead")
+    needed = Quorum(layout.code_of(target.set_id).n).accept
+    _require_voters(target, len(others), needed, "put new objects into another set instead")
 
 
-def _require_voters(place: PositionRef, remain: int, needed: int, instead: str) -> None:
+def _require_voters(target: PositionRef, remain: int, needed: int, instead: str) -> None:
     if remain < needed:
         raise TooFewRemainError(
-            f"{remain} voting drives of set {place.set_id} would remain, and {needed} must: {instead}"
+            f"{remain} voting drives of set {target.set_id} would remain, and {needed} must: {instead}"
         )
 
 
 def refuse_used(layout: Layout, new: DriveRef) -> None:
     """Raises LayoutRefusedError if the drive is already in the layout, or its node is not a member."""
     if layout.nodes and all(new.node != node.node for node in layout.nodes):
-        raise NotInLayoutError(f"node {new.node} is no member: let it join first")
+        raise NotInLayoutError(f"node {new.node} is not a member: let it join first")
     if any(ref.drive == new.drive for ref in layout.all_drives()):
-        raise DriveInUseError(
-            f"drive {new.drive.hex()} has a place in the layout: take an empty one"
-        )
+        raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
 
 
-def is_crowded(layout: Layout, place: PositionRef, node: NodeId) -> bool:
+def is_crowded(layout: Layout, target: PositionRef, node: NodeId) -> bool:
     """Returns whether the position would move to another machine, which then has more than m of the set's drives."""
     machines = layout.machines
-    is_elsewhere = machines[node] != machines[position_at(layout, place).node]
-    return is_elsewhere and _count_with(layout, place, node) > layout.code_of(place.set_id).m
+    is_elsewhere = machines[node] != machines[position_at(layout, target).node]
+    return (
+        is_elsewhere and _count_on_machine(layout, target, node) > layout.code_of(target.set_id).m
+    )
 
 
-def _count_with(layout: Layout, place: PositionRef, node: NodeId) -> int:
+def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
     """Returns how many of the set's drives the node's machine would have after this move and all pending ones."""
     machines = layout.machines
-    others = [(other.learner or other).node for other in _others(layout, place)]
+    others = [(other.learner or other).node for other in _others(layout, target)]
     return 1 + sum(machines[other] == machines[node] for other in others)
 
 
-def _refuse_crowded(layout: Layout, place: PositionRef, new: DriveRef, *, force: bool) -> None:
-    if not force and is_crowded(layout, place, new.node):
-        roomy = [
-            name_of(layout, n.node) for n in layout.nodes if not is_crowded(layout, place, n.node)
+def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force: bool) -> None:
+    if not force and is_crowded(layout, target, new.node):
+        suitable = [
+            name_of(layout, n.node) for n in layout.nodes if not is_crowded(layout, target, n.node)
         ]
-        choices = f"take a drive of node {' or '.join(roomy[:3])}" if roomy else "add a node"
+        choices = f"use a drive of node {' or '.join(suitable[:3])}" if suitable else "add a node"
         raise CrowdedNodeError(
-            f"set {place.set_id} would have {_count_with(layout, place, new.node)} drives on the machine of "
-            f"node {name_of(layout, new.node)}, and survives the loss of {layout.code_of(place.set_id).m}: "
+            f"set {target.set_id} would have {_count_on_machine(layout, target, new.node)} drives on the machine of "
+            f"node {name_of(layout, new.node)}, and survives the loss of {layout.code_of(target.set_id).m}: "
             f"{choices}, or force it"
         )
 
 
-def holds_system_registers(layout: Layout, place: PositionRef) -> bool:
+def holds_system_registers(layout: Layout, target: PositionRef) -> bool:
     """Returns whether the position must keep its drive until the system set has changed."""
-    old = position_at(layout, place)
+    old = position_at(layout, target)
     system = (*layout.system, *layout.system_next, *layout.system_previous)
     changing = bool(layout.system_next or layout.system_previous)
-    return old.ref in system or (changing and place.set_id == layout.system_set)
+    return old.ref in system or (changing and target.set_id == layout.system_set)
 
 
-def _refuse_system_member(layout: Layout, place: PositionRef) -> None:
-    if holds_system_registers(layout, place):
+def _refuse_system_member(layout: Layout, target: PositionRef) -> None:
+    if holds_system_registers(layout, target):
         raise SystemMemberError(
-            f"the drive at {place} holds system registers: change the system set to other drives first"
+            f"the drive at {target} holds system registers: change the system set to other drives first"
         )
 
 
-def _with_position(layout: Layout, place: PositionRef, position: Position) -> Layout:
-    erasure_set = layout.erasure_set(place.set_id)
+def _with_position(layout: Layout, target: PositionRef, position: Position) -> Layout:
+    erasure_set = layout.erasure_set(target.set_id)
     positions = list(erasure_set.positions)
-    positions[place.position] = position
+    positions[target.position] = position
     sets = layout.sets_with(replace(erasure_set, positions=tuple(positions)))
     return next_epoch(layout, sets=sets)
 
@@ -427,5 +423,5 @@ def next_epoch(layout: Layout, **changes: object) -> Layout:
     try:
         check_layout(changed)
     except LayoutError as error:
-        raise LayoutRefusedError(f"{error}: check what was given") from error
+        raise LayoutRefusedError(f"{error}: check the arguments") from error
     return changed

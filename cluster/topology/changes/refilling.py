@@ -37,12 +37,12 @@ def require_refilled(
 
     `synced` and `epochs` are the fields of Evidence.
     """
-    position, place = (
+    position, label = (
         erasure_set.positions[number],
         f"position {number} of set {erasure_set.set_id}",
     )
     if position.recovery == "lost":
-        raise WrongStepError(f"the drive at {place} is lost: replace it")
+        raise WrongStepError(f"the drive at {label} is lost: replace it")
     sources, needed = refill_sources(erasure_set, number)
     copied = sum(
         ref.drive in synced.get(position.drive, ()) and epochs.get(ref.drive, 0) >= position.since
@@ -50,5 +50,5 @@ def require_refilled(
     )
     if position.drive not in synced or copied < needed:
         raise NotSyncedError(
-            f"{place} has the rows of {copied} other drives, and needs those of {needed}: wait for its sync"
+            f"{label} has copied the metadata of {copied} other drives, and needs those of {needed}: wait for its sync"
         )

@@ -47,7 +47,7 @@ def choose_system_drives(
         NotInLayoutError: The size is not allowed, or too few drives are eligible.
     """
     if size not in SYSTEM_SIZES:
-        raise NotInLayoutError(f"no system set of {size} drives: take 1, 3, 5 or 7")
+        raise NotInLayoutError(f"no system set of {size} drives: choose 1, 3, 5 or 7")
     present = layout.system_drives
     draining = {node.node for node in layout.nodes if node.state == "draining"}
     voters = [
@@ -60,7 +60,7 @@ def choose_system_drives(
     wanted = [s for s in dict.fromkeys((*present, *voters)) if s.drive not in avoid and s in voters]
     if len(wanted) < size:
         raise NotInLayoutError(
-            f"{size} system drives are asked for and {len(wanted)} are fit for it: take a smaller size"
+            f"{size} system drives were requested, but only {len(wanted)} are eligible: choose a smaller size"
         )
     chosen: list[DriveRef] = []
     machines, on_machine = layout.machines, Counter[str]()
@@ -82,7 +82,7 @@ def begin_system_change(layout: Layout, size: int, *, avoid: Collection[DriveId]
     _refuse_another_change(layout)
     new = choose_system_drives(layout, size, avoid)
     if set(new) == set(layout.system_drives) and not layout.system_forced:
-        raise WrongStepError("the system set is like that already: nothing is to be done")
+        raise WrongStepError("the system set already has these drives: there is nothing to do")
     epoch = layout.epoch + 1
     hosts = [one.set_id for one in layout.sets if any(p.ref in new for p in one.positions)]
     sets = with_used_sets(layout, hosts)
@@ -105,7 +105,7 @@ def cancel_system_change(layout: Layout) -> Layout:
     """Returns to the old drives. This is allowed only in epoch e+1, while every accept still needs them."""
     if not layout.system_next:
         raise WrongStepError(
-            "no change of the system set can be cancelled now: once reads ask the new drives, finish it and change back"
+            "no change of the system set can be cancelled now: once reads use the new drives, finish it and change back"
         )
     return replace(layout, epoch=layout.epoch + 1, system_next=(), system_since=0)
 
@@ -159,7 +159,7 @@ def finish_system_change(layout: Layout, evidence: Evidence) -> Layout:
     """
     if not layout.system_previous:
         raise WrongStepError(
-            "reads do not ask the new system drives yet: begin the change, and switch first"
+            "reads do not use the new system drives yet: begin the change, and switch first"
         )
     _require_epoch(layout.system_previous, layout.system_since, evidence)
     _require_ceilings(layout, evidence)
