@@ -35,12 +35,10 @@ class Limits:
 def is_collectable(chosen: Register, data_id: DataId, *, seen_chosen: bool, limits: Limits) -> bool:
     """Returns whether the shards of a plain (not multipart) PUT may be deleted (I7).
 
-    The owner's state must not refer to the data, and the data must be unable to enter the register later. That is the
-    case if it was referenced before, or if the state is so new that the age rule refuses to introduce it.
-
-    Args:
-        chosen: A chosen state of the register that owns the data.
-        seen_chosen: Whether this drive has seen a chosen state that referred to the data.
+    `chosen`, a chosen state of the register that owns the data, must not refer to it, and the data must be unable to
+    enter the register later. That is the case if it was referenced and then dropped, or if the state is so new that the
+    age rule refuses to introduce it. `seen_chosen` says whether this drive has seen a chosen state that referred to the
+    data.
     """
     assert chosen.chosen
     if data_id in record_data(chosen.state):
