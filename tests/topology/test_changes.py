@@ -297,7 +297,7 @@ def test_the_system_set_lies_on_as_many_nodes_as_possible_and_keeps_whom_it_can(
     for size in (2, 9):
         with pytest.raises(NotInLayoutError, match="1, 3, 5 or 7"):
             choose_system_drives(layout, size)
-    with pytest.raises(NotInLayoutError, match="3 are fit"):
+    with pytest.raises(NotInLayoutError, match="3 are eligible"):
         choose_system_drives(make_layout(3, 1, 2, 1), 5)
 
 
