@@ -159,7 +159,11 @@ def _fork(name: str, work: Callable[[], None]) -> int:
     try:
         pid = os.fork()
         if not pid:
-            os._exit(_run_child(name, work, parent))
+            status = 1
+            try:
+                status = _run_child(name, work, parent)
+            finally:
+                os._exit(status)  # the child must never return into the parent's loop
     finally:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
     return pid
@@ -179,7 +183,7 @@ def _run_child(name: str, work: Callable[[], None], parent: int) -> int:
             work()
     except SystemExit as end:
         return end.code if isinstance(end.code, int) else 1
-    except BaseException:  # noqa: BLE001 - the child must never return into the parent's loop
+    except Exception:  # noqa: BLE001 - the process ends here, whatever it is
         traceback.print_exc()
         return 1
     return 0

@@ -28,7 +28,7 @@ from cluster.drives.slots.start_plan import (
     refuse_used_folders,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import SOCKETS, NodeRecord, StateFolder
+from cluster.state.directory import NodeRecord, StateFolder
 from cluster.topology.formation import assign_positions
 
 
@@ -45,8 +45,7 @@ def open_state_folder(path: Path) -> StateFolder:
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
     # A folder that holds other folders may have other users: its rights stay.
-    others = (entry for entry in entries if entry.name != SOCKETS)
-    if not any(entry.is_dir() for entry in others):
+    if not any(entry.is_dir() for entry in entries):
         make_private(path)
     return StateFolder(path)
 

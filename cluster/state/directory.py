@@ -25,7 +25,6 @@ CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
 SOCKET = "admin.sock"
-SOCKETS = "sockets"  # the directory of the node's unix sockets
 ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
 # Of a node with peers; see cluster.node.join.
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key

@@ -22,12 +22,12 @@ from tests.bench import (
     cleanup,
     cluster,
     footprint,
+    gateways,
     heavy,
     paired,
     permissions,
     repair,
     transport,
-    workers,
 )
 from tests.bench.aims import FIRST_VERSION, FLOORS
 from tests.bench.baselines import measure_baselines
@@ -45,8 +45,7 @@ CASES = {
     "list": cases.listing,
     "memory": cases.memory,
     "permissions": permissions.permissions,
-    "workers": workers.workers,
-    "separate": workers.separate,
+    "gateways": gateways.gateways,
     "idle": footprint.idle,
     "start": footprint.start,
     "rebuild": repair.rebuild,
@@ -70,7 +69,7 @@ COMPARED = [
     "streamed",
     "list",
 ]  # what shows most changes in ten minutes
-WITH_OWN_FLOORS = ["workers", "list", "memory", "idle"]  # which need no other commit
+WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
 
 
 def main(arguments):

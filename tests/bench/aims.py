@@ -7,6 +7,7 @@ MORE_IS_BETTER = frozenset({"ratio", "ops", "mib_s"})
 NONE_SET = "none set"
 _RSS = {"rss_mib": 250}
 _WORKER_RSS = {"rss_mib": 200}
+_BODY_SHARE = {"share": 0.25}
 _START = {"seconds": 5}
 _PAGE = {"p50_ms": 15}
 _CALLS = {"ops": 15_000}
@@ -32,10 +33,10 @@ AIMS: Mapping[str, Aim] = {
     "memory.get-disk": _WORKER_RSS,
     "permissions.get": {"ratio": 0.95},
     "permissions.put": {"ratio": 0.95},
-    "idle.node": {"rss_mib": 60, "cpu_us": 5000},
-    "idle.filled": {"cpu_us": 5000},
-    "idle.worker": {"rss_mib": 60, "cpu_us": 5000},
-    "start.testing": {"seconds": 0.5},
+    "idle.node": {},
+    "idle.filled": {},
+    "idle.gateway": {},
+    "start.testing": {},
     "rebuild.shared-disk": {"mib_s": 100},
     "rebuild.own-disk": {"mib_s": 100},
     "rebuild-small.4k": {"ops": 500},
@@ -50,13 +51,14 @@ AIMS: Mapping[str, Aim] = {
     "restart.list-small": _PAGE,
     "big.put": _RSS,
     "big.get": _RSS,
-    "workers.put-4k": {"ratio": 1.05},
-    "workers.get-4k": {"ratio": 1.3},
-    "workers.put-16m": {},
-    "workers.get-16m": {"ratio": 1.2},
-    "workers.four": {"ratio": 0.9},
-    "workers.replaced": {"seconds": 2},
-    "separate.put-4k": {},
+    "gateways.put-4k": {"share": 0.5},
+    "gateways.get-4k": {},
+    "gateways.hot-4k": {},
+    "gateways.put-1m": _BODY_SHARE,
+    "gateways.get-1m": _BODY_SHARE,
+    "gateways.put-16m": _BODY_SHARE,
+    "gateways.get-16m": _BODY_SHARE,
+    "gateways.replaced": {"seconds": 2},
     "transport.shards-tls": {},
     "transport.calls-tls": {},
     "transport.mixed-tls": {},

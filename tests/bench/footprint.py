@@ -20,7 +20,9 @@ def idle(bench):
         time.sleep(2 * LOOK_SECONDS)  # until it has given memory back
         _measure_idle(bench, node, "idle.filled", f"the same after {count:,} PUTs")
     with bench.fresh_node(NODE_WORKERS=2) as node:
-        _measure_idle(bench, node, "idle.worker", "the same of the second of two workers")
+        _measure_idle(
+            bench, node, "idle.gateway", "the same of the gateway of a node with two workers"
+        )
 
 
 def _measure_idle(bench, node, row, case):

@@ -1,5 +1,6 @@
 """What Linux says of a process and of the disk: processor seconds, peak memory, bytes written, room."""
 
+import contextlib
 import math
 import os
 import resource
@@ -12,7 +13,7 @@ _RESET_PEAK = "5"  # proc(5), clear_refs: the peak starts again at what is resid
 
 
 def family(pid):
-    """A process and its children: those of a node are its workers."""
+    """A process and its children: those of a node are its storage process and its gateways."""
     children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
     return [pid, *map(int, children)]
 
@@ -21,6 +22,21 @@ def cpu_seconds(pid):
     """User and system time of a process so far."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def main_thread_seconds(pid):
+    """The same of its first thread alone, which runs the event loop."""
+    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+
+def tcp_connections(pid):
+    """Counts the TCP connections that a process has."""
+    table = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    connected, count = {f"socket:[{fields[9]}]" for fields in table if fields[3] == "01"}, 0
+    for fd in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
+            count += fd.readlink().name in connected
+    return count
 
 
 class OtherWork:

@@ -9,7 +9,7 @@ from tests.bench.aims import AIMS, MORE_IS_BETTER, aim_text
 
 COLUMNS = (
     "row", "case", "ops", "mib_s", "p50_ms", "p99_ms", "cpu_us", "disk_kib", "own_kib", "rss_mib",
-    "seconds", "ratio", "baseline", "aim", "verdict",
+    "seconds", "share", "ratio", "baseline", "aim", "verdict",
 )  # fmt: skip
 
 
@@ -19,7 +19,7 @@ class Row:
 
     `ops` and `mib_s` are a second; `cpu_us` (of the server), `disk_kib` (the whole machine's) and `own_kib` (the
     server's) are for each operation; `rss_mib` is the server's peak; `seconds` is what a start took; `ratio` is to
-    `baseline`.
+    `baseline`; `share` is the part of the event loops' CPU time that the storage process has.
     """
 
     row: str  # CASE.WHAT, a key of AIMS; only CASE where it failed
@@ -33,6 +33,7 @@ class Row:
     own_kib: float | None = None
     rss_mib: float | None = None
     seconds: float | None = None
+    share: float | None = None
     ratio: float | None = None
     baseline: str = ""
     note: str = ""  # what a reader of the JSON line should know

@@ -14,6 +14,7 @@ import pytest
 
 from cli import exits
 from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
+from tests.bench.measure import tcp_connections
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
@@ -28,16 +29,6 @@ PATIENCE = 120.0  # seconds, on a busy machine
 def gateways_of(node: NodeProcess) -> list[int]:
     children = find_children(node.process.pid)
     return [pid for name, pid in children.items() if name.startswith(GATEWAY_NAME)]
-
-
-def count_clients(pid: int) -> int:
-    """Counts the TCP connections that a process has."""
-    table = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:]]
-    connected, count = {f"socket:[{fields[9]}]" for fields in table if fields[3] == "01"}, 0
-    for fd in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):  # it was closed meanwhile
-            count += fd.readlink().name in connected
-    return count
 
 
 def has_ended(pid: int) -> bool:
@@ -57,9 +48,11 @@ def done(node: NodeProcess, *command: str) -> str:
 def clients_of_all(node: NodeProcess, keys=None):
     """Connected clients, so many that each gateway has one."""
     gateways = gateways_of(node)
-    before, clients = list(map(count_clients, gateways)), []
+    before, clients = list(map(tcp_connections, gateways)), []
     with contextlib.ExitStack() as stack:
-        while any(count_clients(pid) <= count for pid, count in zip(gateways, before, strict=True)):
+        while any(
+            tcp_connections(pid) <= count for pid, count in zip(gateways, before, strict=True)
+        ):
             assert len(clients) < 100
             client = Client(node.endpoint, *(keys or (node.access_key, node.secret_key)))
             clients.append(stack.enter_context(contextlib.closing(client)))
@@ -226,7 +219,7 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
             )
             client.sendall(b"GET / HTTP/1.1\r\n")  # so that it is not idle
         node.wait_logged("ConnectionsRefused")
-        until(lambda: 0 < sum(map(count_clients, gateways_of(node))) <= 4)
+        until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])

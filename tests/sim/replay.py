@@ -10,6 +10,7 @@ from tests.sim import (
     away_world,
     changing,
     cluster,
+    gateways,
     growing,
     recovering,
     returning,
@@ -26,6 +27,7 @@ def main():
     scenarios = {
         "": single_node.scenario,
         "cluster": cluster.scenario,
+        "gateways": gateways.gateway_scenario,
         "cluster-space": cluster.space_scenario,
         "wrong-clocks": wrong_clocks.scenario,
         "changing": changing.scenario,
