@@ -1,4 +1,4 @@
-"""`storectl salvage` on the drives of a real node with two workers, which was killed."""
+"""`storectl salvage` on the drives of a real node with a gateway, which was killed."""
 
 import base64
 import contextlib
@@ -120,7 +120,7 @@ def store(tmp_path_factory):
         node.kill()
         node.state.rename(node.root / "kept")
         node.state.mkdir()
-        # The workers end a little later than the node: a lock on its state directory waits for them.
+        # The node's other processes end a little later: a lock on its state directory waits for them.
         subprocess.run(["flock", node.root / "kept", "true"], check=True, timeout=60)
     return Store(node, filler.bodies)
 
