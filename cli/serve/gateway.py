@@ -154,11 +154,13 @@ class _Gateway:
             self._update = update
             self._has_update.set()
         await self._is_serving.wait()
-        reloads = self._update.process.reloads
+        before = self._update.process
+        if update.process.drive_paths != before.drive_paths:  # a drive has come or gone
+            await self._core.peers.node(self._core.me).refresh_drives()
         report = await self._apply(update)
         if update.process.is_stopping:
             self._front_end.stop()
-        if update.process.reloads > reloads:
+        if update.process.reloads > before.reloads:
             config = _CONFIG.decode(update.process.config)
             self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
             await self._front_end.configure(config)

@@ -158,7 +158,12 @@ class AdminService:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
             handler = self.operations.find(request.route).handler
-            return cast("_R", await handler(AdminContext(self.node, caller), request))
+            response = await handler(AdminContext(self.node, caller), request)
+            if request.is_change():
+                await (
+                    self.node.core.gateways.sync()
+                )  # the operator's next S3 request must see the change
+            return cast("_R", response)
 
     async def answer_peer(self, peer: NodeId, message: rpc.Forward) -> rpc.Forwarded:
         """Executes a request that another node has forwarded. That node has authenticated and authorized the caller."""

@@ -44,6 +44,14 @@ class _StoredJump(msgspec.Struct, frozen=True):
     jumped_ms: int
 
 
+def explain_doubt(layout: Layout, node: NodeId, problem: str) -> str:
+    """Makes the message for operators and clients from a result of describe_problem."""
+    return (
+        f"the clock of node {name_of(layout, node)} {problem}. Until then that node "
+        "expires nothing and ends no retention period"
+    )
+
+
 class ClockWatch:
     """Each question reads the clock anew. `run` logs changes, and stores a jump."""
 
@@ -81,13 +89,17 @@ class ClockWatch:
         """Why this node must not expire anything by its clock, and what to do; empty: it may."""
         own = self.own()
         problem = describe_problem(own, [own, *self._others()])
-        return problem and self._explain(self._me, problem)
+        return problem and explain_doubt(self._layout(), self._me, problem)
 
     def problems(self) -> Mapping[NodeId, str]:
         """The same for each node whose clock is in doubt, as far as this one knows."""
         clocks = {self._me: self.own()} | self._read_peers()
         found = {node: describe_problem(clock, clocks.values()) for node, clock in clocks.items()}
-        return {node: self._explain(node, problem) for node, problem in found.items() if problem}
+        return {
+            node: explain_doubt(self._layout(), node, problem)
+            for node, problem in found.items()
+            if problem
+        }
 
     def ahead_ms(self, peer: NodeId) -> int | None:
         """By how much a peer's clock is ahead of this node's; None: it is not known."""
@@ -122,12 +134,6 @@ class ClockWatch:
         """Returns the last reading of each peer that answers."""
         peers = (entry.node for entry in self._layout().nodes if entry.node != self._me)
         return {peer: clock for peer in peers if (clock := self._peer_clock(peer)) is not None}
-
-    def _explain(self, node: NodeId, problem: str) -> str:
-        return (
-            f"the clock of node {name_of(self._layout(), node)} {problem}. Until then that node "
-            "expires nothing and ends no retention period"
-        )
 
     async def _store(self) -> None:
         jumped_ms = max(self.own().jumped_ms, 0)

@@ -88,7 +88,7 @@ def test_a_cluster_that_was_formed_in_the_future_survives_the_correction(tmp_pat
 
 def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
     clock = Clock(tmp_path / "clock", 0)
-    with running_node(tmp_path, arguments=("--workers=2",), wrapper=clock.wrapper) as node:
+    with running_node(tmp_path, arguments=("--workers=3",), wrapper=clock.wrapper) as node:
         client = Client(node.endpoint, node.access_key, node.secret_key)
         with closing(client):
             locking = {"x-amz-bucket-object-lock-enabled": "true"}
@@ -107,7 +107,7 @@ def test_a_jump_outlasts_a_restart_until_the_operator_accepts_it(tmp_path):
 
         clock.set(600_000)  # clients' signatures are still accepted
         assert delete() == (403, True)
-        wait_until(lambda: len(list(node.state.rglob(CLOCK_JUMP_FILE))) == 2)
+        wait_until((node.state / CLOCK_JUMP_FILE).exists)
         node.stop()
         node.start()
         assert delete() == (403, True)

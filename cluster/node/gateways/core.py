@@ -15,6 +15,7 @@ import attrs
 import trio
 
 from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.clock_trust import ClockReading, describe_problem
 from cluster.base.errors import UnavailableError
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -27,6 +28,7 @@ from cluster.drives.remote.node import PeerSettings, RemoteNode
 from cluster.drives.running import RunningCalls
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import decode_layout
+from cluster.node.clock_watch import explain_doubt
 from cluster.node.coordinator import Coordinator, CoreSettings
 from cluster.node.gateways.messages import (
     GatewayReport,
@@ -115,9 +117,10 @@ class GatewayCore(Coordinator):
     def clock_doubt(self) -> str:
         """See Coordinator. The verdict of the storage process holds only as long as the clock has not jumped since."""
         offset_ms = self.runtime.wall_ms() - self.runtime.steady_ms()
-        if abs(offset_ms - self._state.clock_offset_ms) > MAX_SKEW_MS:
-            return "the clock of this node has just jumped, so it ends no retention period"
-        return self._state.clock_doubt
+        clock = ClockReading(offset_ms, jumped_ms=offset_ms - self._state.clock_offset_ms)
+        if abs(clock.jumped_ms) <= MAX_SKEW_MS:
+            return self._state.clock_doubt
+        return explain_doubt(self.layout, self.me, describe_problem(clock, [clock]))
 
     async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
         """Leaves the change to the storage process: a layout must be on the node's drives before it is used."""
