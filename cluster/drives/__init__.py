@@ -1,1 +1,1 @@
-"""Drives behind one interface: local ones on folders, those of other nodes, and those in memory for the simulator."""
+"""The drive interface and its two implementations, for local directories and for the drives of other nodes."""

@@ -1,7 +1,7 @@
-"""Defines the interface of drives: each keeps registers and shards. A drive may be local, remote or simulated.
+"""The interface of a drive, which stores registers and shards and may be local, remote or simulated.
 
-Register messages are submitted, not awaited: `submit` returns at once, and the reply comes through a callback on the
-Trio thread. So one quorum call over six drives costs one task switch and not twelve.
+Register messages use callbacks rather than `await` (ADR 4). `submit` returns at once, and the reply is delivered on the
+Trio thread, so a quorum round over six drives costs one task switch instead of twelve.
 """
 
 import enum
@@ -21,33 +21,32 @@ UNLIMITED = 1 << 60  # bytes
 
 
 class DriveState(enum.Enum):
-    """What a drive can do. Only ACTIVE, SLOW, READONLY and CROWDED drives vote (I12)."""
+    """The service state of a drive. Only ACTIVE, SLOW, READONLY and CROWDED drives vote (I12)."""
 
     ACTIVE = "active"
-    SLOW = "slow"  # votes and takes shards; the last choice
-    READONLY = "readonly"  # full: votes, reads and deletes, but takes no shards
-    CROWDED = "crowded"  # hardly space for records: takes nothing new, so that deletes still work
-    REBUILDING = "rebuilding"  # takes records and shards, does not vote
-    HUNG = "hung"  # a call has timed out: out of service until its calls succeed again
-    FAULTY = "faulty"  # an I/O error, corruption or a rollback: out until verified or replaced
-    MISSING = "missing"  # the folder is gone, empty or unmounted
-    EXHAUSTED = (
-        "exhausted"  # not even the index can be written: out of service until there is space
-    )
-    WRONG = "wrong"  # the folder holds something else, for example another drive
+    SLOW = "slow"  # votes and accepts shards, but is chosen last
+    READONLY = "readonly"  # full; votes, reads and deletes, but accepts no shards
+    # out of space even for records; refuses all new data so that deletes still work
+    CROWDED = "crowded"
+    REBUILDING = "rebuilding"  # accepts records and shards, but does not vote
+    HUNG = "hung"  # a system call timed out; out of service until it returns
+    FAULTY = "faulty"  # I/O error, corruption or rollback; out until verified or replaced
+    MISSING = "missing"  # the directory is gone, empty or unmounted
+    EXHAUSTED = "exhausted"  # even the index cannot be written; out of service until space is freed
+    WRONG = "wrong"  # the directory holds something else, such as another drive
 
-    # Each request asks dozens of times whether a drive's state is in a set, and Enum's own hash is a call of Python.
+    # Each request tests set membership of states dozens of times, and Enum's own hash is slow Python code.
     __hash__ = object.__hash__
 
 
 FULL = frozenset({DriveState.READONLY, DriveState.CROWDED})
 VOTING = FULL | {DriveState.ACTIVE, DriveState.SLOW}
-ANSWERING = VOTING | {DriveState.REBUILDING}  # takes register messages, and reads shards
+ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and shard reads
 STAGING = frozenset({DriveState.ACTIVE, DriveState.SLOW, DriveState.REBUILDING})
 
 
 class DriveError(Exception):
-    """The drive could not carry out a request. The caller does without this position."""
+    """The drive could not carry out a request. The caller should continue without it."""
 
 
 class DriveFullError(DriveError):
@@ -55,29 +54,29 @@ class DriveFullError(DriveError):
 
 
 class ShardMissingError(DriveError):
-    """The drive does not hold the shard (any more)."""
+    """The drive does not hold the shard."""
 
 
 class ShardCorruptError(DriveError):
-    """A block of the shard failed its CRC. The drive has recorded the shard as heal debt."""
+    """The shard failed verification. The drive has queued it for repair."""
 
 
 class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """Bytes of the drive's file system. One that reports no size has a `total` of 0, and UNLIMITED `room`."""
+    """The size of the drive's file system in bytes. If it reports no size, `total` is 0 and `room` is UNLIMITED."""
 
     total: int
     free: int
-    room: int  # free bytes for new shards: `free` without the reserve
+    room: int  # bytes available for new shards: `free` minus the reserve
 
 
 class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """How far the check of all data on a drive is. Times are by its node's wall clock."""
+    """The progress of a drive's scrub. Times are milliseconds on its node's wall clock."""
 
-    checked_ms: int | None  # all data was checked or written since; None: some was never checked
-    begun_ms: int  # the present walk, or the last one
-    share: float  # of the data that it has checked; 1: it is over
-    end_ms: int | None  # when it should be over; None: it is, or nobody can tell
-    flaws: int  # damaged and missing shards and rows that it has found
+    checked_ms: int | None  # all data was verified or written since then; None if unknown
+    begun_ms: int  # start of the current or most recent scrub
+    share: float  # fraction of the data verified; 1 when finished
+    end_ms: int | None  # estimated end; None if finished or unknown
+    flaws: int  # corrupt or missing shards and rows found
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,62 +89,62 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     state: DriveState
     reason: str  # why the drive is not ACTIVE, and what to do
     usage: DriveUsage | None
-    heal_debt: int | None  # shards known to be missing or bad; None: the drive cannot say
-    holds_hints: bool = False  # other drives missed rows, and may lack shards unknown to them
-    scrub: ScrubStatus | None = None  # None: unknown
-    is_quarantined: bool = False  # it was rolled back, and a forced recovery can take it back
+    heal_debt: int | None  # length of the repair queue, or None if unavailable
+    holds_hints: bool = False  # other drives missed rows and may lack shards without knowing it
+    scrub: ScrubStatus | None = None  # None if unknown
+    is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
 
 
 class CommitWatermark(NamedTuple):
-    """The last commit that a drive has called durable. Peers store it, to detect a drive that was rolled back."""
+    """The last commit that a drive has reported as durable. Peers store it to detect a rollback of the drive."""
 
-    incarnation: Uint63  # another at every opening of the drive
+    incarnation: Uint63  # changes each time the drive is opened
     durable: Uint63  # number of the last durable batch
 
 
 class Stage(Protocol):
-    """A shard that is being written. Only a closed shard survives a power cut; an aborted one is removed."""
+    """A shard that is being written. It is durable only after `close`, and is removed if it is aborted."""
 
     async def write(self, blocks: Sequence[Blob]) -> None:
-        """Append the next blocks of this position, in stripe order. All have the same length; the last may be shorter.
+        """Appends blocks in stripe order. All blocks have the same length, except that the last may be shorter.
 
-        Raises DriveError; the stage cannot be used after that.
+        Raises DriveError, after which the stage is unusable.
         """
         ...
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """Append the last blocks, and make the shard durable: file, directory and index row.
+        """Appends the `last` blocks, and makes the shard's file, directory entry and index row durable.
 
-        `digests`: the concatenated stripe digests. Returns after the index row is committed. Raises DriveError.
+        `digests` holds the concatenated stripe digests. Raises DriveError.
         """
         ...
 
     def abort(self) -> None:
-        """Drop the shard, soon; never blocks. Does nothing after close or abort."""
+        """Discards the shard in the background, without blocking. It has no effect after `close` or `abort`."""
         ...
 
 
 class LocalShard(Protocol):
-    """A shard file on this node, which the caller reads in a thread of its own."""
+    """A shard file on this node, which the caller reads in its own worker thread."""
 
     def read_cached(self, first: int, into: Sequence[memoryview]) -> bool:
-        """Read blocks first, first+1, … from the page cache into these buffers, and check their CRCs.
+        """Reads consecutive blocks from the page cache into the given buffers, and verifies their CRCs.
 
-        Only opening the file may wait for a disk. False: Drive.read_blocks has to read them, and the buffers may hold
-        anything.
+        Only opening the file can block on the disk. If this returns False, the buffers' contents are undefined and the
+        caller must fall back to Drive.read_blocks.
         """
         ...
 
     def read_cached_digests(self, stripes: int) -> bytes | None:
-        """Read the concatenated stripe digests in the same way; None: Drive.read_digests has to read them."""
+        """Returns the stripe digests from the page cache, or None if the caller must use Drive.read_digests."""
         ...
 
     def read_uncached(
-        self, first: int, lengths: Sequence[int], room: memoryview
+        self, first: int, lengths: Sequence[int], buffer: memoryview
     ) -> Sequence[memoryview] | None:
-        """Read and check blocks past the page cache; None: Drive.read_blocks has to read them.
+        """Reads and verifies blocks with direct I/O, or returns None if the caller must use Drive.read_blocks.
 
-        They lie in `room` then, which must begin at a page, and have `room_for_pages` bytes.
+        The blocks are slices of `buffer`, which must be page-aligned and have the size given by `room_for_pages`.
         """
         ...
 
@@ -160,29 +159,34 @@ class Drive(Protocol):
 
     @property
     def state(self) -> DriveState:
-        """What the drive can do, as far as this process knows."""
+        """The drive's state, as far as this process knows."""
         ...
 
     @property
     def cost(self) -> float:
-        """Distance of the drive: 0 on this node, else about the seconds of a round trip; inf: unreachable now."""
+        """The approximate round-trip time in seconds: 0 for a local drive, and infinite for an unreachable one."""
         ...
 
     def submit(self, request: Request, reply: ReplyTo) -> None:
-        """Send a register message to the drive. Never raises, never blocks.
+        """Sends a register message to the drive. It never raises or blocks.
 
-        `reply` is called on the Trio thread, at most once, maybe before submit returns. A dead or hung drive never
-        calls it. The queue is bounded: a full one answers Failed at once.
+        `reply` is called at most once, on the Trio thread, possibly before `submit` returns. A dead or hung drive may
+        never call it. If the drive's queue is full, the reply is an immediate Failed.
         """
         ...
 
     def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
-        """Begin a shard, without I/O. Raises DriveFullError or DriveError.
+        """Starts writing a shard, without performing any I/O.
 
-        `is_owed`: the drive should hold this shard. A full drive of this node gives part of its reserve for it, because
-        otherwise a full store could not be repaired.
+        Args:
+            size_hint: The expected size in bytes, for which space is reserved.
+            is_owed: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve for
+                repairs, because a full store could otherwise never be repaired.
 
-        A shard has one writer at a time: another one is refused until the drive has kept or removed what came first.
+        Raises:
+            DriveFullError: The drive has no space for the shard.
+            DriveError: The drive is out of service, or an earlier stage of the same shard has not been committed or
+                cleaned up yet.
         """
         ...
 
@@ -191,40 +195,43 @@ class Drive(Protocol):
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
-        """Read blocks first, first+1, … of a shard, each of the given length, and check their CRCs.
+        """Reads consecutive blocks of a shard and verifies their CRCs.
 
-        `room`: at least as much memory as the blocks take, which the drive may use instead of new memory. If the call
-        is cancelled or raises another error than ShardMissingError, the drive may go on writing there.
+        Args:
+            first: The number of the first block.
+            lengths: The length of each block in bytes.
+            buffer: An optional buffer of at least `sum(lengths)` bytes, which the drive may use instead of allocating.
+                After a cancellation or any error but ShardMissingError, the drive may still be writing to it.
 
-        Raises ShardMissingError, ShardCorruptError (the drive records heal debt durably), DriveError.
+        Raises:
+            ShardMissingError: The drive does not hold the shard.
+            ShardCorruptError: The shard is corrupt. The drive queues it for repair.
+            DriveError: The drive is unavailable.
         """
         ...
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
-        """Read the concatenated 16-byte stripe digests of a shard. Raises like read_blocks."""
+        """Returns the concatenated 16-byte stripe digests of a shard. See `read_blocks` for errors."""
         ...
 
     def find_local(self, header: ShardHeader) -> LocalShard | None:
-        """Give access to a shard's file, without I/O; None: the drive has no such files."""
+        """Returns a handle on the shard's file without any I/O, or None if direct file access is not possible."""
         ...
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
-        """Payload bytes of a durable shard; None: the drive does not hold it."""
+        """Returns the payload size of a durable shard in bytes, or None if the drive does not hold it."""
         ...
 
     async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
-        """Store durably that the registers of these bodies, at most 256, have to be asked whether they refer to them.
-
-        Raises DriveError.
-        """
+        """Durably stores up to 256 reference checks for the drive to run later. Raises DriveError."""
         ...
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
-        """Record heal debt for a shard with wrong content and right CRCs: durable soon. Never blocks."""
+        """Queues a shard for repair whose CRCs are valid but whose content is wrong. It does not block."""
         ...
 
     async def status(self) -> DriveStatus:
-        """The drive's status, for people. May read the disk."""
+        """Returns the drive's status for display. This may access the disk."""
         ...

@@ -1,4 +1,4 @@
-"""Extends the interface of drives by what only the drive's own node uses."""
+"""The additional interface of a drive that only its own node uses."""
 
 from collections.abc import Collection
 from typing import Protocol
@@ -19,27 +19,27 @@ class HostedDrive(Drive, Protocol):
 
     @property
     def reference_checks(self) -> ReferenceChecks | None:
-        """The checks that the drive keeps, of bodies in other sets than their registers."""
+        """The drive's reference checks."""
         ...
 
     @property
     def is_in_sync(self) -> bool:
-        """Whether the drive knows of no row that it or another drive has missed, and of none that is undecided."""
+        """Whether the drive has no missing rows, no undecided rows, and no hints for other drives."""
         ...
 
     @property
     def watermark(self) -> CommitWatermark | None:
-        """The last durable commit. Peers store it: a drive that opens with fewer commits was rolled back."""
+        """The last durable commit. Peers store it, so that they can detect a drive that reopens with fewer commits."""
         ...
 
     def forgive(self, bodies: Collection[DataId]) -> None:
-        """Leaves the heal debt for these bodies out of the status: no record names them now, so nobody misses them."""
+        """Excludes these bodies from the status's count of missing shards, because no record references them."""
         ...
 
     def drop_caches(self) -> None:
-        """Frees the memory that only makes requests faster. Safe at any time."""
+        """Frees the drive's in-memory caches. It is safe to call at any time."""
         ...
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
-        """Compare the commits with a watermark that a peer has stored. A drive that was rolled back becomes FAULTY."""
+        """Compares the drive's commits with a peer's watermark, and makes the drive FAULTY if it was rolled back."""
         ...

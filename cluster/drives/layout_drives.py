@@ -1,4 +1,4 @@
-"""Finds the drives that a layout names: this node's own, and drives of other nodes over the network."""
+"""Resolves the drive references in a layout to local and remote Drive objects."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -15,7 +15,7 @@ from cluster.layout.votes import voters_of
 
 
 class LayoutDrives:
-    """Keeps one list of drives for each set. A change makes new lists: requests under way go on with the old ones."""
+    """A cache of each set's drives. A change builds new lists, so requests in flight keep using the old ones."""
 
     def __init__(
         self,
@@ -25,7 +25,7 @@ class LayoutDrives:
         peer: Callable[[NodeId], RemoteNode],
         make_remote: Callable[..., Drive] = RemoteDrive,
     ) -> None:
-        """`own` gives the drives of this node, in a new mapping after each change.
+        """`own` returns this node's drives, and must return a new mapping after each change.
 
         `me` is None in a gateway, for which all drives are remote. `make_remote` takes the arguments of RemoteDrive.
         """
@@ -36,9 +36,9 @@ class LayoutDrives:
         self._lost: set[DriveId] = set()
 
     def drives_of(self, set_id: int) -> Sequence[Drive]:
-        """The drives of a set, by position; for the system set, in the order of its voters.
+        """Returns the drives of a set by position or, for the system set, in the order of its voters.
 
-        Raises UnavailableError for a set that this node's layout does not have yet.
+        Raises UnavailableError if the set is not in this node's layout yet.
         """
         layout = self._refresh()
         drives = self._lists.get(set_id)
@@ -54,7 +54,7 @@ class LayoutDrives:
         return drives
 
     def _join_former(self, erasure_set: ErasureSet, drives: list[Drive]) -> list[Drive]:
-        """Joins drives that may lack shards with those that had their positions before."""
+        """Wraps each drive that may still lack shards, so that reads fall back to its predecessor."""
         return [
             SucceedingDrive(drive, self._find(position.previous, erasure_set.set_id, index))
             if position.previous is not None and not position.data_complete
@@ -65,11 +65,11 @@ class LayoutDrives:
         ]
 
     def drive(self, ref: DriveRef, set_id: int = 0, position: int = 0) -> Drive:
-        """The drive that any layout names by `ref`."""
+        """Returns the drive for a reference, which may come from any layout."""
         return self._find(ref, set_id, position)
 
     def free_drives(self) -> dict[NodeId, list[DriveId]]:
-        """The drives that have no place in the layout yet, of the members that answer."""
+        """Returns, for each active node, the drives that it has reported and that are not in the layout yet."""
         layout = self._layout()
         placed = {ref.drive for ref in layout.all_drives()}
         free = {}
@@ -81,12 +81,12 @@ class LayoutDrives:
         return {node: drives for node, drives in free.items() if drives}
 
     def find_down(self) -> set[DriveId]:
-        """The drives of the layout that cannot vote now, or whose node does not answer."""
+        """Returns the drives of the layout that are out of service or unreachable."""
         refs = self._layout().all_drives()
         return {ref.drive for ref in refs if self.drive(ref).state not in ANSWERING}
 
     def find_dropped(self) -> set[DriveId]:
-        """The drives of the layout that their own nodes have let go for good, as far as these were asked."""
+        """Returns the drives of the layout that their nodes are known to have removed permanently."""
         own, me = self._own(), self._me
         return {
             ref.drive

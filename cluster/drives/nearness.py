@@ -1,22 +1,22 @@
-"""Orders drives by distance: this node's first, then those whose nodes answer sooner. Pure."""
+"""Orders drives by network distance: local drives first, and then by the round-trip time to their nodes."""
 
 import math
 from collections.abc import Sequence
 
 from cluster.drives.drive import Drive
 
-_FINEST_SECONDS = 0.001  # nodes of one room differ by less, and by chance
-_WEIGHT = 1 / 4  # of the newest answer: four pings follow two thirds of a change
+_FINEST_SECONDS = 0.001  # smaller differences, as within a data center, are noise
+_WEIGHT = 1 / 4  # weight of the latest sample; four samples reflect two thirds of a change
 
 
 class SmoothedLatency:
-    """A moving average of round trips, in seconds."""
+    """An exponential moving average of round-trip times, in seconds."""
 
     def __init__(self) -> None:
-        self.seconds = 0.0  # 0: nothing was measured yet
+        self.seconds = 0.0  # 0 until the first sample
 
     def add(self, seconds: float) -> None:
-        """Add one measured round trip."""
+        """Adds one measured round-trip time."""
         if self.seconds:
             self.seconds += (seconds - self.seconds) * _WEIGHT
         else:
@@ -24,9 +24,9 @@ class SmoothedLatency:
 
 
 def distance_rank(cost: float) -> int:
-    """The rank of a drive by its cost: 0 is this node, each factor of two is one rank, unreachable drives are last.
+    """Returns 0 for a local drive, one more rank for each doubling of `cost`, and the last rank if it is infinite.
 
-    Ranks are coarse on purpose: drives of equal rank stay in the order of positions, which puts data before parity.
+    The ranks are deliberately coarse. Drives of equal rank stay in position order, which puts data before parity.
     """
     if cost <= 0:
         return 0
@@ -34,9 +34,9 @@ def distance_rank(cost: float) -> int:
 
 
 def order_by_distance(drives: Sequence[Drive], among: Sequence[int]) -> Sequence[int]:
-    """Sort the indexes `among` by the distance of their drives, stably.
+    """Returns the indexes in `among`, stably sorted by the distance of their drives.
 
-    If all drives are local, return `among` itself.
+    If all those drives are local, `among` itself is returned.
     """
     for index in among:
         if drives[index].cost:

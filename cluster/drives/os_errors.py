@@ -1,8 +1,7 @@
-"""Decides whether an error means that a drive is broken. Pure.
+"""Classifies errors by whether they mean that a drive is broken.
 
-A broken drive goes out of service at the first failed write or fsync (local/health.py). A full drive does not, nor does
-a drive of a process that lacks file descriptors, memory or threads: nothing was acknowledged, and the next try may
-succeed.
+A broken drive leaves service at its first failed write or fsync (see local.health). Running out of space, file
+descriptors, memory or threads does not break a drive, because nothing was acknowledged and a retry may succeed.
 """
 
 import enum
@@ -10,16 +9,14 @@ import errno
 
 import apsw
 
-INDEX_DAMAGED = "the index is damaged"  # begins the reason of a drive that is out because of that
+INDEX_DAMAGED = "the index is damaged"  # prefix of the reason given for a corrupt index
 
 
 class ErrorClass(enum.Enum):
     """What an error says about the drive."""
 
     FULL = "full"
-    PASSING = (
-        "passing"  # the process lacks something, or the folder has changed: FolderGuard finds out
-    )
+    PASSING = "passing"  # a resource shortage, or a changed directory, which FolderGuard detects
     BROKEN = "broken"
 
 
@@ -43,10 +40,10 @@ _PASSING = (apsw.BusyError, apsw.LockedError, apsw.NoMemError, apsw.CantOpenErro
 
 
 def classify_error(error: Exception) -> ErrorClass:
-    """Classify an error of a drive's files or index: BROKEN, unless the error is known to be harmless.
+    """Classifies an error from a drive's files or index. An I/O error is BROKEN unless it is known to be harmless.
 
-    An OSError without a number was handled where it arose. Other errors (no memory, no thread, a bug) are PASSING: they
-    say nothing about the drive.
+    An OSError without an errno has already been handled where it arose. It is PASSING, as are errors that say nothing
+    about the drive, such as a lack of memory or threads, or a bug.
     """
     if isinstance(error, OSError) and error.errno is not None:
         return _KINDS.get(error.errno, ErrorClass.BROKEN)
@@ -59,7 +56,7 @@ def classify_error(error: Exception) -> ErrorClass:
 
 
 def describe_index_error(error: Exception, doing: str) -> str:
-    """Say why an index could not be used. Begins with INDEX_DAMAGED where its pages are damaged, not the disk."""
+    """Returns a message for an index error. It starts with INDEX_DAMAGED for corruption, but not for an I/O error."""
     if getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_DATA:
         return f"{INDEX_DAMAGED}: a page fails its checksum"
     is_damaged = isinstance(error, apsw.CorruptError | apsw.NotADBError)
@@ -68,5 +65,5 @@ def describe_index_error(error: Exception, doing: str) -> str:
 
 
 def is_shortage(error: OSError) -> bool:
-    """Whether the process lacked files, memory or threads, and so could not read the drive at all."""
+    """Returns whether the error means that the process ran out of file descriptors, memory or threads."""
     return error.errno in {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN}

@@ -1,6 +1,6 @@
-"""Records which calls of a drive's threads are running: a system call on a dying disk may never return.
+"""Tracks the system calls in progress on a drive, in order to detect calls that hang on a failing disk.
 
-Threads record the beginning and the end of a call, without a time. The task that watches them has the clock.
+Threads record only the start and end of a call. The task that polls them measures the time.
 """
 
 import enum
@@ -10,72 +10,72 @@ import math
 import os
 import threading
 
-# Counts for the time between two looks, which are about 10 seconds apart. After a longer time the whole process had
-# stood still, for example in a suspended machine: that is no fault of a disk.
-_LONGEST_STEP = 15.0
-_SLOW_SECONDS = 0.2  # added to each call of a drive that pretends to be slow
+# The most that one polling interval (normally up to 10 seconds) adds to the age of a call. A longer interval means
+# that the whole process was paused, as in a suspended machine, which is not the disk's fault.
+_MAX_POLL_SECONDS = 15.0
+_SLOW_SECONDS = 0.2  # latency added to each call by the SLOW fault
 
 
 class Brake:
-    """Delays or fails the calls of a drive, when operators try out how the store bears a bad disk."""
+    """A fault injector that delays or fails the system calls of a drive."""
 
     def __init__(self) -> None:
-        self._order = (
+        self._delay = (
             0.0,
             threading.Event(),
-        )  # the delay, and what ends it early: threads read both at once
+        )  # the delay and the event that ends it, in one tuple so that threads read both atomically
         self.fails_writes = False
 
     def set(self, seconds: float) -> None:
-        """Delay each later call by so long; inf: until the next `set`, which also ends the present delays."""
-        _, released = self._order
-        self._order = (seconds, threading.Event())
+        """Delays each later call by `seconds`, which may be infinite, and releases the calls now being delayed."""
+        _, released = self._delay
+        self._delay = (seconds, threading.Event())
         released.set()
 
     def hold(self) -> None:
-        """Wait in a thread that is about to make a call."""
-        seconds, released = self._order
+        """Blocks the calling thread for the configured delay."""
+        seconds, released = self._delay
         if seconds:
             released.wait(None if math.isinf(seconds) else seconds)
 
     def check_write(self) -> None:
-        """Raise OSError (EIO) in a thread that is about to write, if writes are to fail."""
+        """Raises OSError (EIO) if write errors are being injected."""
         if self.fails_writes:
             raise OSError(errno.EIO, os.strerror(errno.EIO))
 
 
 class RunningCalls:
-    """`begin` and `end` are for threads, `oldest` is for the one task that watches them."""
+    """The calls in progress on one drive. Threads call `begin` and `end`, and a single task polls `oldest`."""
 
     def __init__(self, brake: Brake | None = None) -> None:
         self.brake = brake or Brake()
         self._numbers = itertools.count()
         self._calls: dict[int, str] = {}  # changed by threads: copy it before iterating
         self._ages: dict[int, float] = {}  # seconds since `oldest` first found each call
-        self._looked_at = 0.0
+        self._polled_at = 0.0
 
     def begin(self, what: str) -> int:
-        """Record that a call begins; `what` describes it for people. Returns its number, for `end`."""
+        """Records the start of a call, and returns the number to pass to `end`. `what` is used in error messages."""
         number = next(self._numbers)
         self._calls[number] = what
         self.brake.hold()
         return number
 
     def end(self, number: int) -> None:
-        """Record that the call has returned."""
+        """Records that the call has returned."""
         del self._calls[number]
 
     @property
     def count(self) -> int:
-        """How many calls are running."""
+        """The number of calls in progress."""
         return len(self._calls)
 
     def oldest(self, now: float) -> tuple[float, str]:
-        """The age in seconds of the oldest call, and its description.
+        """Returns the age in seconds and the description of the oldest call in progress.
 
-        The age counts from the first `oldest` that finds the call.
+        The age is measured from the first poll that saw the call.
         """
-        step, self._looked_at = min(now - self._looked_at, _LONGEST_STEP), now
+        step, self._polled_at = min(now - self._polled_at, _MAX_POLL_SECONDS), now
         calls = self._calls.copy()
         seen = self._ages
         self._ages = {number: seen[number] + step if number in seen else 0.0 for number in calls}

@@ -1,6 +1,7 @@
-"""A drive that has taken over a position, and lacks shards as yet: the drive before it still has them.
+"""Wraps a drive that has taken over a position but does not have all its shards yet.
 
-So a position that moves costs no redundancy. Registers are those of the new drive alone.
+Shard reads fall back to the previous drive, so moving a position never reduces redundancy. Register messages and writes
+go only to the new drive.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -16,7 +17,7 @@ _T = TypeVar("_T")
 
 
 class SucceedingDrive:
-    """See cluster.drives.drive.Drive."""
+    """A Drive that reads shards from its predecessor when it cannot supply them itself."""
 
     def __init__(self, drive: Drive, former: Drive) -> None:
         self._drive, self._former = drive, former
@@ -45,9 +46,9 @@ class SucceedingDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
-        """See Drive. `room` is not used: a drive that has failed might write there while the other one answers."""
+        """See Drive. `buffer` is ignored, because a failed read could still write to it during the fallback."""
         return await self._read(lambda drive: drive.read_blocks(header, first, lengths))
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
@@ -55,7 +56,7 @@ class SucceedingDrive:
         return await self._read(lambda drive: drive.read_digests(header, stripes))
 
     async def _read(self, read: Callable[[Drive], Awaitable[_T]]) -> _T:
-        """Reads from the new drive, or from the former one where that cannot answer. Raises the new drive's error."""
+        """Reads from the new drive, falling back to the previous one. If both fail, raises the new drive's error."""
         try:
             return await read(self._drive)
         except DriveError:

@@ -17,9 +17,9 @@ import trio
 from cluster.base.ids import DriveId
 
 ACTIVE_SECONDS = 1.0  # clients count as active for this long after a request
-TARGET_QUEUE_SECONDS = 0.010  # that a commit may wait in the disk's queue
+TARGET_QUEUE_SECONDS = 0.010  # target queueing delay of a commit
 LATE_SECONDS = 10.0  # work that is overdue for longer, and is not catching up, speeds up
-LEAST_SHARE = 1 / 64  # of the time, for work on a congested drive
+LEAST_SHARE = 1 / 64  # smallest fraction of the time for work on a congested drive
 _BASE_SECONDS = 60.0  # the quickest commit is remembered for one to two such periods
 _SMALL_BYTES = 256 * 1024  # repairs up to this size share commits, and mostly wait for them
 _SMALL_AT_ONCE = 4
@@ -41,7 +41,7 @@ class BackgroundSettings(msgspec.Struct, frozen=True, array_like=True, forbid_un
     """The settings of background work that operators choose for the whole cluster."""
 
     is_paused: bool = False
-    mib_per_second: float = 0.0  # the most that is read or written on each drive; 0: no limit
+    mib_per_second: float = 0.0  # I/O limit for each drive, or 0 for none
     scrub_request: int = 0  # a new number starts a scrub now
 
 
@@ -55,11 +55,11 @@ class DriveLoad(msgspec.Struct, frozen=True):
 
 @attrs.define
 class CongestionControl:
-    """Finds the share of the time that one kind of work may take. Pure.
+    """The pure controller that sets the fraction of time that one kind of background work may use.
 
-    The time of a commit above that of the quickest recent one was spent in the disk's queue. While that exceeds a
-    target, the share is halved, as LEDBAT does with packets (RFC 6817). Busy clients could then fill the drive with
-    garbage, so the share of work that falls behind is doubled in any case.
+    Commit latency above the recent minimum is taken to be queueing delay in the disk. While it exceeds a target, the
+    fraction is halved, similarly to LEDBAT (RFC 6817). Busy clients could then fill the drive with garbage, so the
+    fraction is doubled regardless when the work is falling behind.
     """
 
     _share: float = LEAST_SHARE
@@ -108,7 +108,7 @@ class BackgroundSwitch:
         return self._throttles[drive]
 
     def are_clients_active(self) -> bool:
-        """Whether a client has sent a request to this node within the last second."""
+        """Returns whether a client has sent a request to this node within the last second."""
         now, before, self._requests = trio.current_time(), self._requests, self.count_requests()
         if self._requests != before:
             self._active_until = now + ACTIVE_SECONDS
@@ -157,7 +157,7 @@ class BackgroundSwitch:
 
 
 class Throttle:
-    """Paces all background work on one drive. An open local drive sets `load` to a function that measures it."""
+    """The throttle for all background work on one drive. An open local drive sets `load` to report its load."""
 
     def __init__(self, switch: BackgroundSwitch) -> None:
         self.switch = switch
@@ -204,9 +204,9 @@ class Throttle:
 
     @asynccontextmanager
     async def repair_slot(self, size: int, moved: float = 0.0) -> AsyncIterator[None]:
-        """Surrounds the repair of `size` bytes of an object, for which each drive reads or writes `moved` bytes.
+        """Throttles the repair of `size` bytes of an object, for which each drive reads or writes `moved` bytes.
 
-        On an idle node any number of repairs run at once. While clients are active, one large or four small ones do.
+        On an idle node any number of repairs run at once. While clients are active, one large and four small ones may.
         """
         switch = self.switch
         await switch.wait_running()

@@ -34,8 +34,8 @@ CONSTANTS: tuple[tuple[ModuleType, str, float], ...] = (
 )
 # Together they make each tick a long one: a commit begins before the writers of the last one have heard of it.
 LONG_TICKS = (
-    (group_commit, "_WORTH_A_COMMIT", 1),
-    (group_commit, "_WORTH_ANOTHER", 1),
+    (group_commit, "_EARLY_COMMIT_OPERATIONS", 1),
+    (group_commit, "_SECOND_COMMIT_OPERATIONS", 1),
     (memory_drive, "_NOTICE_SECONDS", 0.005),
 )
 

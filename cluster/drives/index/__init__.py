@@ -1,1 +1,1 @@
-"""The index of a drive: its tables, and how changes and reads are grouped."""
+"""The index of a drive: its SQLite tables, its row cache, and the batching of writes and reads."""

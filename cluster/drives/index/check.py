@@ -1,4 +1,4 @@
-"""Reads a whole index in pages, and finds rows that are damaged, and shards that records name and the drive lacks."""
+"""Integrity checks of a drive's index, which find corrupt rows and shards that are referenced but missing."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -15,25 +15,28 @@ from cluster.register.keys import owner_row
 from cluster.register.messages import CHOSEN
 from cluster.register.records import decode_state, named_parts
 
-_ROW_BYTES = 200  # of a register's row, beside its state; roughly
+_ROW_BYTES = 200  # approximate size of a head row without its state
 
 
 @attrs.define
 class CheckedHeads:
-    """The result for a page of registers."""
+    """The result of checking one page of registers."""
 
-    size: int = 0  # bytes that were read
-    next: RowKey | None = None  # where the next page begins; None: this was the last one
+    size: int = 0  # bytes read
+    next: RowKey | None = None  # start of the next page, or None after the last
     bad_rows: list[RowKey] = attrs.field(factory=list)
-    bad_bodies: list[tuple[RowKey, int]] = attrs.field(factory=list)  # and their rowids
-    lacking: dict[DataId, RowKey] = attrs.field(factory=dict)  # and their owners
+    bad_bodies: list[tuple[RowKey, int]] = attrs.field(factory=list)  # (row, body rowid)
+    lacking: dict[DataId, RowKey] = attrs.field(factory=dict)  # missing shards, with owner rows
 
 
 class IndexCheck(Index):
-    """Another connection to the index: long reads hold up no client. For worker threads."""
+    """A separate connection for the scrubber, so that its long reads do not delay clients.
+
+    All methods block and must run in a worker thread.
+    """
 
     def check_pages(self) -> None:
-        """Read every page that is in use, and check its checksum and structure. Raises apsw.Error."""
+        """Verifies the checksum and structure of every database page in use. Raises apsw.Error on corruption."""
         finding = self._one("PRAGMA quick_check(1)")[0]
         if f"error code={apsw.SQLITE_IOERR_DATA}" in finding:
             raise apsw.exception_for(apsw.SQLITE_IOERR_DATA)  # as any other read of the page would
@@ -41,9 +44,11 @@ class IndexCheck(Index):
             raise apsw.CorruptError(finding.splitlines()[-1])
 
     def check_heads(self, start: RowKey, limit: int, set_id: int, old_ms: int) -> CheckedHeads:
-        """Check a page of registers with their bodies, and whether this drive of a set has the shards that they name.
+        """Verifies up to `limit` registers and their body rows, and finds referenced shards that the drive lacks.
 
-        `old_ms`: shards of states that are younger may still come.
+        Args:
+            set_id: The drive's erasure set. Data in other sets is ignored.
+            old_ms: Shards are checked only for ballots up to this hybrid time, because newer ones may still arrive.
         """
         page = CheckedHeads()
         owners: dict[DataId, RowKey] = {}
@@ -75,7 +80,10 @@ class IndexCheck(Index):
     def check_shards(
         self, after: DataId, before: DataId | None, limit: int
     ) -> list[tuple[ShardRow, bool]]:
-        """The shards of the next `limit` bodies, in order. False: it lies in a row that fails its checksum."""
+        """Returns the shards of the next `limit` bodies in order, each with a flag that says whether it is intact.
+
+        Only small shards, which are stored in the index, are verified here. For shard files the flag is always True.
+        """
         stop, values = (
             ("", (after, limit)) if before is None else ("AND data_id < ? ", (after, before, limit))
         )
@@ -96,16 +104,16 @@ class IndexCheck(Index):
         ]  # fmt: skip
 
     def shard_bytes(self, after: DataId, before: DataId | None) -> int:
-        """Bytes of all shards between these bodies. Reads their rows."""
+        """Returns the total size of the shards strictly between two data ids. This scans all their rows."""
         stop, values = ("", (after,)) if before is None else (" AND data_id < ?", (after, before))
         return int(self._one(f"SELECT total(bytes) FROM shard WHERE data_id > ?{stop}", values)[0])
 
     def file_bytes(self) -> int:
-        """Bytes of the index's own pages."""
+        """Returns the size of the database in bytes, without the write-ahead log."""
         return int(self._one("PRAGMA page_count")[0]) * int(self._one("PRAGMA page_size")[0])
 
     def ends(self) -> tuple[DataId, DataId] | None:
-        """The oldest and the newest body with a shard here; None: there is none."""
+        """Returns the oldest and newest data ids that have a shard here, or None if there are no shards."""
         found = self._one(
             "SELECT (SELECT min(data_id) FROM shard), (SELECT max(data_id) FROM shard)"
         )
@@ -113,7 +121,7 @@ class IndexCheck(Index):
 
     @contextmanager
     def _snapshot(self) -> Iterator[None]:
-        """All reads of the block see the same commits."""
+        """Runs the block in one read transaction."""
         self._db.execute("BEGIN")
         try:
             yield
@@ -122,8 +130,8 @@ class IndexCheck(Index):
 
 
 def _named_data(head: HeadRow, bodies: dict[bytes, bytes], set_id: int) -> Sequence[DataId]:
-    """The bodies that a record names and whose shards lie in this set."""
-    with suppress(msgspec.DecodeError):  # the record's own checksum is right: readers report it
+    """Returns the data ids that a record references in the given erasure set."""
+    with suppress(msgspec.DecodeError):  # the checksum passed; readers report this error
         parts = named_parts(decode_state(head.state), bodies.get)
         return [part.data_id for part in parts if part.set_id == set_id]
     return ()

@@ -1,10 +1,11 @@
-"""Lets a commit of small objects wait for the other writers that were there lately, as the journal of ext4 does.
+"""Delays commits of small objects briefly so that concurrent writers can join them, as the ext4 journal does.
 
-A commit costs a drive five times as much CPU as one more object in it. The wait follows the time that commits take: it
-is short on an idle machine, and long where processes wait for cores. One or two writers never wait.
+A commit costs five times as much CPU time as one more object in it. The delay is proportional to the recent commit
+latency, so it is short on an idle machine and long when processes compete for cores. There is no delay with only one or
+two writers.
 
-Measured with ten clients that PUT objects of 4 KiB to one node with six drives: the drives write 17 % fewer bytes, and
-the node takes about 15 % less CPU time. With 32 clients, batches are large anyway, and the gain is within the noise.
+With ten clients that PUT 4 KiB objects to one node with six drives, the drives write 17 % fewer bytes and the node uses
+about 15 % less CPU time. With 32 clients, batches are large anyway, and the gain is within the noise.
 """
 
 import math
@@ -12,38 +13,41 @@ from collections.abc import Callable
 
 import trio
 
-_SHARE = 0.75  # of the writers are waited for: the others keep the event loop busy meanwhile
-_MOST_WRITERS = 16  # that count: in a larger batch an object costs hardly less
-_FADING = 0.9  # of the number of writers, with each commit
-_FADING_IN_VAIN = 0.6  # with the second in a row that has waited in vain
-_COMMIT_TIMES, _MOST_SECONDS = 4, 0.06  # the longest wait
+_WAIT_FRACTION = 0.75  # fraction of the writers to wait for; the rest keep the event loop busy
+_MAX_WRITERS = 16  # larger batches barely reduce the cost per object
+_DECAY = 0.9  # applied to the estimated number of writers at each commit
+_FAST_DECAY = 0.6  # applied instead after two consecutive futile waits
+_COMMIT_TIMES, _MAX_SECONDS = 4, 0.06  # the delay in commit latencies, and its cap
 
 
 class CommitDelay:
-    """Decides how long the commits of one drive wait. Pure."""
+    """The pure policy that decides how long the commits of one drive are delayed."""
 
     def __init__(self) -> None:
-        self._writers = 0.0  # the most at a time, lately
-        self._is_in_vain = False  # the last commit has waited for writers who did not come
+        self._writers = 0.0  # decaying maximum of the number of concurrent writers
+        self._is_futile = False  # the last commit waited for writers that did not arrive
 
     def decide(self, waiting: int, commit_seconds: float) -> float:
-        """Seconds for which a batch with so many objects waits for more."""
+        """Returns how many seconds a batch of `waiting` objects should wait for more."""
         if not self._expects_more(waiting):
             return 0.0
-        return min(_COMMIT_TIMES * commit_seconds, _MOST_SECONDS)
+        return min(_COMMIT_TIMES * commit_seconds, _MAX_SECONDS)
 
     def note_commit(self, writers: int) -> None:
-        """A commit has ended. `writers`: the objects in it, and those that wait for the next one."""
-        was_in_vain, self._is_in_vain = self._is_in_vain, self._expects_more(writers)
-        fading = _FADING_IN_VAIN if was_in_vain and self._is_in_vain else _FADING
-        self._writers = max(min(writers, _MOST_WRITERS), self._writers * fading)
+        """Updates the estimate after a commit. `writers` counts the objects in that commit and in the next batch."""
+        was_futile, self._is_futile = self._is_futile, self._expects_more(writers)
+        decay = _FAST_DECAY if was_futile and self._is_futile else _DECAY
+        self._writers = max(min(writers, _MAX_WRITERS), self._writers * decay)
 
     def _expects_more(self, writers: int) -> bool:
-        return writers + 1 <= self._writers * _SHARE
+        return writers + 1 <= self._writers * _WAIT_FRACTION
 
 
 class SharedAlarm:
-    """One timer for the drives of a process, which wait for the same writers. The first to wait sets its time."""
+    """A timer shared by all drives of a process, since they wait for the same writers.
+
+    The first callback that is added sets the deadline for all.
+    """
 
     def __init__(self) -> None:
         self._calls: dict[Callable[[], None], None] = {}
@@ -51,13 +55,13 @@ class SharedAlarm:
         trio.lowlevel.spawn_system_task(self._run)
 
     def add(self, call: Callable[[], None], seconds: float) -> None:
-        """Calls back, once, however often it is added. `call` must not raise."""
+        """Schedules `call`, which must not raise. It runs once even if it is added several times."""
         if not self._calls:
             self._sleep.deadline = trio.current_time() + seconds
         self._calls[call] = None
 
     def discard(self, call: Callable[[], None]) -> None:
-        """Forgets a call. Mostly the writers come in time, and then the alarm wakes nobody."""
+        """Cancels a callback. The timer is stopped when none is left, which avoids a needless wakeup."""
         if call in self._calls:
             del self._calls[call]
             if not self._calls:

@@ -1,7 +1,8 @@
-"""Group commit: the changes of one Trio tick become one batch, or two if they are many. One is committed at a time.
+"""Group commit for a drive's index.
 
-The next batch fills while one is in flight, so the queue is bounded by the operations that a batch may hold. The caller
-says how a batch is committed: by a thread over SQLite, or by the simulator.
+The changes made in one tick (one iteration of Trio's event loop) form one batch, or more if there are many. Only one
+batch is committed at a time while the next one fills, so the size limit of a batch also bounds the queue. The caller
+supplies the function that commits a batch, which is either the SQLite writer thread or the simulator.
 """
 
 from collections.abc import Callable, Iterable
@@ -14,22 +15,22 @@ from cluster.drives.drive import CommitWatermark
 from cluster.drives.index.commit_delay import CommitDelay, shared_alarm
 from cluster.drives.index.rows import Batch
 
-MAX_BATCH_OPERATIONS = 4096  # in the filling batch; beyond, the drive says that it is overloaded
-COMMIT_SEQ = "commit_seq"  # the control value with the number of the last durable batch
-ROLLBACK = "forgot"  # the control value which tells that durable batches were lost
-_WORTH_A_COMMIT = 16  # operations: in a larger batch each costs hardly less
-_WORTH_ANOTHER = 64  # operations: for a second commit within one tick
-_NEWEST = 1 / 8  # weight of the newest commit in the mean
+MAX_BATCH_OPERATIONS = 4096  # beyond this, the drive rejects requests as overloaded
+COMMIT_SEQ = "commit_seq"  # control value: the number of the last durable batch
+ROLLBACK = "forgot"  # control value that records the loss of durable batches
+_EARLY_COMMIT_OPERATIONS = 16  # operations; larger batches barely reduce the cost of each
+_SECOND_COMMIT_OPERATIONS = 64  # operations that justify a second commit within one tick
+_LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
-OnCommitted: TypeAlias = Callable[[Batch, str], None]  # a batch, and why it could not be committed
+OnCommitted: TypeAlias = Callable[[Batch, str], None]  # arguments: batch, error or ""
 _Begin: TypeAlias = Callable[
     [Batch, OnCommitted], None
-]  # never blocks; the callback comes on the Trio thread
-_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back when this tick is over
+]  # must not block; calls back on the Trio thread
+_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
 
 
 def call_all(calls: Iterable[tuple[Callable[..., None], tuple[object, ...]]]) -> None:
-    """Make all calls, though some fail; then raise the first error."""
+    """Makes every call even if some of them fail, and then raises the first error."""
     first: Exception | None = None
     for call, arguments in calls:
         try:
@@ -41,7 +42,7 @@ def call_all(calls: Iterable[tuple[Callable[..., None], tuple[object, ...]]]) ->
 
 
 def describe_rollback(*, acknowledged: int, found: int) -> str:
-    """Say how many acknowledged commits an index has lost, given the two commit numbers; empty: none."""
+    """Returns a message that says how many acknowledged commits an index has lost, or "" if it has lost none."""
     if found >= acknowledged:
         return ""
     return (
@@ -51,9 +52,15 @@ def describe_rollback(*, acknowledged: int, found: int) -> str:
 
 
 class GroupCommit:
-    """Collects changes in `batch`, whose number is `seq`. `durable` is the number of the last committed batch.
+    """Collects changes into numbered batches and commits them in order.
 
-    The numbers go on where the index left off: a drive whose numbers fall has lost commits.
+    The numbering continues across restarts, so a number that goes backwards shows that the drive has lost commits.
+
+    Attributes:
+        batch: The open batch, to which callers add their changes.
+        seq: The number of the open batch.
+        durable: The number of the last committed batch.
+        failed: The reason why the drive has failed, or "".
     """
 
     def __init__(
@@ -70,40 +77,40 @@ class GroupCommit:
         self._is_scheduled = False
         self._delay, self._alarm = CommitDelay(), shared_alarm()
         self.in_flight: Batch | None = None
-        self._landed: list[Batch] = []  # durable batches whose waiters have not been told yet
-        self.seconds = 0.0  # that a commit takes now: a mean in which the newest counts most
+        self._unannounced: list[Batch] = []  # durable batches whose waiters are not yet notified
+        self.seconds = 0.0  # exponential moving average of the commit latency
         self.batch = Batch()
         self.seq = durable + 1
         self._incarnation, self._opened_at = incarnation, durable
         self.durable = durable
-        self.last_with_work = 0  # the last batch that has brought background work
+        self.last_with_work = 0  # the last batch that added background work
         self.failed = ""
         self.on_durable: Callable[[], None] = lambda: None
-        self._idle = trio.lowlevel.ParkingLot()  # tasks that have nothing to do until a commit
+        self._idle = trio.lowlevel.ParkingLot()  # tasks that wait for the next commit
 
     @property
     def watermark(self) -> CommitWatermark:
-        """What peers remember of this drive's commits."""
+        """The commit watermark, which peers store in order to detect a rollback of this drive."""
         return CommitWatermark(self._incarnation, self.durable)
 
     def find_rollback(self, watermark: CommitWatermark) -> str:
-        """Say how many commits of an earlier incarnation were lost; empty: none that the watermark shows."""
+        """Describes the rollback that a watermark of an earlier incarnation proves, or returns "" if there is none."""
         if watermark.incarnation == self._incarnation:
             return ""
         return describe_rollback(acknowledged=watermark.durable, found=self._opened_at)
 
     @property
     def is_full(self) -> bool:
-        """Whether the filling batch has no room for more operations."""
+        """Whether the open batch has reached its maximum number of operations."""
         return self.batch.operations >= MAX_BATCH_OPERATIONS
 
     @property
     def newest(self) -> int:
-        """The last batch that holds something: when it is durable, all changes until now are."""
+        """The number of the last non-empty batch. Once it is durable, so are all changes made so far."""
         return self.seq if self.batch.operations else self.seq - 1
 
     def schedule(self) -> None:
-        """Commit `batch`, which has just changed, when the tick is over and no other batch is in flight."""
+        """Counts a change to `batch`, and schedules its commit for after this tick and any commit in flight."""
         self.batch.operations += 1
         if self.in_flight is None and not self._is_scheduled and not self._waits_for_writers():
             self._launch_soon()
@@ -113,9 +120,9 @@ class GroupCommit:
         self._soon(self._launch)
 
     def _waits_for_writers(self) -> bool:
-        """Decide whether `batch` waits for more small objects, and set the alarm for it. See commit_delay."""
+        """Returns whether `batch` should wait for more small objects, and sets the timer if so. See commit_delay."""
         batch = self.batch
-        if not batch.bodies or batch.shards or batch.ctl:  # these hold up further steps of writes
+        if not batch.bodies or batch.shards or batch.ctl:  # later steps of writes wait for these
             return False
         seconds = self._delay.decide(len(batch.bodies), self.seconds)
         if seconds:
@@ -123,23 +130,23 @@ class GroupCommit:
         return seconds > 0
 
     def launch_early(self) -> None:
-        """Commit a part of the tick's changes now, if it is worth a commit. No operation must be half done.
+        """Starts a commit before the end of the tick if the batch is large enough. Call it only between operations.
 
-        A tick in which many clients write takes long. If one commit had the writes of all, they would all wait for it
-        together, and the event loop with them, again and again. In a very long tick one commit follows the other.
+        A tick takes long when many clients write. If a single commit held all their writes, all clients would wait for
+        it in lockstep and leave the event loop idle. In a very long tick, several commits may follow each other.
         """
         operations, in_flight = self.batch.operations, self.in_flight
         if in_flight is None:
-            if operations >= _WORTH_A_COMMIT and not self._waits_for_writers():
+            if operations >= _EARLY_COMMIT_OPERATIONS and not self._waits_for_writers():
                 self._launch()
-        elif operations >= _WORTH_ANOTHER and in_flight.is_written:
-            self._landed.append(in_flight)
+        elif operations >= _SECOND_COMMIT_OPERATIONS and in_flight.is_written:
+            self._unannounced.append(in_flight)
             self.in_flight = None
             self.durable += 1
             self._launch()
 
     def when_durable(self, seq: int, call: Callable[[bool], None]) -> None:
-        """Call back when batch `seq` is durable (True) or lost (False); at once where that is known."""
+        """Calls back with True when batch `seq` is durable, or False if it is lost. The call may be immediate."""
         if seq <= self.durable:
             call(True)
         elif self.failed:
@@ -169,17 +176,17 @@ class GroupCommit:
             self._begin(self.in_flight, self._on_committed)
 
     def _on_committed(self, batch: Batch, error: str) -> None:
-        if self._landed and self._landed[0] is batch:
-            del self._landed[0]
+        if self._unannounced and self._unannounced[0] is batch:
+            del self._unannounced[0]
         elif self.in_flight is not batch:
-            return  # `fail` has already told its waiters that it is lost
+            return  # `fail` has already reported the batch as lost
         elif error:
             self.fail(error)
             return
         else:
             self.in_flight = None
             self.durable += 1
-        self.seconds += (trio.current_time() - batch.begun - self.seconds) * _NEWEST
+        self.seconds += (trio.current_time() - batch.begun - self.seconds) * _LATENCY_WEIGHT
         if batch.bodies:
             self._delay.note_commit(len(batch.bodies) + len(self.batch.bodies))
         call_all(zip(batch.done, repeat((True,))))
@@ -189,30 +196,30 @@ class GroupCommit:
             self._launch()
 
     def fail(self, reason: str) -> None:
-        """Commit nothing any more, and tell all waiters that their batch is lost."""
+        """Stops committing permanently, and reports all outstanding batches to their waiters as lost."""
         if self.failed:
             return
         self.failed = reason
         self._alarm.discard(self._launch_soon)
-        lost = [call for batch in self._landed for call in batch.done]
-        lost += [] if self.in_flight is None else self.in_flight.done  # it may hang for ever
+        lost = [call for batch in self._unannounced for call in batch.done]
+        lost += [] if self.in_flight is None else self.in_flight.done  # it may never return
         lost += self.batch.done
-        self._landed, self.in_flight, self.batch = [], None, Batch()
+        self._unannounced, self.in_flight, self.batch = [], None, Batch()
         self._on_failure(reason)
         call_all(zip(lost, repeat((False,))))
 
     async def drain(self) -> None:
-        """Wait until all changes are durable, or lost."""
+        """Waits until all changes are either durable or lost."""
         while not self.failed and (self.in_flight is not None or self.batch.operations):
             await self.committed(self.newest)
 
     async def wait_beyond(self, seq: int) -> None:
-        """Wait until a later batch than `seq` is durable. This causes no commit."""
+        """Waits until a batch after `seq` is durable, without triggering a commit."""
         while self.durable <= seq:
             await self._idle.park()
 
     async def committed(self, seq: int) -> bool:
-        """Wait until batch `seq` is durable; False: it is lost."""
+        """Waits for batch `seq`, and returns True if it is durable or False if it is lost."""
         known = trio.Event()
         answers: list[bool] = []
 

@@ -1,7 +1,7 @@
-"""Group reads: the reads of one Trio tick go to the index together, and reads of head rows become one statement.
+"""Batches the index reads of one Trio tick, and merges the reads of head rows into one statement.
 
-While such a statement is under way, further head rows are collected for the next one: on a busy drive they would only
-wait in the reader's queue, and each would wake the reader and this thread once more.
+While that statement runs, further head rows are collected for the next one. Submitted individually, they would only
+wait in the reader's queue, and each would cost a wakeup of both threads.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,7 +17,7 @@ from cluster.drives.index.group_commit import call_all
 from cluster.drives.index.rows import HeadRow, IndexReads, newest_body
 
 _T = TypeVar("_T")
-_MAX_READS = 4096  # that wait for an answer
+_MAX_READS = 4096  # limit on outstanding reads
 
 Read: TypeAlias = tuple[Callable[[IndexReads], Any], Callable[[Any, str], None]]  # work, done
 Result: TypeAlias = tuple[
@@ -26,22 +26,22 @@ Result: TypeAlias = tuple[
 Deliver: TypeAlias = Callable[[list[Result]], None]
 _Begin: TypeAlias = Callable[
     [list[Read], Deliver], None
-]  # never blocks; the callback comes on the Trio thread
-_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back when this tick is over
+]  # must not block; calls back on the Trio thread
+_Soon: TypeAlias = Callable[[Callable[[], None]], None]  # calls back at the end of this tick
 HeadReceiver: TypeAlias = Callable[["FoundHeads", list[RowKey], str], None]
 
 
 class FoundHeads(msgspec.Struct, frozen=True):
-    """Head rows, and small bodies by their rowids."""
+    """The result of a batched read: head rows by key, and inline bodies by rowid."""
 
     rows: Mapping[RowKey, HeadRow | None] = msgspec.field(default_factory=dict)
     bodies: Mapping[int, bytes] = msgspec.field(default_factory=dict)
 
 
 class GroupRead:
-    """Gives the reads of a tick to `begin`, which answers all of them at once.
+    """Collects the reads of one tick and passes them to `begin`, which delivers all results together.
 
-    When the drive fails, all waiting reads get the error, and results that come later are dropped.
+    When the drive fails, all outstanding reads receive the error, and late results are discarded.
     """
 
     def __init__(
@@ -52,37 +52,37 @@ class GroupRead:
         self._pending = 0
         self._waiting: list[Read] = []
         self._launched = 0
-        self._in_flight: dict[int, list[Read]] = {}  # by the number of their launch
+        self._in_flight: dict[int, list[Read]] = {}  # by launch number
         self._failed = ""
-        self._heads: dict[RowKey, bool] = {}  # to be read next; True: with the newest body
+        self._heads: dict[RowKey, bool] = {}  # rows to read next, and whether with their body
         self._reads_heads = False
         self._head_receiver: HeadReceiver | None = None
         self._is_scheduled = False
 
     @property
     def is_full(self) -> bool:
-        """Whether too many reads wait already."""
+        """Whether the limit on outstanding reads has been reached."""
         return self._pending + len(self._heads) >= _MAX_READS
 
     def set_head_receiver(self, receiver: HeadReceiver) -> None:
-        """Set the function that gets all head rows: (found, asked for, error)."""
+        """Sets the callback for `read_head`. It receives the rows found, the keys requested, and an error or ""."""
         self._head_receiver = receiver
 
     def read_head(self, row: RowKey, *, with_body: bool = False) -> None:
-        """Read a head row for the head receiver; `with_body`: with its newest body, if that is small."""
+        """Queues the read of a head row. With `with_body`, its newest body is read too if it is an inline object."""
         self._heads[row] = with_body or self._heads.get(row, False)
         self._schedule()
 
     def submit(
         self, work: Callable[[IndexReads], _T], done: Callable[[_T | None, str], None]
     ) -> None:
-        """Run `work` on the index; `done(result, error)` is called on the Trio thread."""
+        """Queues `work` to run on the index. `done(result, error)` is then called on the Trio thread."""
         self._waiting.append((work, done))
         self._pending += 1
         self._schedule()
 
     async def run(self, work: Callable[[IndexReads], _T]) -> _T:
-        """Run `work` on the index. Raises DriveError where the index cannot be read."""
+        """Runs `work` on the index and returns its result. Raises DriveError if the index cannot be read."""
         is_done = trio.Event()
         result: list[Any] = []
 
@@ -144,11 +144,11 @@ class GroupRead:
             done(value, error)
 
     def fail(self, reason: str) -> None:
-        """Answer all reads with this error, now and from now on."""
+        """Fails all outstanding and future reads with the given reason."""
         if self._failed:
             return
         self._failed = reason
-        in_flight, self._in_flight = self._in_flight, {}  # they may hang for ever
+        in_flight, self._in_flight = self._in_flight, {}  # they may never return
         for reads in in_flight.values():
             self._refuse(reads)
 

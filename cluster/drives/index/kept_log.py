@@ -1,11 +1,11 @@
-"""Keeps the log of an index in the folder when another SQLite program removes it.
+"""Protects the write-ahead log of an index from other SQLite programs.
 
-The last program that closes an index moves the log into the database file, and removes the log. Other programs write
-these pages without the checksums that storectl expects. But the log has the same pages with checksums of its own. So
-it gets a second name (a hard link), which no other program knows. The next opening puts the log back under its first
-name: SQLite reads the pages from there, as after a crash, and the next checkpoint writes them again with checksums.
+The last program to close a database checkpoints the log and deletes it. A program such as the sqlite3 shell writes
+those pages without the checksums that storectl expects. The log holds the same pages with checksums of its own, so
+storectl keeps a hard link to it under a second name. The next open restores the log from that link. SQLite then reads
+the pages from the log, as after a crash, and the next checkpoint rewrites them with checksums.
 
-A page that is not in the log, and fails its checksum, is damaged in any case.
+A page that fails its checksum and is not in the log is really corrupt.
 """
 
 import os
@@ -14,7 +14,7 @@ from pathlib import Path
 
 
 def restore_log(index: Path) -> None:
-    """Puts a removed log back. Only while no connection is open, and before the first one."""
+    """Restores a deleted log from its hard link. It must be called before any connection is opened."""
     log, kept = _names(index)
     if index.exists() and kept.exists() and not (log.exists() and log.stat().st_size):
         index.with_name(f"{index.name}-shm").unlink(missing_ok=True)  # it describes another log
@@ -23,17 +23,17 @@ def restore_log(index: Path) -> None:
 
 
 def find_log(index: Path) -> Path | None:
-    """Returns the file that holds the log, under either name, without changing anything; None: there is none."""
+    """Returns the path of the non-empty log under either of its names, or None. It modifies nothing."""
     return next((path for path in _names(index) if path.exists() and path.stat().st_size), None)
 
 
 def keep_log(index: Path) -> None:
-    """Gives the log of an open index its second name."""
+    """Creates the hard link to the log of an open index."""
     log, kept = _names(index)
     if kept.exists() and kept.samefile(log):
         return
     kept.unlink(missing_ok=True)
-    with suppress(OSError):  # a file system without hard links: the log has one name only
+    with suppress(OSError):  # the file system may not support hard links
         os.link(log, kept)
 
 

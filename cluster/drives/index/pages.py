@@ -1,6 +1,6 @@
-"""A drive lists rows of its index for healing: parts of closed uploads, chosen rows, tombstones.
+"""Paginated queries that healing runs on an index, for chosen rows, tombstones, and parts of closed uploads.
 
-The stored rows may be outdated: before healing removes anything, it asks a quorum for the chosen state.
+The results may be stale, so healing reads the chosen state from a quorum before it removes anything.
 """
 
 from collections.abc import Callable
@@ -21,13 +21,13 @@ _BUCKETS_AT_A_TIME = 64
 
 
 class IndexPages:
-    """Answers with one page at a time, without the rows of deleted buckets: these are dropped by DeletedBuckets."""
+    """Serves ListRows requests. Rows of deleted buckets are omitted, because DeletedBuckets removes them."""
 
     def __init__(self, control: Control, reads: GroupRead) -> None:
         self._control, self._reads = control, reads
 
     def show(self, request: ListRows, reply: ReplyTo) -> None:
-        """Answer with a page when the index has been read."""
+        """Reads one page from the index and replies with it."""
 
         def on_read(page: RowPage | None, error: str) -> None:
             reply(Failed(error) if page is None else self._without_deleted(page))
@@ -51,7 +51,7 @@ def _find_tombstones(request: ListRows, index: IndexReads) -> RowPage:
 
 
 def _find_stray_parts(request: ListRows, index: IndexReads) -> RowPage:
-    """Rows of parts whose upload is not open in the row of their owner."""
+    """Returns the part rows whose upload is not listed as open in the row of their object."""
     heads, following = _part_heads(request, index)
     owners = index.heads(list({owner_row(head.row) for head in heads}))
     still_open = {row: _open_uploads(head) for row, head in owners.items()}
@@ -64,10 +64,10 @@ def _find_stray_parts(request: ListRows, index: IndexReads) -> RowPage:
 
 
 def _part_heads(request: ListRows, index: IndexReads) -> tuple[list[HeadRow], RowKey | None]:
-    """Rows of parts, and where to go on. Corrupt rows are left to their repair.
+    """Returns part rows and the cursor for the next page. Corrupt rows are skipped, since repair handles them.
 
-    The parts of a bucket lie together: the scan goes from one such span to the next, and reads one more row for each
-    bucket.
+    The part rows of a bucket are contiguous, so the scan jumps from one such range to the next, at the cost of one
+    extra row read per bucket.
     """
     found: list[HeadRow] = []
     cursor = request.start
@@ -77,16 +77,16 @@ def _part_heads(request: ListRows, index: IndexReads) -> tuple[list[HeadRow], Ro
             return found, None
         bucket = bucket_of(ahead[0][0])
         start, stop = parts_span(bucket)
-        room = request.limit - len(found)
-        heads = index.checked_heads(max(cursor, start), stop, room)
+        remaining = request.limit - len(found)
+        heads = index.checked_heads(max(cursor, start), stop, remaining)
         found += [head for _, head in heads if head is not None]
-        if len(heads) == room:
+        if len(heads) == remaining:
             return found, _row_after(heads[-1][0])
         beyond = successor(bucket)
         if beyond is None:
             return found, None
         cursor = RowKey(beyond)
-    return found, cursor  # a bucket id alone: before all its rows
+    return found, cursor  # a bare bucket id sorts before all rows of that bucket
 
 
 def _open_uploads(head: HeadRow | None) -> set[UploadId]:

@@ -1,4 +1,4 @@
-"""The rows of a drive's index, the batch of changes that one commit writes, and the reads that every index offers."""
+"""The row types of a drive's index, the batch that one commit writes, and the read interface of an index."""
 
 import enum
 import struct
@@ -18,12 +18,12 @@ from cluster.register.keys import is_object
 from cluster.register.messages import ScanRow, Skip
 from cluster.register.records import BodyId
 
-_BODY = struct.Struct(">16sQ")  # its id, and its rowid
-ROWS_PASSED = 16_384  # that one read may skip: other reads wait for it
+_BODY = struct.Struct(">16sQ")  # body id and rowid
+ROWS_PASSED = 16_384  # rows that one read may skip; bounds the delay for other reads
 
 
 class HeadRow(msgspec.Struct, frozen=True, gc=False):
-    """A row of the table `head`: one register, as stored. `bodies`: packed pairs of body id and rowid."""
+    """One register as stored in the `head` table. `bodies` holds packed pairs of body id and rowid."""
 
     row: RowKey
     ballot: Ballot
@@ -33,12 +33,12 @@ class HeadRow(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def crc(self) -> int:
-        """CRC32C of everything but the flags, which LEARN changes in place. Each page has a checksum as well."""
+        """The CRC32C of all columns except the flags, which LEARN updates in place. The page checksum covers those."""
         return crc32c.crc32c(self.row + self.ballot.pack() + self.state + self.bodies)
 
 
 class ShardRow(msgspec.Struct, frozen=True, kw_only=True):
-    """A durable shard: a file, or, where it is small, a body row."""
+    """The index entry of a durable shard. The data is in a file or, for a small shard, in a body row."""
 
     data_id: DataId
     position: int
@@ -46,18 +46,18 @@ class ShardRow(msgspec.Struct, frozen=True, kw_only=True):
     payload_bytes: int
     digests: bytes | None = None
     body: int | None = None  # rowid of a small shard
-    home: int | None = None  # the set of its register, where that is another one (see ShardHeader)
+    home: int | None = None  # its register's set, if that differs (see ShardHeader)
 
 
 class CheckKind(enum.IntEnum):
-    """Where a reference check waits: the body lies in another set than its register."""
+    """The role of a reference check on the drive that stores it. See rows.queues.reference_checks."""
 
-    OUTGOING = 1  # on a drive of the register: to be told to drives of the body
-    OWN = 2  # on a drive of the body, for as long as it has that: the register is to be asked
+    OUTGOING = 1  # on a drive of the register, to be sent to the drives that hold the body
+    OWN = 2  # on a drive that holds the body, kept for as long as the body
 
 
 class CheckRow(msgspec.Struct, frozen=True):
-    """A reference check, as stored. Of two checks of one body the higher rank stays."""
+    """A stored reference check. When a body has two checks, the one with the higher rank is kept."""
 
     due_ms: int
     rank: bytes
@@ -66,10 +66,10 @@ class CheckRow(msgspec.Struct, frozen=True):
 
 @attrs.define
 class Batch:
-    """All changes of one transaction: collected on the Trio thread, written by the writer."""
+    """The changes of one transaction, collected on the Trio thread and written by the writer thread."""
 
     heads: dict[RowKey, HeadRow | None] = attrs.field(factory=dict)  # None: delete
-    chosen: set[RowKey] = attrs.field(factory=set)  # set the flag of rows that are not in heads
+    chosen: set[RowKey] = attrs.field(factory=set)  # rows not in `heads` to mark as chosen
     bodies: dict[int, bytes] = attrs.field(factory=dict)
     drop_bodies: set[int] = attrs.field(factory=set)
     uploads: dict[RowKey, bool] = attrs.field(factory=dict)
@@ -77,18 +77,19 @@ class Batch:
     drop_shards: list[tuple[DataId, int]] = attrs.field(factory=list)
     heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(
         factory=dict
-    )  # None: healed
+    )  # repair queue entries as (owner, reason); None deletes the entry
     debt: dict[tuple[DataId, int], RowKey] = attrs.field(
         factory=dict
-    )  # heal, unless the shard is here all the same
+    )  # shards to queue for repair unless they are present
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
     garbage: dict[DataId, int] = attrs.field(factory=dict)
     drop_garbage: list[DataId] = attrs.field(factory=list)
-    # After all other changes, each body that has a reference check leaves the garbage, and its check becomes due.
+    # If set, every body that has a reference check is taken out of the garbage table, and its check becomes due. This
+    # is applied after the other changes to both tables.
     recheck_garbage: bool = False
     fences: dict[BucketId, tuple[int, bool] | None] = attrs.field(factory=dict)  # None: delete
     checks: dict[tuple[int, DataId], CheckRow] = attrs.field(factory=dict)  # by kind and body
-    # What a note was when it was dealt with, and what is left of it. Written before `notes`.
+    # Conditional updates as (expected stored bytes, replacement or None). They are applied before `checks`.
     replaced_checks: dict[tuple[int, DataId], tuple[bytes, CheckRow | None]] = attrs.field(
         factory=dict
     )
@@ -98,15 +99,15 @@ class Batch:
     )  # called with whether the batch is durable
     operations: int = 0
     begun: float = 0.0  # when its commit began, in Trio's time
-    is_written: bool = False  # set by the writer's thread: the batch is durable
+    is_written: bool = False  # set by the writer thread once the batch is durable
 
     @property
     def brings_work(self) -> bool:
-        """Whether the batch may add heal debt, garbage or reference checks."""
+        """Whether the batch may add repair queue entries, garbage or reference checks."""
         return bool(self.debt or self.heal or self.garbage or self.checks)
 
     def delete_head(self, row: RowKey) -> None:
-        """Delete a register's row, and what other tables say of it."""
+        """Deletes a register's row together with its hint and its entry in the upload table."""
         self.heads[row] = None
         self.chosen.discard(row)
         self.hints[row] = 0
@@ -115,141 +116,145 @@ class Batch:
 
 
 def pack_bodies(bodies: Iterable[tuple[BodyId, int]]) -> bytes:
-    """Encode head.bodies: for each body 16 bytes of id and 8 of rowid."""
+    """Encodes the `bodies` column as a 16-byte id and an 8-byte rowid for each body."""
     return b"".join(starmap(_BODY.pack, bodies))
 
 
 def unpack_bodies(packed: bytes) -> dict[BodyId, int]:
-    """Inverse of pack_bodies. Of a damaged row it leaves out an incomplete pair."""
+    """Decodes the `bodies` column. An incomplete trailing pair, as in a corrupt row, is ignored."""
     return dict(_BODY.iter_unpack(packed[: len(packed) - len(packed) % _BODY.size]))
 
 
 def newest_body(head: HeadRow) -> int:
-    """The rowid of the body that was added last."""
+    """Returns the rowid of the body that was added last."""
     return int.from_bytes(head.bodies[-8:], "big")
 
 
 class IndexReads(Protocol):
-    """Reads of durable rows. Synchronous; SQLite raises apsw.Error."""
+    """The blocking queries on committed rows. The SQLite implementation raises apsw.Error.
+
+    Key ranges include `start` and exclude `stop`. If `stop` is None, the range extends to the end of the table.
+    """
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
-        """The stored rows among those asked for; None for one that fails its checksum."""
+        """Returns those of the given rows that exist. A row that fails its checksum maps to None."""
         ...
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
-        """The last row before this one, and the first behind it."""
+        """Returns the keys of the rows immediately before and after `row`."""
         ...
 
     def body(self, rowid: int) -> bytes | None:
-        """A body row; None: it is not there, or fails its checksum."""
+        """Returns a body row, or None if it is missing or fails its checksum."""
         ...
 
     def small_bodies(self, rowids: Sequence[int]) -> dict[int, bytes]:
-        """The body rows among these that are small objects, as far as `body` would return them."""
+        """Returns those of the given body rows that exist, are intact, and do not exceed the inline limit."""
         ...
 
     def scan(self, start: RowKey, stop: RowKey | None, limit: int) -> list[ScanRow]:
-        """Rows start <= row < stop, at most limit, still encoded."""
+        """Returns up to `limit` rows of a range, without decoding their states."""
         ...
 
     def scan_past(
         self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip
     ) -> tuple[list[ScanRow], RowKey | None]:
-        """Scan without the rows that `skip` leaves out. Also returns where to go on; None: `stop` is reached.
+        """Scans a range, omitting the rows that match `skip`.
 
-        A page may be short although there is more: a long run of skipped rows takes several reads.
+        Returns the rows and the next cursor, which is None at the end of the range. A page may be short even if more
+        rows follow, because a long run of skipped rows takes several reads.
         """
         ...
 
     def tombstones(
         self, start: RowKey, stop: RowKey | None, before_ms: int, limit: int
     ) -> tuple[list[RowAt], RowKey | None]:
-        """Chosen tombstones with ballots before `before_ms`, at most limit, and where to go on (see scan_past)."""
+        """Returns up to `limit` chosen tombstones older than `before_ms`, and a cursor as `scan_past` does."""
         ...
 
     def scan_heads(self, start: RowKey, stop: RowKey | None, limit: int) -> list[HeadRow]:
-        """Rows start <= row < stop, at most limit, as stored, unchecked: for dropping them."""
+        """Returns up to `limit` rows of a range without verifying checksums, for use in deleting them."""
         ...
 
     def scan_flags(
         self, start: RowKey, stop: RowKey | None, limit: int
     ) -> list[tuple[RowKey, Ballot, int]]:
-        """Ballots and flags of the rows start <= row < stop, at most limit, unchecked."""
+        """Returns the ballots and flags of up to `limit` rows of a range, without verifying checksums."""
         ...
 
     def checked_heads(
         self, start: RowKey, stop: RowKey | None, limit: int
     ) -> list[tuple[RowKey, HeadRow | None]]:
-        """Rows start <= row < stop, at most limit; None for one that fails its checksum."""
+        """Returns up to `limit` rows of a range, with None in place of each row that fails its checksum."""
         ...
 
     def uploads(self, start: RowKey, stop: RowKey, limit: int) -> list[RowKey]:
-        """Object rows with open uploads."""
+        """Returns the keys of up to `limit` object rows that have open multipart uploads."""
         ...
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
-        """The row of a durable shard."""
+        """Returns the row of a durable shard, or None."""
         ...
 
     def shards_of(self, data_id: DataId) -> list[ShardRow]:
-        """All positions of a body that this drive holds: normally one."""
+        """Returns all shards of a body that this drive holds. There is normally one."""
         ...
 
     def unchecked_bodies(self, after: DataId, last: DataId) -> dict[DataId, RowKey]:
-        """Bodies, after < data_id <= last, with shards here and without an own reference check; and their owners."""
+        """Returns the owner row of each body in (after, last] that has a shard here but no OWN reference check."""
         ...
 
     def hints_after(
         self, after: RowKey, stop: RowKey | None, limit: int
     ) -> list[tuple[RowKey, int]]:
-        """Rows after < row < stop that some drives missed, and a bitmap of these drives. `stop` None: to the end."""
+        """Returns the hints for rows in (after, stop), each with a bitmap of the drives that missed the row."""
         ...
 
     def hints_of(self, rows: Sequence[RowKey]) -> dict[RowKey, int]:
-        """For each of these rows that has a hint: a bitmap of the drives that missed it."""
+        """Returns, for each given row that has a hint, the bitmap of the drives that missed it."""
         ...
 
     def due_garbage(self, now_ms: int, limit: int) -> list[tuple[DataId, int]]:
-        """Bodies whose grace is over, and when it was, in ms; the oldest first."""
+        """Returns the bodies whose grace period has ended, with their due times in milliseconds, oldest first."""
         ...
 
     def due_checks(self, kind: int, now_ms: int, limit: int) -> list[bytes]:
-        """Reference checks of a kind that are due, the oldest first, at most limit, as stored."""
+        """Returns up to `limit` encoded reference checks of one kind that are due, oldest first."""
         ...
 
     def due_without_shard(self, until_ms: int, limit: int) -> list[DataId]:
-        """Bodies whose own check is due by then, and which have no shard here; at most limit."""
+        """Returns up to `limit` bodies that have no shard here and whose OWN check is due by `until_ms`."""
         ...
 
     def checks_after(self, kind: int, after: DataId, limit: int) -> list[bytes]:
-        """Reference checks of a kind for the bodies after this one, in order, at most limit, as stored."""
+        """Returns up to `limit` encoded reference checks of one kind, in order of data id."""
         ...
 
     def debts_after(self, after: DataId, limit: int) -> list[tuple[DataId, RowKey, bytes | None]]:
-        """Heal debt for the bodies after this one, in order: body, owner, and the body's own check, if it has one."""
+        """Returns a page of the repair queue in order of data id, as (data id, owner, encoded OWN check or None)."""
         ...
 
     def lacking(self, data: Sequence[DataId]) -> list[DataId]:
-        """Those of these bodies that have no shard here, or heal debt."""
+        """Returns those of the given bodies whose shard is absent or queued for repair."""
         ...
 
     def count_debt(self, without: Collection[DataId]) -> int:
-        """How many shards are owed, but for those of some bodies."""
+        """Returns the length of the repair queue, not counting the bodies in `without`."""
         ...
 
     def spare_bytes(self) -> int:
-        """Bytes of the index that deleted rows left free for new ones: they are not given back to the file system."""
+        """Returns the bytes on the database's free list, which SQLite reuses but does not return to the file system."""
         ...
 
     def count(self, table: str) -> int:
-        """Rows of a table: for status, not for hot paths."""
+        """Returns the number of rows in a table. This scans the table, so it must not be used in hot paths."""
         ...
 
 
 def unpack_control(
     values: Mapping[str, bytes], fences: Iterable[tuple[bytes, int, bool]]
 ) -> Control:
-    """Decode the acceptor's durable values, from the control values and the fences (bucket, epoch, dead)."""
+    """Decodes the acceptor's durable state from the control values and the (bucket, epoch, dead) fence rows."""
     control = Control(
         epoch=int(values.get("epoch", b"1")),
         layout=values.get("layout", b""),
@@ -265,5 +270,5 @@ def unpack_control(
 
 
 def body_crc(rowid: int, data: bytes) -> int:
-    """CRC32C of a body row. The rowid comes first, so that another row's bytes do not pass."""
+    """Returns the CRC32C of a body row. It covers the rowid, so that data from another row fails the check."""
     return crc32c.crc32c(data, crc32c.crc32c(rowid.to_bytes(8, "big")))

@@ -1,7 +1,7 @@
-"""Reads many head rows at a time, and checks each row's checksum.
+"""Bulk reads of head rows, with verification of each row's checksum.
 
-A thread gives up the GIL for each row that SQLite returns, and the drives of a listing or a bulk deletion would fight
-for it thousands of times. So SQLite joins the rows to one result.
+A thread releases the GIL for every row that SQLite returns, so during a listing or a bulk delete the reader threads
+would contend for it thousands of times. To avoid that, SQLite concatenates the rows into a single result.
 """
 
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ from cluster.base.ids import RowKey
 from cluster.drives.index.rows import HeadRow
 from cluster.register.messages import ScanRow
 
-MAX_JOINED_BYTES = 2 << 20  # more would be in memory three times, and be copied under the GIL
+MAX_JOINED_BYTES = 2 << 20  # the result is held three times and copied under the GIL
 _JOIN = """
 SELECT CAST(group_concat(row || ballot || state || bodies, '') AS BLOB),
        json_group_array(json_array(
@@ -32,7 +32,7 @@ _Checked: TypeAlias = tuple[RowKey, bytes | None, int, bytes, bytes]
 def read_page(
     db: apsw.Connection, condition: str, arguments: Sequence[Any], limit: int
 ) -> list[ScanRow]:
-    """The first rows that meet the condition, in order. One that fails its checksum has no ballot."""
+    """Returns the first `limit` rows that match the SQL condition. A row that fails its checksum has no ballot."""
     rows = _read_checked(db, f"{condition} ORDER BY row LIMIT ?", (*arguments, limit))
     return [ScanRow(row, ballot, flags, state) for row, ballot, flags, state, _ in rows]
 
@@ -40,7 +40,7 @@ def read_page(
 def read_heads(
     db: apsw.Connection, condition: str, arguments: Sequence[Any]
 ) -> dict[RowKey, HeadRow | None]:
-    """The rows that meet the condition, with all columns; None for one that fails its checksum."""
+    """Returns the complete rows that match the SQL condition. A row that fails its checksum maps to None."""
     return {
         row: None if ballot is None else HeadRow(row, Ballot.unpack(ballot), flags, state, bodies)
         for row, ballot, flags, state, bodies in _read_checked(db, condition, arguments)
@@ -62,11 +62,11 @@ def _read_checked(db: apsw.Connection, condition: str, arguments: Sequence[Any])
 def _join(
     db: apsw.Connection, query: str, arguments: Sequence[Any]
 ) -> tuple[Any, list[_Shape]] | None:
-    """Runs a query in one step. None: the rows are large, or a damaged one has a checksum that is no number."""
+    """Runs a query in one step. Returns None if the result is too large or a corrupt row has a non-numeric checksum."""
     usual = db.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_JOINED_BYTES)
     try:
         with closing(db.execute(f"{_JOIN} FROM ({query})", arguments)) as cursor:
-            found: Any = next(cursor)  # no second step, which would only tell that this was all
+            found: Any = next(cursor)  # skip the second step, which would only report the end
         return found[0], _shapes_decoder.decode(found[1])
     except (apsw.TooBigError, apsw.SQLError, msgspec.DecodeError):
         return None

@@ -1,7 +1,8 @@
-"""A drive's index in SQLite: one file per drive, every page with a checksum. Synchronous: for the drive's threads.
+"""The SQLite implementation of a drive's index, with one database per drive and a checksum on every page (ADR 2).
 
-Head rows are small and hold the state of a register; bodies (inline objects, long part lists, shards of up to 16 KiB)
-are appended to a rowid table, so that updating a head never rewrites them. docs/formats/index.md has the tables.
+Head rows are small and hold the state of a register. Bodies (inline objects, long part lists, and shards of up to 16
+KiB) are appended to a separate rowid table, so that updating a head row never rewrites them. The tables are described
+in docs/formats/index.md. All calls block and must run in the drive's threads.
 """
 
 import ctypes
@@ -36,14 +37,14 @@ from cluster.register.records import INLINE_LIMIT
 INDEX_FILE = "meta.db"
 CHECKSUM_VFS = "cksmvfs"
 SCHEMA_VERSION = 1
-PAGE_BYTES = 4096  # of the file; 8,192 would hold one inline row: twice the writes
-# The upper levels of the trees fit. The system caches the file, too, and every commit empties a reader's cache.
+PAGE_BYTES = 4096  # a page of 8,192 bytes would hold only one inline row, doubling the writes
+# Enough for the upper levels of the B-trees. The OS caches the file too, and every commit clears a reader's cache.
 _CACHE_KIB = 1024
-_MOST_KEYS = 64  # in one statement
-_CHECKPOINT_PASSES = 8  # each moves fewer pages than the one before
-_LAST_PAGES = 256  # that are moved while the writer waits
-_RESTART_MS = 200  # that the writer waits for readers at most
-_MAX_INT = 2**31 - 1  # of a pragma
+_MAX_KEYS = 64  # in one statement
+_CHECKPOINT_PASSES = 8  # each pass copies fewer pages than the one before
+_LAST_PAGES = 256  # pages that may be copied while the writer is blocked
+_RESTART_MS = 200  # longest time that a checkpoint blocks the writer to wait for readers
+_MAX_INT = 2**31 - 1  # largest value of a pragma
 _RESERVED_BYTES = 8  # at the end of every page, for its checksum
 _SCHEMA = """
 CREATE TABLE head(row BLOB PRIMARY KEY, ballot BLOB NOT NULL, flags INTEGER NOT NULL, state BLOB NOT NULL,
@@ -60,14 +61,14 @@ CREATE INDEX garbage_due ON garbage(due_ms);
 CREATE TABLE fence(bucket BLOB PRIMARY KEY, epoch INTEGER NOT NULL, dead INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE ctl(name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
 """
-# Tables that came after the first drives of version 1 were made; an older program leaves them alone.
+# Tables and indexes that were added to schema version 1 later. Older programs ignore them.
 _LATER = """
 CREATE TABLE IF NOT EXISTS note(kind INTEGER, data_id BLOB, due_ms INTEGER NOT NULL, rank BLOB NOT NULL,
                                 packed BLOB NOT NULL, PRIMARY KEY(kind, data_id)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS note_due ON note(kind, due_ms);
 CREATE INDEX IF NOT EXISTS gone ON head(row, ballot) WHERE flags & 5 = 5;
 """
-# The condition must read as in the index `gone`: else SQLite does not use that.
+# The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
 
 
@@ -76,7 +77,10 @@ class IndexVersionError(Exception):
 
 
 class Index:
-    """A connection to a drive's index. One writes; the others read."""
+    """A connection to a drive's index. Only one connection per index is writable.
+
+    The methods that read rows are documented in IndexReads.
+    """
 
     def __init__(self, root: Path, *, vfs: str = CHECKSUM_VFS, writable: bool = False) -> None:
         load_checksums()
@@ -104,7 +108,7 @@ class Index:
         run("PRAGMA cell_size_check=ON")
         run("PRAGMA trusted_schema=OFF")
         run(f"PRAGMA cache_size=-{_CACHE_KIB}")
-        # Otherwise a statement with a range or a limit is compiled anew for the values of each call.
+        # Without this, SQLite recompiles a statement with a range or limit whenever its parameters change.
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_QPSG, 1)
         self._db.set_busy_timeout(10_000)
         if writable:
@@ -113,10 +117,10 @@ class Index:
             create_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
-        self.drop_cache()  # SQLite begins with room for 20 pages, and some connections never read one
+        self.drop_cache()  # SQLite preallocates 20 pages, which some connections never use
 
     def _keep_log_file(self) -> None:
-        """Leave the log's file in place at close: overwriting it costs half as much as growing it (measured)."""
+        """Keeps the log file on close, because overwriting it costs half as much as growing it (measured)."""
         keep = ctypes.c_int(1)
         self._db.file_control("main", apsw.SQLITE_FCNTL_PERSIST_WAL, ctypes.addressof(keep))
 
@@ -132,16 +136,16 @@ class Index:
 
     @property
     def log_bytes(self) -> int:
-        """The bytes of the write-ahead log that are in use. A hook would need the GIL in the middle of each commit."""
+        """The bytes in use in the write-ahead log. A WAL hook is not used because it would take the GIL mid-commit."""
         pages, _ = self._db.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
         return pages * PAGE_BYTES
 
     @property
     def log_file_bytes(self) -> int:
-        """The space that the write-ahead log takes: the most that was in use since it was last truncated."""
+        """The size of the write-ahead log file, which is its peak use since it was last truncated."""
         try:
             return Path(self._db.filename_wal).stat().st_size
-        except FileNotFoundError:  # the folder has gone, which its guard reports
+        except FileNotFoundError:  # the directory is gone; the directory guard reports that
             return 0
 
     def _create(self) -> None:
@@ -158,11 +162,11 @@ class Index:
             self._db.execute(_LATER, can_cache=False)
 
     def drop_cache(self) -> None:
-        """Free the pages that this connection has cached."""
+        """Frees this connection's page cache."""
         self._db.release_memory()
 
     def close(self, *, checkpoint: bool = True) -> None:
-        """Close the connection. The last one moves the log into the database file, unless `checkpoint` is false."""
+        """Closes the connection. Closing the last one checkpoints the log, unless `checkpoint` is false."""
         if not checkpoint:
             self._db.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
         self._db.close()
@@ -173,16 +177,17 @@ class Index:
     # -- writing
 
     def apply(self, batch: Batch) -> None:
-        """Write a batch, durable when this returns. Raises apsw.Error: then it may be durable or not."""
+        """Writes a batch durably. If this raises apsw.Error, the batch may or may not be durable."""
         write_batch(self._db, batch)
 
     def checkpoint(self, *, truncate: bool = False) -> None:
-        """Move the log into the database file, so that the next commit writes at the log's beginning again.
+        """Copies the write-ahead log into the database file, so that the next commit starts the log from the beginning.
 
-        The writer goes on meanwhile and adds to the log. It waits only while the last few pages are moved: without that
-        wait the log of a busy drive would grow for ever. Raises apsw.BusyError where a reader does not end in time.
+        The writer keeps appending meanwhile and is blocked only for the last few pages. Without that pause, the log of
+        a busy drive would grow without bound. With `truncate`, the log's disk space is released as well.
 
-        `truncate`: give the space of the log back, too.
+        Raises:
+            apsw.BusyError: A reader did not finish in time.
         """
         moved = 0
         for _ in range(_CHECKPOINT_PASSES):
@@ -196,16 +201,18 @@ class Index:
     # -- reading
 
     def heads(self, rows: Sequence[RowKey]) -> dict[RowKey, HeadRow | None]:
-        """The stored rows among those asked for; None for one that fails its checksum."""
+        """See IndexReads."""
         found: dict[RowKey, HeadRow | None] = {}
-        for marks, some in _lists(rows):
+        for placeholders, some in _in_lists(rows):
             found |= read_heads(self._db, f"row IN {marks}", some)
         return found
 
     def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
-        """The rows of a query that ends with IN."""
+        """Runs a query that ends with IN for the given keys, and returns all rows."""
         return [
-            row for marks, some in _lists(keys) for row in self._db.execute(f"{sql} {marks}", some)
+            row
+            for placeholders, some in _in_lists(keys)
+            for row in self._db.execute(f"{sql} {marks}", some)
         ]
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:
@@ -215,7 +222,7 @@ class Index:
         return before and RowKey(before[0]), behind and RowKey(behind[0])
 
     def body(self, rowid: int) -> bytes | None:
-        """A body row; None: it is not there, or fails its checksum."""
+        """See IndexReads."""
         row = self._one("SELECT data, crc FROM body WHERE id=?", (rowid,))
         return row[0] if row is not None and body_crc(rowid, row[0]) == row[1] else None
 
@@ -226,11 +233,11 @@ class Index:
         return {rowid: data for rowid, data, crc in rows if body_crc(rowid, data) == crc}
 
     def last_body(self) -> int:
-        """The highest rowid in use."""
+        """Returns the highest rowid in the body table, or 0 if it is empty."""
         return self._one("SELECT max(id) FROM body")[0] or 0
 
     def scan(self, start: RowKey, stop: RowKey | None, limit: int) -> list[ScanRow]:
-        """Rows start <= row < stop, at most limit, still encoded."""
+        """See IndexReads."""
         return self._scan(start, stop, limit, Skip.NOTHING)
 
     def _scan(self, start: RowKey, stop: RowKey | None, limit: int, skip: Skip) -> list[ScanRow]:
@@ -269,7 +276,7 @@ class Index:
         return found, _next_key(found[-1].row) if len(found) == limit else bound
 
     def _skip_rows(self, source: str, start: RowKey, stop: RowKey | None) -> RowKey | None:
-        """The row after ROWS_PASSED others, which is as far as one read may go; None: `stop` comes first."""
+        """Returns the key ROWS_PASSED rows after `start`, which bounds one read, or None if the range is shorter."""
         span, arguments = _span(start, stop)
         sql = f"SELECT row FROM {source} {span} ORDER BY row LIMIT 1 OFFSET {ROWS_PASSED}"
         found = self._one(sql, arguments)
@@ -304,16 +311,16 @@ class Index:
         return self._db.execute(sql, (*arguments, limit)).fetchall()
 
     def uploads(self, start: RowKey, stop: RowKey, limit: int) -> list[RowKey]:
-        """Object rows with open uploads."""
+        """See IndexReads."""
         sql = "SELECT row FROM upload WHERE row >= ? AND row < ? ORDER BY row LIMIT ?"
         return [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
-        """The row of a durable shard."""
+        """See IndexReads."""
         return next((row for row in self.shards_of(data_id) if row.position == position), None)
 
     def shards_of(self, data_id: DataId) -> list[ShardRow]:
-        """All positions of a body that this drive holds: normally one."""
+        """See IndexReads."""
         sql = "SELECT position, owner, bytes, digests, body FROM shard WHERE data_id=?"
         return [
             ShardRow(
@@ -356,7 +363,7 @@ class Index:
         return found
 
     def due_garbage(self, now_ms: int, limit: int) -> list[tuple[DataId, int]]:
-        """Bodies whose grace is over, and when it was, in ms; the oldest first."""
+        """See IndexReads."""
         sql = "SELECT data_id, due_ms FROM garbage WHERE due_ms <= ? ORDER BY due_ms LIMIT ?"
         return [(DataId(data_id), due) for data_id, due in self._db.execute(sql, (now_ms, limit))]
 
@@ -394,8 +401,8 @@ class Index:
             "SELECT data_id FROM shard WHERE NOT EXISTS "
             "(SELECT 1 FROM heal WHERE data_id = shard.data_id) AND data_id IN"
         )
-        sound = {data_id for (data_id,) in self._among(sql, data)}
-        return [data_id for data_id in data if data_id not in sound]
+        intact = {data_id for (data_id,) in self._among(sql, data)}
+        return [data_id for data_id in data if data_id not in intact]
 
     def count_debt(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
@@ -407,39 +414,42 @@ class Index:
         return int(self._one("PRAGMA freelist_count")[0]) * PAGE_BYTES
 
     def count(self, table: str) -> int:
-        """Rows of a table: for status, not for hot paths."""
+        """See IndexReads."""
         assert table in {"heal", "hint", "garbage", "shard", "head", "note"}
         return int(self._one(f"SELECT count(*) FROM {table}")[0])
 
     def control(self) -> Control:
-        """The acceptor's durable values."""
+        """Returns the acceptor's durable state."""
         values = dict(self._db.execute("SELECT name, value FROM ctl"))
         return unpack_control(values, self._db.execute("SELECT bucket, epoch, dead FROM fence"))
 
     def value(self, name: str) -> bytes | None:
-        """One control value."""
+        """Returns one control value, or None if it is not set."""
         row = self._one("SELECT value FROM ctl WHERE name=?", (name,))
         return row[0] if row is not None else None
 
 
-def _lists(keys: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """Cuts keys into lists for IN, each with its marks. They have few lengths, because each is compiled and kept."""
-    for at in range(0, len(keys), _MOST_KEYS):
-        some = keys[at : at + _MOST_KEYS]
+def _in_lists(keys: Sequence[Any]) -> Iterator[tuple[str, tuple[Any, ...]]]:
+    """Splits keys into lists for IN, and yields the placeholders and values of each.
+
+    Lists are padded to a power of two, because each distinct length is compiled and cached as its own statement.
+    """
+    for at in range(0, len(keys), _MAX_KEYS):
+        some = keys[at : at + _MAX_KEYS]
         size = 1 << (len(some) - 1).bit_length()
         yield f"({','.join('?' * size)})", (*some, *(None,) * (size - len(some)))
 
 
 def _span(start: RowKey, stop: RowKey | None) -> tuple[str, tuple[RowKey, ...]]:
-    """The condition start <= row < stop.
+    """Returns the SQL condition start <= row < stop and its parameters.
 
-    It has no "or" for a missing stop: SQLite would then read to the end of the table.
+    A missing `stop` is not expressed with OR, because SQLite would then always scan to the end of the table.
     """
     return ("row >= ?", (start,)) if stop is None else ("row >= ? AND row < ?", (start, stop))
 
 
 def _next_key(row: RowKey) -> RowKey:
-    """The smallest key after this one."""
+    """Returns the smallest key that sorts after `row`."""
     return RowKey(row + b"\0")
 
 
@@ -448,7 +458,7 @@ _loaded = False
 
 
 def load_checksums() -> None:
-    """Register the checksum VFS once per process, without making it the default."""
+    """Registers SQLite's checksum VFS once per process, without making it the default."""
     global _loaded  # noqa: PLW0603 - SQLite's VFS list is a global of the process, too
     with _loading:
         if not _loaded:

@@ -1,4 +1,4 @@
-"""The two threads of a SQLite index: one that commits batches, one that reads."""
+"""The writer thread and the reader thread of a SQLite index."""
 
 import queue
 import threading
@@ -13,15 +13,15 @@ from cluster.drives.index.sqlite import Index
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
 from cluster.drives.running import RunningCalls
 
-OnError: TypeAlias = Callable[[Exception], None]  # called in the thread, besides the waiting caller
-# After so long without work a thread frees the pages that its connection has cached.
+OnError: TypeAlias = Callable[[Exception], None]  # runs in the thread; the caller is notified too
+# A thread frees its connection's page cache after being idle for this long.
 _IDLE_SECONDS = 5.0
 _Commit: TypeAlias = tuple[Batch, OnCommitted]
 _T = TypeVar("_T")
 
 
 class WriterThread:
-    """Commits batches in order."""
+    """The thread that commits batches, in order."""
 
     def __init__(
         self,
@@ -30,22 +30,22 @@ class WriterThread:
         on_error: OnError,
         on_idle: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_idle` is called in the thread, and must not raise."""
+        """Starts the thread. `on_idle` runs in that thread and must not raise."""
         self._on_idle = on_idle
         self._apply, self._running, self._on_error = apply, running, on_error
         self._loop = loop_calls()
-        self._handed: queue.SimpleQueue[_Commit | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[_Commit | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
             target=self._work, name="storectl-index-writer", daemon=True
         )
         self._thread.start()
 
     def begin(self, batch: Batch, on_committed: OnCommitted) -> None:
-        """Hand a batch over; never blocks."""
-        self._handed.put((batch, on_committed))
+        """Queues a batch without blocking."""
+        self._queue.put((batch, on_committed))
 
     def _work(self) -> None:
-        while (handed := _wait_for_work(self._handed, self._on_idle)) is not None:
+        while (handed := _wait_for_work(self._queue, self._on_idle)) is not None:
             batch, on_committed = handed
             error, number = "", self._running.begin("a commit")
             try:
@@ -60,31 +60,31 @@ class WriterThread:
             self._loop.soon(on_committed, batch, error)
 
     def stop(self) -> None:
-        """End the thread after its present batch; never blocks."""
-        self._handed.put(None)
+        """Asks the thread to exit after the queued batches, without blocking."""
+        self._queue.put(None)
 
     def join(self) -> None:
-        """Wait for the end of the thread. Call it in a worker thread: it may hang."""
+        """Waits for the thread to exit. This can hang on a faulty disk, so call it from a worker thread."""
         self._thread.join()
 
 
 class ReaderThread:
-    """Runs reads over a connection of its own."""
+    """The thread that runs reads, on its own connection."""
 
     def __init__(
         self, open_index: Callable[[], Index], running: RunningCalls, on_error: OnError
     ) -> None:
         self._open_index, self._running, self._on_error = open_index, running, on_error
         self._loop = loop_calls()
-        self._handed: queue.SimpleQueue[tuple[list[Read], Deliver] | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[tuple[list[Read], Deliver] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(
             target=self._work, name="storectl-index-reader", daemon=True
         )
         self._thread.start()
 
     def begin(self, reads: list[Read], deliver: Deliver) -> None:
-        """Hand reads over; never blocks."""
-        self._handed.put((reads, deliver))
+        """Queues reads without blocking."""
+        self._queue.put((reads, deliver))
 
     def _work(self) -> None:
         index: Index | None = None
@@ -93,7 +93,7 @@ class ReaderThread:
             if index is not None:
                 index.drop_cache()
 
-        while (handed := _wait_for_work(self._handed, drop_cache)) is not None:
+        while (handed := _wait_for_work(self._queue, drop_cache)) is not None:
             reads, deliver = handed
             results: list[Result] = []
             for work, done in reads:
@@ -113,11 +113,11 @@ class ReaderThread:
             index.close()
 
     def stop(self) -> None:
-        """End the thread; never blocks."""
-        self._handed.put(None)
+        """Asks the thread to exit after the queued reads, without blocking."""
+        self._queue.put(None)
 
     def join(self) -> None:
-        """Wait for the end of the thread. Call it in a worker thread: it may hang."""
+        """Waits for the thread to exit. This can hang on a faulty disk, so call it from a worker thread."""
         self._thread.join()
 
 

@@ -1,8 +1,8 @@
-"""Writes a batch into a drive's index with one step of one SQL statement, its commit included.
+"""Writes and commits a batch with a single step of a single SQL statement.
 
-A thread gives up the GIL when a step begins, and has to get it back from all other threads when the step ends. On a
-busy node that takes longer than the step. So every change is a row that is inserted into the view `change`, many rows
-by one statement, and the trigger for this kind of change does the rest.
+A thread releases the GIL when a step begins and must compete for it again when the step ends, which on a busy node
+takes longer than the step itself. Each change is therefore encoded as a row, and one statement inserts many such rows
+into the view `change`. An INSTEAD OF trigger for each kind of change then updates the real tables.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -21,10 +21,10 @@ from cluster.register.messages import CHOSEN
     _DROP_SHARD, _PUT_DEBT, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE,
 ) = range(24)  # fmt: skip
-_LAST_FREQUENT = _DROP_BODY  # writes and deletions of small objects have the kinds up to this one
+_LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
 _EACH = "IN (new.a, new.b, new.c, new.d, new.e, new.f, new.g, new.h, new.i)"  # one change names up to nine rows
 _TRIGGERS = {
-    _PUT_HEAD: (  # with a new body, which most of them have
+    _PUT_HEAD: (  # also inserts a body row, since most heads come with one
         "INSERT OR REPLACE INTO head VALUES (new.a, new.b, new.c, new.d, new.e, new.f); "
         "INSERT INTO body SELECT new.g, new.h, new.i WHERE new.g IS NOT NULL"
     ),
@@ -68,7 +68,7 @@ _TRIGGERS = {
     _DROP_FENCE: "DELETE FROM fence WHERE bucket=new.a",
     _PUT_CONTROL: "INSERT OR REPLACE INTO ctl VALUES (new.a, new.b)",
 }
-# A statement of each size is compiled once, and a batch gets the next larger one. It is filled up with empty rows.
+# One statement is compiled for each size. A batch uses the smallest that fits and is padded with no-op rows.
 _SIZES = (2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 128, 256)
 _COLUMNS = 10
 _STATEMENTS = {
@@ -77,13 +77,13 @@ _STATEMENTS = {
 }
 _PADDING = [(None,) * (_COLUMNS - length) for length in range(_COLUMNS + 1)]
 
-_Change: TypeAlias = tuple[Any, ...]  # its kind, and what its trigger needs
+_Change: TypeAlias = tuple[Any, ...]  # the kind, followed by the trigger's arguments
 
 
 def create_triggers(db: apsw.Connection) -> None:
-    """Prepare a connection for `write_batch`. The views and their triggers exist in this connection alone.
+    """Creates the temporary views and triggers that `write_batch` needs on this connection.
 
-    SQLite asks every trigger of a view about every row, so the rare kinds have a view of their own.
+    SQLite evaluates every trigger of a view for every row, so the rare kinds of change have a separate view.
     """
     run = partial(db.execute, can_cache=False)
     run("PRAGMA temp_store=MEMORY")  # SQLite collects the rows before the triggers run
@@ -103,7 +103,7 @@ def create_triggers(db: apsw.Connection) -> None:
 
 
 def write_batch(db: apsw.Connection, batch: Batch) -> None:
-    """Write and commit a batch: all of it, or nothing. Raises apsw.Error."""
+    """Writes and commits a batch atomically. Raises apsw.Error."""
     changes = list(_list_changes(batch))
     if len(changes) <= _SIZES[-1]:
         _write(db, changes)
@@ -115,9 +115,9 @@ def write_batch(db: apsw.Connection, batch: Batch) -> None:
 
 @contextmanager
 def transaction(db: apsw.Connection) -> Iterator[None]:
-    """Commit at the end, or roll back.
+    """Runs the block in a write transaction, which is rolled back if the block raises.
 
-    `with db` would keep the GIL while it commits: the whole process would wait for the disk.
+    `with db` is not used because it holds the GIL during the commit, so the whole process would wait for the disk.
     """
     db.execute("BEGIN IMMEDIATE")
     try:
@@ -141,7 +141,7 @@ def _write(db: apsw.Connection, changes: Sequence[_Change]) -> None:
 
 
 def _list_changes(batch: Batch) -> Iterator[_Change]:
-    """List the changes in the order in which they are to be made."""
+    """Yields the changes in the order in which they must be applied."""
     bodies = iter(batch.bodies.items())
     for row, h in batch.heads.items():
         yield (_DROP_HEAD, row) if h is None else _put_head(h, next(bodies, None))
@@ -170,7 +170,7 @@ def _list_changes(batch: Batch) -> Iterator[_Change]:
 
 
 def _for_each(kind: int, keys: Collection[RowKey] | Collection[int]) -> list[_Change]:
-    """Name the rows in order: neighbours share their pages."""
+    """Groups keys into changes in sorted order, because adjacent rows share pages."""
     ordered, most = sorted(keys), _COLUMNS - 1
     return [(kind, *ordered[at : at + most]) for at in range(0, len(ordered), most)]
 

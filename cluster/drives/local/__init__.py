@@ -1,1 +1,1 @@
-"""A drive on a folder: its index, its shard files, and the threads that work on them."""
+"""A drive in a local directory: its index, its shard files, and the threads that access them."""

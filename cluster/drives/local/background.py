@@ -1,4 +1,4 @@
-"""Runs the periodic tasks of a LocalDrive. An error of one of them may end the drive, never the node."""
+"""The periodic tasks of a LocalDrive. An error in a task may take the drive out of service but never stops the node."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
@@ -21,12 +21,12 @@ from cluster.drives.local.settings import DriveSettings
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error, is_shortage
 from cluster.drives.rows.shards import ShardRows
 
-Chore: TypeAlias = Callable[[], Awaitable[None]]
-_LOG_SHARE = 128  # the file system is so many times as large as the logs of its indexes may stay
+Job: TypeAlias = Callable[[], Awaitable[None]]
+_LOG_SHARE = 128  # a log file is truncated when it exceeds 1/128 of the file system
 
 
 class DriveTasks:
-    """`run` it beside the drive."""
+    """The runner of one drive's periodic tasks. Keep `run` going for as long as the drive is open."""
 
     def __init__(
         self,
@@ -41,48 +41,48 @@ class DriveTasks:
         runtime: Runtime,
         settings: DriveSettings,
         writing: Collection[object],
-        chores: Sequence[tuple[float, Chore]],
+        jobs: Sequence[tuple[float, Job]],
     ) -> None:
-        """`writing`: the shards that are being written now. `chores`: further tasks, each with its period in seconds.
+        """`writing` holds the shards being written. `jobs` lists additional tasks with their periods in seconds.
 
-        A task that has nothing to do waits until it has: a node that nobody uses must not keep a processor awake.
+        A task with nothing to do should block until it has work, so that an idle node uses no CPU time.
         """
         self._folder, self._health, self._commits, self._rows = folder, health, commits, rows
         self._threads, self._files, self._space = threads, files, space
-        self._runtime, self._settings, self._chores = runtime, settings, chores
+        self._runtime, self._settings, self._jobs = runtime, settings, jobs
         self._writing = writing
-        self._seen = 0  # the last batch that _follow_commits knows
-        self._checkpointed = 0  # the last batch that the log was shortened after
+        self._seen = 0  # the last batch seen by _follow_commits
+        self._checkpointed = 0  # the last batch before the latest checkpoint
         self._discards: list[Callable[[], None]] = []
         self._discarded = trio.lowlevel.ParkingLot()
 
     async def run(self) -> None:
-        """Run until the drive is out of service, or cancelled."""
+        """Runs the tasks until the drive leaves service or the call is cancelled."""
         settings = self._settings
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._repeat, settings.free_seconds, self._follow_commits)
             nursery.start_soon(self._repeat, settings.free_seconds, self._follow_discards)
-            # Apart from the guard, which may hang itself.
+            # This is separate from the directory guard, which may itself hang.
             watch_seconds = min(settings.guard_seconds, settings.hung_seconds / 6)
             nursery.start_soon(self._repeat, watch_seconds, self._find_hung_calls)
             nursery.start_soon(self._repeat, settings.guard_seconds, self.guard_folder)
-            for seconds, chore in self._chores:
-                nursery.start_soon(self._repeat, seconds, chore)
+            for seconds, job in self._jobs:
+                nursery.start_soon(self._repeat, seconds, job)
 
-    async def _repeat(self, seconds: float, chore: Chore) -> None:
+    async def _repeat(self, seconds: float, job: Job) -> None:
         while self._health.state in ANSWERING:
-            # Spread over the period, so that the drives of a node do not checkpoint at the same moment.
+            # The jitter keeps the drives of a node from checkpointing at the same moment.
             await trio.sleep(seconds * (0.75 + self._runtime.rng.random() / 2))
-            await self._run_chore(chore)
+            await self._run_job(job)
 
-    async def _run_chore(self, chore: Chore) -> None:
-        """Run one task once. An error of the disk takes the drive out; a bug is only reported."""
+    async def _run_job(self, job: Job) -> None:
+        """Runs one task once. A disk error takes the drive out of service, whereas a bug is only reported."""
 
         async def work() -> None:
             try:
-                await chore()
+                await job()
             except DriveError:
-                return  # the index was busy, or the drive is out
+                return  # the index was busy, or the drive is out of service
             except (OSError, apsw.Error) as error:
                 if classify_error(error) is ErrorClass.BROKEN:
                     is_file = isinstance(error, OSError)
@@ -96,22 +96,22 @@ class DriveTasks:
         await run_isolated(work, task=name, emit=self._runtime.emit)
 
     async def _find_hung_calls(self) -> None:
-        """Take the drive out when a system call does not return: such a call reports no error."""
+        """Takes the drive out of service if a system call has hung, since such a call never reports an error."""
         seconds, what = self._threads.running.oldest(trio.current_time())
         if seconds > self._settings.hung_seconds:
             reason = f"{what} hung for more than {self._settings.hung_seconds:g} seconds"
             self._health.take_out(DriveState.HUNG, reason)
 
     async def guard_folder(self) -> None:
-        """Take the drive out when its folder has gone, or is another one."""
+        """Takes the drive out of service if its directory has disappeared or been replaced."""
         found = await self._threads.run(self._folder.guard.check)
         if found is not None:
             self._health.take_out(*found)
 
     async def _follow_commits(self) -> None:
-        """Measure the free space and shorten the log after commits, and while shards are written or room is short.
+        """Measures free space and checkpoints the log after commits, during shard writes, and while the drive is full.
 
-        Other programs may fill the disk, too: so the space is measured now and then in any case.
+        An idle drive is still measured periodically, because other programs may fill the disk.
         """
         if self._health.state not in FULL and not self._writing:
             with trio.move_on_after(self._settings.guard_seconds):
@@ -121,16 +121,16 @@ class DriveTasks:
         await self._checkpoint()
 
     async def measure(self) -> None:
-        """Measure the free space, and set the drive's state by it. See FreeSpace."""
+        """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
         root, spare = self._folder.root, None
-        with suppress(DriveError):  # the index is busy: the next measurement will tell
+        with suppress(DriveError):  # the index is busy; try again next time
             spare = await self._rows.read(lambda index: index.spare_bytes())
-        try:  # the disk is asked last: the update forgets all reservations
+        try:  # query the file system last, because the update clears all reservations
             (total, free), inodes = await self._threads.run(
                 lambda: (self._files.free_bytes(root), self._files.free_inodes(root))
             )
         except OSError as error:
-            if not is_shortage(error):  # after a shortage the next measurement will tell
+            if not is_shortage(error):  # a resource shortage is retried next time
                 reason = f"{root} is gone ({error.strerror}): mount the drive"
                 self._health.take_out(DriveState.MISSING, reason)
             return
@@ -143,20 +143,20 @@ class DriveTasks:
     async def _checkpoint(self) -> None:
         if self._space.usage is None:
             return
-        # A new drive of a full set has to hold what the others hold: its log must not keep the space for that.
+        # A replacement drive in a full set must hold as much as the others, so its log must stay small.
         file_limit = (self._space.usage.total or UNLIMITED) // _LOG_SHARE
         limit = min(self._settings.checkpoint_bytes, file_limit // 2)
         if self._health.state in FULL:
-            limit = 0  # every page of the log counts now
+            limit = 0  # reclaim every page of the log
         durable = self._commits.durable
         if durable != self._checkpointed and await self._threads.run(
             partial(self._folder.checkpoint, limit, file_limit), may_take_long=True
         ):
             self._checkpointed = durable
-            await self.measure()  # the log may have given space back
+            await self.measure()  # the checkpoint may have freed space
 
     def discard_later(self, discard: Callable[[], None]) -> None:
-        """Remove the file of an aborted stage, soon."""
+        """Schedules a call that removes the file of an aborted stage."""
         self._discards.append(discard)
         self._discarded.unpark_all()
 
@@ -166,7 +166,7 @@ class DriveTasks:
         await self.remove_discarded()
 
     async def remove_discarded(self) -> None:
-        """Remove the files of aborted stages. Raises the first OSError; these files are tried again next time."""
+        """Removes the files of aborted stages. Raises the first OSError, and retries the failed files next time."""
         discards, self._discards = self._discards, []
         errors: list[OSError] = []
 

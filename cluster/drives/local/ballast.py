@@ -1,4 +1,4 @@
-"""Keeps a file that only takes space: it is removed when the index has none left, so that deletes still work."""
+"""The ballast file, which reserves disk space and is deleted when the index runs out, so that deletes still work."""
 
 import os
 from collections.abc import Iterable
@@ -10,11 +10,11 @@ from cluster.drives.local.file_ops import FileOps
 
 _NAME = "ballast"
 _OWN_BYTES = 256 << 20
-_SHARED_BYTES = 8 << 20  # some thousand pages of the index
+_SHARED_BYTES = 8 << 20  # about two thousand index pages
 
 
 def ballast_bytes(roots: Iterable[Path]) -> int:
-    """Bytes of ballast for each drive of a node: few, unless every drive is a file system of its own. Blocks."""
+    """Returns the ballast size for a node's drives, which is large only if each has its own file system. Blocks."""
 
     def find_device(root: Path) -> list[int | None]:
         with suppress(OSError):  # a missing drive does not count
@@ -35,10 +35,10 @@ class Ballast:
     def __init__(self, root: Path, files: FileOps, wanted_bytes: int) -> None:
         self._path, self._root, self._files = root / _NAME, root, files
         self._wanted = wanted_bytes
-        self.is_released = False  # or there was not enough space to create it
+        self.is_released = False  # also true if there was too little space to create it
 
     def restore(self) -> None:
-        """Create the file again if ten times its size is free. A file system without fallocate gets no ballast."""
+        """Creates the file if ten times its size is free. A file system without fallocate gets no ballast."""
         total, free = self._files.free_bytes(self._root)
         size = min(self._wanted, total // 100)
         is_wanted = size >= 4096 and not self._path.exists()
@@ -54,6 +54,6 @@ class Ballast:
             os.close(fd)
 
     def release(self) -> None:
-        """Remove the file."""
+        """Deletes the file."""
         self.is_released = True
         self._files.unlink(self._path)

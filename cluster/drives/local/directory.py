@@ -1,6 +1,6 @@
-"""Opens a drive's folder: its lock, its index and the values that the index kept.
+"""Opens a drive's directory: takes its lock, opens its index, and loads the control values.
 
-Everything here blocks: for threads.
+Everything in this module blocks and must run in a thread.
 """
 
 import threading
@@ -22,28 +22,33 @@ from cluster.drives.local.shards.files import make_folders, skip_empty_folders
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows.layout_copy import restart_commits_at
 
-RECONCILED = "reconciled"  # the control value with the next folder of shards to reconcile
-SCRUB = "scrub"  # the control value with the plan of the check of all data
+RECONCILED = "reconciled"  # control value: the next shard directory to reconcile
+SCRUB = "scrub"  # control value: the scrubber's progress
 # Holds the id of the drive from its first commit on. Without it, a drive whose index has been deleted would look like a
 # new one, and would vote as if it had promised nothing.
 _OPENED_FILE = "opened"
 _READ_BYTES = 1 << 20
-# The log takes about this share of the file system at most. A checkpoint enlarges the database by less than the length
+# The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
 NO_ROOM = "there is no room even for deletions: make some on its file system"
 
 
 class DriveFolder:
-    """An open folder. Opening recovers the index from its log, and may read the whole log.
+    """An open drive directory. Opening it recovers the index, which may read the whole write-ahead log.
 
-    The log is always read from the medium. After a failed fsync the page cache holds a commit that the disk lacks, and
-    a power cut would lose every commit that was appended behind that gap.
+    The log is always read from the disk rather than from the page cache. After a failed fsync, the cache holds a commit
+    that the disk lacks, and a power failure would lose every commit appended after that gap.
 
-    `acknowledged`: the number of the last commit that the drive is known to have reported as durable; an index with a
-    lower one was rolled back. `check_index`: read and check the whole index from the medium, too.
+    Args:
+        acknowledged: The last commit that the drive is known to have reported as durable. An index with a lower commit
+            number was rolled back.
+        check_index: Whether to also read the whole index from the disk and verify it.
 
-    Raises ConfigError where another process has the drive, OSError, apsw.Error, IndexVersionError.
+    Raises:
+        ConfigError: Another process has locked the drive.
+        IndexVersionError: The index has an unsupported schema version.
+        OSError, apsw.Error: The directory or the index cannot be read or written.
     """
 
     def __init__(
@@ -65,7 +70,7 @@ class DriveFolder:
             on_error.callback(self._lock.release)
             for path in root.iterdir():
                 if path.name not in SYSTEM_ENTRIES:
-                    make_private(path)  # a restored backup, or Kubernetes, has left more rights
+                    make_private(path)  # a restore or Kubernetes may have widened the mode
             _evict_index(root, files, whole=check_index)
             self.writer = Index(root, vfs=vfs, writable=True)
             on_error.callback(self.writer.close, checkpoint=False)
@@ -86,19 +91,19 @@ class DriveFolder:
             was_opened = _was_opened(root, drive)
             if was_opened and not acknowledged and self.writer.value("clean") is None:
                 raise apsw.CorruptError("it is missing or empty")
-            # Why the drive must stay out of service: an earlier start found that it was rolled back. Empty: it was not.
+            # The description of a rollback that an earlier start detected, or "" if there was none.
             self.rollback = (self.writer.value(ROLLBACK) or b"").decode()
             lost = describe_rollback(acknowledged=acknowledged, found=self.durable)
             if lost and not self.rollback:
                 self.rollback = lost
                 self.apply(Batch(ctl={ROLLBACK: lost.encode()}))
             self.scrub = self.writer.value(SCRUB)
-            make_folders(root, files)  # a file system check may have dropped some
-            # After a crash any folder may hold files without a row.
+            make_folders(root, files)  # fsck may have removed some
+            # After a crash, any shard directory may contain files that have no row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
             self.reconciled = skip_empty_folders(root, int(reconciled or 0))
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
-            if not was_opened:  # needs no sync: if a crash loses it, the next opening writes it
+            if not was_opened:  # no fsync, because the next open rewrites a lost file
                 (root / _OPENED_FILE).write_text(drive.hex())
             self.guard = FolderGuard(root, drive)
             self._ballast.restore()
@@ -112,11 +117,11 @@ class DriveFolder:
             check.close()
 
     def open_reader(self) -> Index:
-        """Open another connection to the index, for a reading thread."""
+        """Opens another connection to the index, for the reader thread."""
         return Index(self.root, vfs=self._vfs)
 
     def open_check(self) -> IndexCheck:
-        """Open another connection to the index, for a thread that checks it."""
+        """Opens another connection to the index, for integrity checks."""
         return IndexCheck(self.root, vfs=self._vfs)
 
     def apply(self, batch: Batch) -> None:
@@ -145,9 +150,9 @@ class DriveFolder:
             raise
 
     def checkpoint(self, limit: int, file_limit: int) -> bool:
-        """Shorten the log if it is longer than `limit` bytes; False: nothing was done. Raises apsw.Error.
+        """Checkpoints the log if more than `limit` bytes are in use, and returns whether it did. Raises apsw.Error.
 
-        Its file keeps its size, unless that is above `file_limit`.
+        A log file larger than `file_limit` bytes is always checkpointed and is also truncated.
         """
         with self._checkpointing:
             is_too_large = self.checkpointer.log_file_bytes > file_limit
@@ -159,18 +164,18 @@ class DriveFolder:
                 self._ballast.release()
                 return False
             except apsw.BusyError:
-                return False  # a reader still uses the log: next time
+                return False  # a reader still uses the log; try again next time
             if self._ballast.is_released:
                 self._ballast.restore()
             return True
 
     def close(self, *, checkpoint: bool = True) -> None:
-        """Close the index. No thread may use it any more. After an I/O error there must be no `checkpoint`."""
+        """Closes the index, which no thread may be using. After an I/O error, `checkpoint` must be false."""
         self.checkpointer.close(checkpoint=checkpoint)
         self.writer.close(checkpoint=checkpoint)
 
     def release(self) -> None:
-        """Unlock the folder for other processes. Never blocks."""
+        """Unlocks the directory without blocking."""
         self._lock.release()
 
 
@@ -182,9 +187,9 @@ def _was_opened(root: Path, drive: DriveId) -> bool:
 
 
 def _evict_index(root: Path, files: FileOps, *, whole: bool) -> None:
-    """Drop the log from the page cache; with `whole`, also the database file, and read that again.
+    """Evicts the log from the page cache. With `whole`, also evicts the database file and reads it back.
 
-    SQLite's own check reports a page that cannot be read as corrupt. The plain read raises OSError instead.
+    SQLite's own check would report an unreadable page as corruption, whereas the plain read raises OSError.
     """
     index = root / INDEX_FILE
     for log in (root / f"{INDEX_FILE}-wal", root / f"{INDEX_FILE}-log"):

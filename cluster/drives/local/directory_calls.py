@@ -1,8 +1,7 @@
-"""Calls a function for several folders at once, and does not wait for those whose disk hangs.
+"""Calls a function on several directories in parallel, with a timeout for disks that hang.
 
-Blocking: for worker threads.
-
-This is for drives that are not open. An open drive has its own threads (file_threads.py).
+This blocks and must run in a worker thread. It is meant for drives that are not open, since an open drive has its own
+threads (see file_threads).
 """
 
 import os
@@ -14,24 +13,25 @@ from pathlib import Path
 from typing import TypeVar
 
 _T = TypeVar("_T")
-PATIENCE_SECONDS = 5.0  # for some small files
+PATIENCE_SECONDS = 5.0  # enough to read or write a few small files
 
 _locks: dict[
     Path, threading.Lock
-] = {}  # one call for each folder: no threads pile up on a disk that hangs
+] = {}  # one call per directory, so that threads do not pile up on a hung disk
 
-os.register_at_fork(after_in_child=_locks.clear)  # the threads that held them are not there
+os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
 
 
 def call_for_folders(work: Callable[[Path], _T], folders: Iterable[Path]) -> dict[Path, _T]:
-    """Call `work` for all folders at once. Returns the results that came in time. Raises what `work` raises.
+    """Calls `work` on all directories in parallel, and returns the results that arrive within PATIENCE_SECONDS.
 
-    Callers take turns at each folder: `work` may read a file there and replace it.
+    Errors from `work` propagate. Calls on the same directory are serialized, so `work` may safely read and then replace
+    a file there.
     """
     deadline = time.monotonic() + PATIENCE_SECONDS  # noqa: TID251 - Trio has no clock for this thread
     results: dict[Path, Future[_T]] = {}
     left = list(folders)
-    for may_wait in (False, True):  # folders that nobody uses come first
+    for may_wait in (False, True):  # start with the directories that are not locked
         for folder in left.copy():
             lock = _locks.setdefault(folder, threading.Lock())
             if lock.acquire(timeout=_seconds_until(deadline) if may_wait else 0):
@@ -46,7 +46,7 @@ def _seconds_until(deadline: float) -> float:
 
 
 def _start_thread(work: Callable[[Path], _T], folder: Path, lock: threading.Lock) -> Future[_T]:
-    """Run `work` in a thread that releases `lock` at its end."""
+    """Runs `work` in a new thread, which releases `lock` when it ends."""
     result: Future[_T] = Future()
 
     def call() -> None:

@@ -1,4 +1,4 @@
-"""Locks an open drive's folder, and notices when another folder or none is at its path (I15)."""
+"""Locks the directory of an open drive, and detects when it disappears or is replaced (I15)."""
 
 import errno
 import fcntl
@@ -30,14 +30,14 @@ class DriveLock:
             ) from error
 
     def release(self) -> None:
-        """Unlock the drive. Idempotent."""
+        """Unlocks the drive. Calling it again has no effect."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
 
 class FolderGuard:
-    """Compares the folder with the one that was opened: it may be unmounted, swapped or emptied."""
+    """Detects that a drive's directory has been unmounted, swapped or emptied since it was opened."""
 
     def __init__(self, root: Path, drive: DriveId) -> None:
         self._root, self._drive = root, drive
@@ -45,9 +45,9 @@ class FolderGuard:
         self._identity = (stat.st_dev, stat.st_ino)
 
     def check(self) -> tuple[DriveState, str] | None:
-        """The state and reason if the folder has changed; None: it has not.
+        """Returns the drive's new state and the reason if the directory has changed, or None if it has not.
 
-        Raises OSError if the process lacks files or memory.
+        Raises OSError if the process is out of file descriptors or memory.
         """
         try:
             stat = self._root.stat()
@@ -72,7 +72,7 @@ class FolderGuard:
             )
         if found.format.drive != self._drive:
             return DriveState.WRONG, f"{self._root} carries another drive's identity"
-        # The next opening makes the directories anew, and finds out what has become of the index.
+        # The next open recreates the shard directories and determines what happened to the index.
         if not (self._root / INDEX_FILE).exists() or find_missing_folders(self._root):
             return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
         return None

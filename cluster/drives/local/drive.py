@@ -1,7 +1,4 @@
-"""A drive on a folder: registers in the index, shards in files.
-
-`open_local_drive` is the block in which the drive lives: its threads and tasks end with it.
-"""
+"""A drive in a local directory, which stores registers in its index and shards in files."""
 
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -64,7 +61,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 
 
 class LocalDrive:
-    """See cluster.drives.drive.Drive. Made by open_local_drive."""
+    """The Drive implementation for a local directory. Use `open_local_drive` to create an instance."""
 
     cost = 0.0
 
@@ -81,16 +78,16 @@ class LocalDrive:
         self.folder, self.root, self.drive_id = folder, folder.root, member.drive
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
         self.health = DriveHealth(member.drive, folder.root, runtime.emit)
-        self._forgiven: Collection[DataId] = ()
-        self.write_error = ""  # of a commit, even one that ended after the drive had left service
-        self._closed: trio.Event | None = None  # once a thread is closing the drive
+        self._unreferenced: Collection[DataId] = ()
+        self.write_error = ""  # the first commit error, even if it came after leaving service
+        self._closed: trio.Event | None = None  # created when closing begins
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
             folder.apply, threads.running, self._report_bug, on_idle=folder.writer.drop_cache
         )
         self._reader = ReaderThread(folder.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
-            lambda batch, landed: self._writer.begin(batch, partial(self._end_commit, landed)),
+            lambda batch, on_committed: self._writer.begin(batch, partial(self._end_commit, on_committed)),
             soon, self._handle_commit_failure,
             incarnation=runtime.rng.getrandbits(63), durable=folder.durable,
         )  # fmt: skip
@@ -122,7 +119,7 @@ class LocalDrive:
         self._space = FreeSpace(
             min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
         )  # fmt: skip
-        # Shards that have a writer, or are being removed again:
+        # The shards that are being written, or cleaned up after an abort.
         self._writing: set[ShardKey] = set()
         throttle = settings.background.throttle(member.drive)
         throttle.load = self._measure_load
@@ -142,7 +139,7 @@ class LocalDrive:
         self.tasks = DriveTasks(
             folder, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
             space=self._space, runtime=runtime, settings=settings, writing=self._writing,
-            chores=[
+            jobs=[
                 (settings.flags_seconds, self._write_chosen_flags),
                 (settings.free_seconds, self._reconcile),
                 *([(settings.free_seconds, self._scrubber.run)] if self._scrubber else []),
@@ -164,9 +161,9 @@ class LocalDrive:
         return DriveLoad(self._commits.durable, self._shards.reads, self._commits.seconds)
 
     def _run_callback(self, call: Callable[..., None], *arguments: object) -> None:
-        """Run a callback on the Trio thread.
+        """Runs a callback on the Trio thread, and reopens the drive if the callback raises.
 
-        A bug in it would end Trio, and the node: instead the drive is opened anew.
+        An uncaught exception here would stop Trio and with it the node.
         """
         try:
             call(*arguments)
@@ -174,17 +171,17 @@ class LocalDrive:
             self._report_bug(error)
             self.health.take_out(DriveState.MISSING, "it met a bug, and is opened again")
 
-    def _end_commit(self, landed: OnCommitted, batch: Batch, error: str) -> None:
+    def _end_commit(self, on_committed: OnCommitted, batch: Batch, error: str) -> None:
         self.write_error = self.write_error or error
-        self._run_callback(landed, batch, error)
+        self._run_callback(on_committed, batch, error)
 
     def _report_bug(self, error: Exception) -> None:
-        """Log an error with its traceback, unless it comes from files, the index or a lack of memory."""
+        """Logs an error with its traceback, unless it is an I/O, SQLite or out-of-memory error."""
         if not isinstance(error, OSError | apsw.Error | MemoryError):
             self._runtime.emit(TaskFailed(task=f"the index of {self.root}", error=error))
 
     def _handle_commit_failure(self, reason: str) -> None:
-        """Take the drive out: as FAULTY, unless its file system was full or the process lacked something."""
+        """Takes the drive out of service. It becomes FAULTY unless it is out of space or the error is transient."""
         if self.folder.is_out_of_space:
             self.health.take_out(DriveState.EXHAUSTED, f"{NO_ROOM}: {reason}")
         elif self.folder.may_retry:
@@ -193,15 +190,15 @@ class LocalDrive:
             self.health.fail(reason)
 
     def _apply_layout(self, layout: bytes) -> None:
-        """Take the place and the vote that a new layout gives the drive."""
-        self._has_place = take_place(self._acceptor, layout, self.drive_id)
+        """Adopts the position and the vote that a new layout gives the drive."""
+        self._has_position = take_place(self._acceptor, layout, self.drive_id)
         health = self.health
         health.set_state(*state_by_vote(health.state, health.reason, voting=self._acceptor.voting))
 
     # -- registers
 
     async def _reconcile(self) -> None:
-        if self._has_place:  # the rows of shards name it
+        if self._has_position:  # shard rows refer to the drive's position
             await self._reconciler.run()
 
     async def _write_chosen_flags(self) -> None:
@@ -215,7 +212,7 @@ class LocalDrive:
 
     @property
     def reference_checks(self) -> ReferenceChecks:
-        """What the drive knows of bodies in other sets than their registers."""
+        """The drive's reference checks."""
         return self._registers.reference_checks
 
     @property
@@ -230,12 +227,12 @@ class LocalDrive:
 
     @property
     def fenced(self) -> Ballot:
-        """The drive may refuse proposals up to this ballot: a proposer needs a clock beyond it."""
+        """The ballot up to which the drive may refuse proposals. A proposer's clock must be past it."""
         return self._acceptor.fenced
 
     def forgive(self, bodies: Collection[DataId]) -> None:
         """See HostedDrive."""
-        self._forgiven = bodies
+        self._unreferenced = bodies
 
     def drop_caches(self) -> None:
         """See HostedDrive."""
@@ -243,7 +240,7 @@ class LocalDrive:
 
     @property
     def is_taken_back(self) -> bool:
-        """Whether a forced recovery has accepted the drive's rollback: it serves again from its next opening on."""
+        """Whether a forced recovery has accepted the drive's rollback, so that it serves again once reopened."""
         restart = restart_commits_at(self.layout.data, self.drive_id)
         return restart > self.folder.durable or (restart > 0 and not self.folder.rollback)
 
@@ -251,7 +248,7 @@ class LocalDrive:
         """See HostedDrive."""
         lost = self._commits.find_rollback(watermark)
         if lost:
-            # The drive itself records the loss: its node may have no other drive.
+            # The loss is recorded on the drive itself, because its node may have no other drive.
             self.folder.rollback = lost
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
             self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(lost))
@@ -288,11 +285,11 @@ class LocalDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         self._check_answering()
-        return await self._shards.read_blocks(header, first, lengths, room)
+        return await self._shards.read_blocks(header, first, lengths, buffer)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
@@ -325,7 +322,7 @@ class LocalDrive:
         self._rows.add_debt(header, reason)
 
     async def collect(self) -> None:
-        """Remove some garbage."""
+        """Removes one batch of garbage."""
         await self._garbage.collect()
 
     async def status(self) -> DriveStatus:
@@ -334,7 +331,7 @@ class LocalDrive:
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
                 await self.tasks.guard_folder()
-                debt, has_hints = await self._rows.count_debt(self._forgiven)
+                debt, has_hints = await self._rows.count_debt(self._unreferenced)
                 await self.tasks.measure()
         return DriveStatus(
             drive=self.drive_id,
@@ -350,21 +347,21 @@ class LocalDrive:
         )
 
     def start_scrub(self) -> None:
-        """Verifies all data of this drive now."""
+        """Starts a scrub of this drive now."""
         if self._scrubber:
             self._scrubber.start_now()
 
     def pretend(self, fault: PretendedFault) -> None:
-        """Behave as with a bad disk from now on, to see how the store bears that."""
+        """Injects a disk fault, which lasts until the next call."""
         apply_pretended_fault(self._threads.running.brake, fault)
         self._space.counts_as_full = fault is PretendedFault.FULL
 
-    # -- the end
+    # -- shutdown
 
     async def aclose(self) -> None:
-        """Commit what waits, record a clean stop, end the threads.
+        """Commits pending changes, records a clean shutdown, and stops the threads.
 
-        Takes at most some seconds, even if the disk hangs.
+        This returns within about eleven seconds, even if the disk hangs.
         """
         if self.state in ANSWERING:
             self._threads.running.brake.set(0.0)
@@ -384,7 +381,7 @@ class LocalDrive:
             await self.wait_closed()
 
     async def wait_closed(self) -> None:
-        """After `aclose`, wait until every call to the disk has returned, and the directory is unlocked."""
+        """Waits, after `aclose`, until all disk I/O has returned and the directory is unlocked."""
         if self._closed is None:
             loop, closed = loop_calls(), trio.Event()
             close = partial(self._join_threads, checkpoint=not self._commits.failed)
@@ -393,7 +390,7 @@ class LocalDrive:
         await self._closed.wait()
 
     async def _finish_file_work(self) -> bool:
-        """Whether no thread writes a file any more, and the files of aborted stages are gone."""
+        """Removes the files of aborted stages and waits briefly for file I/O to end. Returns whether it succeeded."""
         if self._commits.failed:
             return False
         with trio.move_on_after(2) as scope:
@@ -405,7 +402,7 @@ class LocalDrive:
         return not scope.cancelled_caught
 
     def _join_threads(self, *, checkpoint: bool) -> None:
-        # A commit that hangs may still land, over what is written after it: until then nobody else may open the folder.
+        # A hung commit may still complete and overwrite later writes, so the lock is held until it has returned.
         self._writer.join()
         self._reader.join()
         self._threads.join()
@@ -430,10 +427,10 @@ async def open_local_drive(
     check_index: bool = False,
     quarantine: bool = False,
 ) -> AsyncIterator[LocalDrive]:
-    """Run the drive while the block runs. Raises ConfigError where another process holds it, OSError, apsw.Error.
+    """Opens a drive and runs its threads and background tasks for the duration of the block.
 
-    See DriveFolder for `acknowledged` and `check_index`. A drive that was rolled back is FAULTY from the start,
-    except in `quarantine`: then it answers requests, and does no background work.
+    See DriveFolder for `acknowledged`, `check_index` and the errors raised. A drive that was rolled back starts as
+    FAULTY. With `quarantine`, it answers requests instead, but does no background work.
     """
     settings, files, threads = settings or DriveSettings(), files or FileOps(), FileThreads(brake)
     folder = await _open_folder(
@@ -445,7 +442,7 @@ async def open_local_drive(
     )  # fmt: skip
     try:
         drive = LocalDrive(folder, cluster, member, runtime, settings, files, threads)
-    except BaseException:  # no thread can be started, for one
+    except BaseException:  # for example, a thread could not be started
         folder.close()
         folder.release()
         raise
@@ -466,7 +463,7 @@ async def open_local_drive(
 
 
 async def _open_folder(threads: FileThreads, opening: Callable[[], DriveFolder]) -> DriveFolder:
-    """Open the folder in a thread. When the caller is cancelled, the thread closes what it opened."""
+    """Opens the directory in a thread. If the caller is cancelled, the thread closes it again."""
     is_given_up = False
 
     def work() -> DriveFolder:

@@ -10,30 +10,28 @@ from pathlib import Path
 
 
 class FileOps:
-    """The file functions that drives use. All of them block: call them in a worker thread."""
+    """The file system calls that drives make. All of them block and must run in a worker thread."""
 
     _read_flags = 0
 
     def create(self, path: Path) -> int:
-        """Open a new file for writing. Raises FileExistsError: a name is never reused."""
+        """Creates a file for writing. Raises FileExistsError if it exists, since files are never overwritten (I6)."""
         return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
     def open_read(self, path: Path) -> int:
-        """Open for reading."""
+        """Opens a file for reading."""
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def open_past_cache(self, path: Path) -> int:
-        """Open for reading from the disk itself, and not from the page cache, which keeps what clients read.
+        """Opens a file for direct I/O if possible, so that reading it does not displace clients' data from the cache.
 
-        Reads must begin at multiples of a page, into buffers that do.
+        File offsets and buffers must be page-aligned.
         """
         flags = os.O_RDONLY | os.O_CLOEXEC
         try:
             return os.open(path, flags | os.O_DIRECT)
         except OSError as error:
-            if (
-                error.errno != errno.EINVAL
-            ):  # a file system without such reads, for example in memory
+            if error.errno != errno.EINVAL:  # EINVAL means no O_DIRECT, as on tmpfs
                 raise
         fd = os.open(path, flags)
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_NOREUSE)
@@ -42,7 +40,7 @@ class FileOps:
     def append(
         self, fd: int, offset: int, buffers: Sequence[bytes | bytearray | memoryview]
     ) -> int:
-        """Write all buffers at `offset`; returns the bytes written."""
+        """Writes all buffers at `offset`, and returns the number of bytes written."""
         total = 0
         pending = list(buffers)
         while pending:
@@ -57,9 +55,9 @@ class FileOps:
         return total
 
     def bypass_cache(self, fd: int, *, on: bool) -> bool:
-        """Write past the page cache from now on, or through it again. False: the file system knows no such writes.
+        """Turns O_DIRECT on or off. Returns False if the file system does not support it.
 
-        Past it, writes must begin and end at multiples of a page, and come from memory that begins at one.
+        While it is on, the offsets, lengths and buffers of writes must be page-aligned.
         """
         flags = fcntl.fcntl(fd, fcntl.F_GETFL)
         try:
@@ -71,7 +69,7 @@ class FileOps:
         return True
 
     def read(self, fd: int, buffers: Sequence[memoryview | bytearray], offset: int) -> int:
-        """Fill the buffers from `offset`; returns the bytes read, fewer at the end of the file."""
+        """Fills the buffers from `offset`, and returns the number of bytes read, which is short at end of file."""
         total = 0
         for at in range(0, len(buffers), 512):
             batch = buffers[at : at + 512]
@@ -82,13 +80,13 @@ class FileOps:
         return total
 
     def sync_file(self, fd: int) -> None:
-        """Make the file's content and size durable."""
+        """Makes the file's content and size durable."""
         os.fdatasync(fd)
 
     def evict(self, path: Path) -> None:
-        """Make a file durable and drop it from the page cache, so that later reads show what the medium holds.
+        """Syncs a file and evicts it from the page cache, so that later reads show what is really on the disk.
 
-        After a failed fsync Linux keeps the unwritten pages, marked as clean (Rebello et al., "Can Applications
+        After a failed fsync, Linux keeps the unwritten pages and marks them clean (Rebello et al., "Can Applications
         Recover from fsync Failures?", 2020). Raises OSError.
         """
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -99,7 +97,7 @@ class FileOps:
             os.close(fd)
 
     def sync_directory(self, path: Path) -> None:
-        """Make the directory's entries durable."""
+        """Makes the directory's entries durable."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             os.fsync(fd)
@@ -107,36 +105,36 @@ class FileOps:
             os.close(fd)
 
     def close(self, fd: int) -> None:
-        """Close a file."""
+        """Closes a file."""
         os.close(fd)
 
     def unlink(self, path: Path) -> None:
-        """Remove a file, if it exists."""
+        """Removes a file if it exists."""
         path.unlink(missing_ok=True)
 
     def replace(self, old: Path, new: Path) -> None:
-        """Give a file the name of another, which goes with that."""
+        """Renames `old` to `new`, atomically replacing any existing file."""
         old.replace(new)
 
     def free_bytes(self, path: Path) -> tuple[int, int]:
-        """(total, free) bytes of the file system; `free` is what this process may use. (0, 0): it reports no size."""
+        """Returns the file system's total bytes and those available to this process, or (0, 0) if it has no size."""
         stat = os.statvfs(path)
         return stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize
 
     def free_inodes(self, path: Path) -> tuple[int, int]:
-        """(total, free) inodes of the file system. (0, 0): it has no fixed number of them, as Btrfs."""
+        """Returns the file system's total and free inodes, or (0, 0) if it has no fixed number, as with Btrfs."""
         stat = os.statvfs(path)
         return stat.f_files, stat.f_favail
 
 
 class CachedFileOps(FileOps):
-    """Reads only what lies in the page cache. Otherwise, or if the file system cannot tell, `read` raises OSError."""
+    """FileOps that read only from the page cache. `read` raises OSError on a miss or if RWF_NOWAIT is unsupported."""
 
     _read_flags = os.RWF_NOWAIT
 
 
 def make_private(path: Path) -> None:
-    """Remove the rights of group and others from a file or folder, if this process may change them."""
+    """Removes group and other permissions from a file or directory, ignoring errors."""
     with suppress(OSError):
         mode = path.stat().st_mode
         if mode & (stat.S_IRWXG | stat.S_IRWXO):
@@ -146,7 +144,7 @@ def make_private(path: Path) -> None:
 def _skip_written(
     buffers: list[bytes | bytearray | memoryview], count: int
 ) -> list[bytes | bytearray | memoryview]:
-    """The buffers without their first `count` bytes."""
+    """Returns the buffers without their first `count` bytes."""
     for index, buffer in enumerate(buffers):
         if count < len(buffer):
             return [memoryview(buffer)[count:], *buffers[index + 1 :]]

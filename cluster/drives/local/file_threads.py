@@ -1,7 +1,7 @@
-"""Runs the file work of one drive in worker threads.
+"""Runs the file I/O of one drive in worker threads.
 
-A system call on a dying disk may never return, and a thread cannot be stopped. So a caller can always stop waiting for
-its thread. Each drive has its own limit of threads: threads that hang on one disk take none from other drives.
+A system call on a failing disk may never return, and a thread cannot be killed, so callers can always abandon their
+thread. Each drive has its own thread limit, so a hung disk cannot starve the other drives.
 """
 
 import ctypes
@@ -18,7 +18,7 @@ from cluster.drives.drive import DriveError
 from cluster.drives.running import Brake, RunningCalls
 
 _T = TypeVar("_T")
-THREADS = 8  # of one drive: enough for a disk to sort its requests
+THREADS = 8  # per drive; enough queue depth for a disk to reorder requests
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see ioprio_set(2)
 _THIS_THREAD = (1, 0)
 _LOWEST = 2 << 13 | 7  # of the best-effort class: the idle class could starve on a busy disk
@@ -27,7 +27,7 @@ _libc = ctypes.CDLL(None)
 
 
 class FileThreads:
-    """Cancelling `run` returns at once; the thread goes on until its system call returns."""
+    """The worker threads of one drive. A cancelled `run` returns at once and leaves its thread to finish."""
 
     def __init__(self, brake: Brake | None = None) -> None:
         self._limiter = trio.CapacityLimiter(THREADS)
@@ -38,11 +38,13 @@ class FileThreads:
         self._is_joined = False
 
     async def run(self, work: Callable[[], _T], *, may_take_long: bool = False) -> _T:
-        """Run `work` in a thread.
+        """Runs `work` in a thread, and returns its result or raises its error.
 
-        Raises its errors, and DriveError when the drive fails meanwhile or no thread can be started.
+        Args:
+            may_take_long: Exempts the work from hang detection, for work that makes many system calls.
 
-        `may_take_long`: the work makes many system calls, so its age does not show that the disk hangs.
+        Raises:
+            DriveError: The drive has failed or is closed, or no thread could be started.
         """
 
         def watched() -> _T:
@@ -79,20 +81,20 @@ class FileThreads:
         raise DriveError(self._failed)
 
     def fail(self, reason: str) -> None:
-        """End all waiting calls of `run` with DriveError, and all later ones."""
+        """Makes all current and future calls of `run` raise DriveError."""
         self._failed = self._failed or reason
         for scope in tuple(self._waiting):
             scope.cancel()
 
     def join(self) -> None:
-        """Wait until all jobs have ended, and let no other begin. Call it in a worker thread: it may hang."""
+        """Waits for all jobs to end and rejects new ones. This can hang, so call it from a worker thread."""
         self._is_joined = True
         for running in self._jobs.copy():
             with running:
                 pass
 
     async def wait_idle(self) -> None:
-        """Wait until no thread runs, abandoned ones included. Nothing can be run afterwards."""
+        """Waits until no thread is running, including abandoned ones. No work can be run afterwards."""
         for _ in range(THREADS):
             await self._limiter.acquire_on_behalf_of(object())
 

@@ -1,4 +1,4 @@
-"""Reads and writes the identity of a drive: format.json, in three copies."""
+"""Reads and writes format.json, which identifies a drive and is stored in three copies."""
 
 import enum
 import errno
@@ -34,18 +34,18 @@ SYSTEM_ENTRIES = frozenset({
 })  # fmt: skip
 _IGNORED = SYSTEM_ENTRIES | {
     f"{name}.new"
-    for name in COPIES  # of an interrupted first start
+    for name in COPIES  # left by an interrupted first start
 }
 
 
 class NodeDrive(msgspec.Struct, frozen=True, kw_only=True):
-    """One drive of the node. Every drive of the node stores the list of all."""
+    """An entry in the node's drive list, which is stored on every drive of the node."""
 
     drive: DriveId
     path: str
     set_id: int
     position: int
-    faulty: str = ""  # the drive has lost acknowledged commits, and how: it must not vote again
+    faulty: str = ""  # if set, why the drive must not vote again (lost commits)
 
 
 class Format(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,9 +57,7 @@ class Format(msgspec.Struct, frozen=True, kw_only=True):
     code: str  # "4+2"
     forming: bool
     members: tuple[NodeDrive, ...]
-    revision: int = (
-        0  # of `members`: a drive that was away while others came or went has a lower one
-    )
+    revision: int = 0  # revision of `members`; lower on a drive that missed a change to the list
 
     @property
     def me(self) -> NodeDrive:
@@ -72,28 +70,28 @@ class FormatError(Exception):
 
 
 class FolderContent(enum.Enum):
-    """What a folder holds."""
+    """The kind of content found in a directory."""
 
     ABSENT = "absent"
     EMPTY = "empty"
     FOREIGN = "foreign"
     DAMAGED = "damaged"
     FORMATTED = "formatted"
-    UNNAMED = "unnamed"  # the operator did not name the folder, so nobody read it
+    UNNAMED = "unnamed"  # the directory is not configured, so it was not inspected
 
 
 class FoundFolder(msgspec.Struct, frozen=True, kw_only=True):
-    """One of the folders that the operator named."""
+    """The result of inspecting one configured directory."""
 
     path: Path
     content: FolderContent
     format: Format | None = None
     detail: str = ""
-    has_io_error: bool = False  # DAMAGED because the disk fails, whatever it holds
+    has_io_error: bool = False  # DAMAGED because of EIO rather than bad content
 
 
 def encode_format(form: Format) -> bytes:
-    """Encode as JSON with a CRC32C over the inner document."""
+    """Encodes a format as JSON, with a CRC32C over the inner document."""
     inner = {
         "version": _VERSION,
         "cluster": form.cluster.hex(),
@@ -118,7 +116,7 @@ def encode_format(form: Format) -> bytes:
 
 
 def decode_format(data: bytes) -> Format:
-    """Decode what encode_format made. Raises FormatError."""
+    """Decodes and verifies the output of `encode_format`. Raises FormatError."""
     try:
         outer = json.loads(data)
         text = outer["format"]
@@ -153,9 +151,9 @@ def decode_format(data: bytes) -> Format:
 
 
 def inspect_folder(path: Path) -> FoundFolder:
-    """Find out what a folder holds, without changing it.
+    """Determines what a directory contains, without modifying it.
 
-    Raises OSError if the folder cannot be read, or the process lacks files or memory.
+    Raises OSError if the directory cannot be read, or if the process is out of file descriptors or memory.
     """
     try:
         mode = path.stat().st_mode
@@ -182,8 +180,8 @@ def inspect_folder(path: Path) -> FoundFolder:
         return describe_unreadable(path, io_errors[0])
     if problems:
         return FoundFolder(path=path, content=FolderContent.DAMAGED, detail="; ".join(problems))
-    strangers = sorted(entry.name for entry in path.iterdir() if entry.name not in _IGNORED)
-    if strangers:
+    foreign = sorted(entry.name for entry in path.iterdir() if entry.name not in _IGNORED)
+    if foreign:
         return FoundFolder(
             path=path, content=FolderContent.FOREIGN, detail=f"holds {strangers[0]!r}"
         )
@@ -191,7 +189,7 @@ def inspect_folder(path: Path) -> FoundFolder:
 
 
 def describe_unreadable(path: Path, error: OSError) -> FoundFolder:
-    """A folder that could not be inspected."""
+    """Returns the result for a directory that could not be inspected."""
     return FoundFolder(
         path=path, content=FolderContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
         has_io_error=error.errno == errno.EIO,
@@ -199,9 +197,9 @@ def describe_unreadable(path: Path, error: OSError) -> FoundFolder:
 
 
 def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileOps) -> bool:
-    """Write into the drives at `roots` that `drive` failed, so that a restart does not open it again.
+    """Marks `drive` as faulty on the drives at `roots`, so that a restart does not reopen it.
 
-    Returns whether at least one of them stored it.
+    An empty `reason` clears the mark. Returns whether at least one drive stored the change.
     """
 
     def work(root: Path) -> bool:
@@ -215,14 +213,14 @@ def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileO
             )
             write_format(root, replace(form, members=members), files)
         except OSError:
-            return False  # that drive has an error of its own; another one may store it
+            return False  # that drive is failing, but another may store the mark
         return True
 
     return any(call_for_folders(work, roots).values())
 
 
 def write_format(root: Path, form: Format, files: FileOps) -> None:
-    """Replace the three copies one after the other: a power cut leaves at least two good ones."""
+    """Replaces the three copies one at a time, so that a power failure leaves at least two intact."""
     data = encode_format(form)
     for name in COPIES:
         scratch = root / f"{name}.new"
@@ -238,7 +236,7 @@ def write_format(root: Path, form: Format, files: FileOps) -> None:
 
 
 def heal_copies(root: Path, files: FileOps) -> None:
-    """Write all copies of format.json again if one is missing or damaged."""
+    """Rewrites all copies of format.json if one of them is missing or corrupt."""
     form = inspect_folder(root).format
     if form is None:
         return

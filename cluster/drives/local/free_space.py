@@ -1,32 +1,34 @@
-"""Decides whether a drive may take more data. Pure."""
+"""The pure policy that decides whether a drive has enough free space for more data (ADR 19)."""
 
 from cluster.drives.drive import FULL, UNLIMITED, DriveState, DriveUsage
 from cluster.drives.local.shards.stage import ROW_SHARD_BYTES
 
-_COMMIT_BYTES = 64 << 10  # by which the commit of a shard may lengthen the log of the index
-_RESERVED_INODES = 4096  # at most a tenth of those of a small file system
+_COMMIT_BYTES = 64 << 10  # log growth to allow for the commit of one shard
+_RESERVED_INODES = 4096  # capped at a tenth of the file system's inodes
 
 
 class FreeSpace:
-    """Compares the free space with the drive's reserve. Before the first measurement nothing is refused.
+    """Compares a drive's free space with its reserve. Nothing is refused before the first measurement.
 
-    The index file never shrinks: space of deleted rows can be used for new rows only. So a drive that small objects
-    have filled takes records again after deletions, though its file system shows no more free space.
+    The index file never shrinks, so the space of deleted rows can be reused only for new rows. A drive that was filled
+    with small objects therefore accepts records again after deletions, although its file system shows no more free
+    space.
 
-    Inodes have a reserve, too. A drive without them is READONLY and never CROWDED, because records need none. A file
-    system that reports no size (ramfs, some FUSE mounts) is full only at the moment when a write fails with ENOSPC.
+    Inodes have a reserve too. A drive that is out of inodes is READONLY and never CROWDED, because records need no
+    inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
+    ENOSPC.
     """
 
     def __init__(self, *, min_free_bytes: int, min_free_ratio: float) -> None:
         self._min_free_bytes, self._min_free_ratio = min_free_bytes, min_free_ratio
-        self._reserved_bytes = 0  # for stages, since the last measurement
+        self._reserved_bytes = 0  # reserved for stages since the last measurement
         self._spare_bytes = 0
         self._free_inodes, self._inode_reserve = 0, 0
         self.usage: DriveUsage | None = None
-        self.counts_as_full = False  # operators try out how the store bears a full drive
+        self.counts_as_full = False  # fault injection: simulate a full drive
 
     def update(self, total: int, free: int, spare: int, inodes: tuple[int, int] = (0, 0)) -> None:
-        """Store a measurement: bytes of the file system, `spare` bytes inside the index, and (total, free) inodes."""
+        """Records the file system's bytes, the `spare` bytes inside the index, and the (total, free) inodes."""
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
@@ -35,10 +37,10 @@ class FreeSpace:
         self._spare_bytes, self._reserved_bytes = spare, 0
 
     def reserve(self, size: int, *, is_owed: bool = False) -> bool:
-        """Reserve `size` bytes for a stage; False: they are not free.
+        """Reserves `size` bytes for a stage, and returns False if they are not available.
 
-        A shard that the drive owes may take three quarters of the reserve: records may have taken half of it on the
-        other drives of a full set, and a new drive has to hold as much as they do.
+        A repair (`is_owed`) may use three quarters of the reserve. Records may have used half of the reserve on the
+        other drives of a full set, and a replacement drive must hold as much as they do.
         """
         if size > ROW_SHARD_BYTES and self._free_inodes < self._inode_reserve // 4:
             return False
@@ -50,15 +52,15 @@ class FreeSpace:
             kept //= 4
         if self._reserved_bytes + size > free - kept:
             return False
-        # An owed shard also reserves room for its commit: else the index's log could fill the disk.
+        # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
         self._reserved_bytes += size + is_owed * _COMMIT_BYTES
         return True
 
     def decide_state(self, state: DriveState) -> DriveState:
-        """Decide the next state of a drive that was active or full.
+        """Returns the next state of a drive that is ACTIVE or full. Other states are returned unchanged.
 
-        A drive is READONLY below its reserve, and CROWDED below half of it. A crowded drive becomes READONLY above the
-        reserve, and a full one ACTIVE above 1.5 times the reserve, so that the state does not flap.
+        A drive becomes READONLY below its reserve and CROWDED below half of it. To avoid flapping, it leaves CROWDED
+        only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
         """
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
@@ -77,7 +79,7 @@ class FreeSpace:
 
     @property
     def is_short(self) -> bool:
-        """Whether the drive will soon be full: free space or inodes are below twice their reserve."""
+        """Whether the drive is nearly full, meaning that free space or inodes are below twice their reserve."""
         if self.usage is None:
             return False
         if self._free_inodes < 2 * self._inode_reserve:

@@ -1,4 +1,4 @@
-"""Removes garbage from a drive: superseded shards after their grace, and rows of deleted buckets."""
+"""Garbage collection on a drive: superseded shards after their grace period, and the rows of deleted buckets."""
 
 import math
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from cluster.drives.throttle import Priority, Throttle
 
 
 class GarbageCollector:
-    """Collects at the pace that clients allow. Call `run` periodically."""
+    """The throttled garbage collector of one drive. Call `run` periodically."""
 
     def __init__(
         self,
@@ -32,16 +32,16 @@ class GarbageCollector:
         self._threads, self._files, self._space, self._settings = threads, files, space, settings
 
     async def run(self) -> None:
-        """Remove all garbage that is due. Raises DriveError, OSError."""
+        """Removes all garbage that is due. Raises DriveError or OSError."""
         begun = trio.current_time()
         while (late := await self.collect()) is not None:
             await self._throttle.pause(Priority.CLEANUP, begun, late_seconds=late)
             begun = trio.current_time()
 
     async def collect(self) -> float | None:
-        """Remove some garbage. Returns for how many seconds the rest has been due; None: nothing is left.
+        """Removes one batch of garbage, and returns how many seconds the rest is overdue, or None if none is due.
 
-        The result is infinite on a drive that needs the space.
+        On a nearly full drive, the grace period is shortened and remaining garbage counts as infinitely overdue.
         """
         settings, is_short = self._settings, self._space.is_short
         early_ms = max(0, settings.read_grace_ms - settings.short_grace_ms) if is_short else 0

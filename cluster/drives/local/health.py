@@ -1,7 +1,7 @@
-"""Holds what an open drive can do, and takes the drive out of service at its first real error.
+"""Tracks the state of an open drive, and takes it out of service at its first I/O error (I14).
 
-A failed write or fsync is never tried again: the second fsync reports success for pages that were lost (Rebello et al.,
-2020).
+A failed write or fsync is never retried, because a second fsync can report success for pages that were lost (Rebello et
+al., "Can Applications Recover from fsync Failures?", 2020).
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ _OUT = frozenset(DriveState) - ANSWERING
 
 
 class DriveTakenOut(msgspec.Struct, frozen=True):
-    """Event: a drive left service by itself."""
+    """Event: a drive has left service because of a fault."""
 
     drive: DriveId
     path: str
@@ -46,15 +46,15 @@ class DriveHealth:
         self.out_of_service = trio.Event()  # `state` and `reason` say why
 
     def when_out(self, *calls: Callable[[str], None]) -> None:
-        """Call these with the reason when the drive goes out of service: they end what waits for the drive."""
+        """Sets the callbacks that fail pending work. They receive the reason when the drive leaves service."""
         self._when_out = calls
 
     def set_state(self, state: DriveState, reason: str) -> None:
-        """Set what the drive can do."""
+        """Sets the state and its reason, without emitting an event."""
         self.state, self.reason = state, reason
 
     def take_out(self, state: DriveState, reason: str) -> None:
-        """End the drive's service: the drive acknowledges nothing after this, and all waiting callers get an error."""
+        """Takes the drive out of service. It acknowledges nothing afterwards, and all waiting callers get an error."""
         if self.state in _OUT:
             return
         self.set_state(state, reason)
@@ -64,11 +64,11 @@ class DriveHealth:
         self.out_of_service.set()
 
     def fail(self, reason: str) -> None:
-        """Take the drive out after an error: it is FAULTY until it has been verified, or is replaced."""
+        """Takes the drive out of service as FAULTY, which it remains until it is verified or replaced."""
         self.take_out(DriveState.FAULTY, reason)
 
     def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
-        """Set ACTIVE, READONLY or CROWDED, with advice for the operator, and log a change."""
+        """Sets ACTIVE, READONLY or CROWDED with advice for the operator, and emits an event if that is a change."""
         reason = ""
         if state is DriveState.CROWDED:
             reason = f"{self._root} is nearly out of space even for metadata: delete objects, or enlarge it"
@@ -80,7 +80,7 @@ class DriveHealth:
             self._emit(DriveSpaceChanged(self._drive, str(self._root), state, reason))
 
     def handle_write_error(self, error: OSError) -> DriveError:
-        """Change the state as a failed write of a shard demands. Returns the error for the caller of the write."""
+        """Updates the state after a failed shard write, and returns the error to raise to the writer."""
         kind = classify_error(error)
         if kind is ErrorClass.FULL:
             if self.state is DriveState.ACTIVE:

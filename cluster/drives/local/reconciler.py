@@ -1,7 +1,8 @@
-"""Finds shard files that a crash left without a row in the index: a few at a time, beside the drive's other work.
+"""Finds, in the background, the shard files that a crash left without a row in the index.
 
-An incomplete file is removed: no object can refer to it. A complete file gets its row back, because the missing row
-does not prove that no object refers to the shard. The scrubber then has that checked, as for all shards.
+An incomplete file is removed, since no object can reference it. A complete file gets a row, because the absence of a
+row does not prove that the shard is unreferenced. The scrubber later checks its references like those of any other
+shard.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -28,15 +29,15 @@ from cluster.drives.rows.shards import ShardKey, ShardRows
 from cluster.drives.throttle import Priority, Throttle
 
 _FILES_AT_A_TIME = 256
-_SAVE_SECONDS = 10.0  # between two commits of the progress
+_SAVE_SECONDS = 10.0  # interval at which progress is saved
 
 File: TypeAlias = tuple[DataId, int, Path]
 
 
 class Reconciler:
-    """Call `run` after each opening.
+    """Scans all shard directories after a crash, and resumes an unfinished scan after a restart.
 
-    After a crash it walks over all folders; a restart continues an unfinished walk.
+    Call `run` each time the drive is opened.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class Reconciler:
         find_stages: Callable[[], set[ShardKey]],
         throttle: Throttle,
     ) -> None:
-        """`begin_at`: the first folder's number; `find_stages`: the shards that this process still writes or removes."""
+        """`begin_at` is the first directory to scan. `find_stages` returns the shards being written or removed."""
         self._root, self._cluster = root, cluster
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
         self._find_stages = find_stages
@@ -60,7 +61,10 @@ class Reconciler:
         self._throttle = throttle
 
     async def run(self) -> None:
-        """Reconcile the remaining folders, and return never. Raises DriveError, OSError; the next call continues."""
+        """Reconciles the remaining directories and then sleeps forever.
+
+        Raises DriveError or OSError, after which the next call resumes the scan.
+        """
         while self._folder < FANOUT:
             files = list_folder(self._root, self._folder)
             while some := await self._threads.run(partial(_next_files, files)):
@@ -75,7 +79,8 @@ class Reconciler:
         await trio.sleep_forever()
 
     async def _reconcile(self, files: Sequence[File]) -> None:
-        # Stages first: one that ends after this has its row, or has lost its file, before the index is read.
+        # List the stages first. Any stage that has already ended has either its row or no file by the time the index is
+        # read.
         stages = self._find_stages()
         files = [file for file in files if file[:2] not in stages]
         known = await self._rows.read(
@@ -94,7 +99,7 @@ class Reconciler:
                 may_take_long=True,
             )
         except OSError:
-            return  # the file was collected meanwhile, or cannot be read: it stays, and does no harm
+            return  # the file is gone or unreadable, and leaving it is harmless
         if found is None:
             await self._threads.run(lambda: self._files.unlink(path))
             return
@@ -103,7 +108,7 @@ class Reconciler:
             data_id=header.data_id, position=header.position, owner=header.owner,
             payload_bytes=found.payload_bytes, home=header.home,
         )  # fmt: skip
-        self._rows.restore(row, found.flaw)
+        self._rows.restore(row, found.corruption)
 
 
 def _next_files(files: Iterator[File]) -> list[File]:

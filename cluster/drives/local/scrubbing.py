@@ -45,7 +45,7 @@ class DriveScrubber(Protocol):
         ...
 
     def start_now(self) -> None:
-        """Begins a new scan of this drive alone, as fast as clients allow. It waits while background work is paused."""
+        """Starts a new scan of this drive, as fast as client load allows. It waits while background work is paused."""
         ...
 
     def save(self) -> None:

@@ -1,4 +1,4 @@
-"""Defines the limits and periods of a local drive."""
+"""The settings of a local drive."""
 
 from collections.abc import Callable
 
@@ -12,27 +12,25 @@ from cluster.register.age_rule import Limits
 
 @attrs.frozen(kw_only=True)
 class DriveSettings:
-    """Limits and periods of one drive."""
+    """The limits and intervals of one drive."""
 
     cache_bytes: int = 24 << 20
-    read_grace_ms: int = 15 * 60 * 1000  # superseded data stays that long, for reads in flight
-    short_grace_ms: int = 60 * 1000  # the same, on a drive that will soon be full
-    flags_seconds: float = 1.0  # that a chosen flag waits for its commit
-    collect_seconds: float = 5.0  # until the next search for garbage, after one that found none
-    collect_batch: int = 64  # bodies whose rows are removed by one commit
-    guard_seconds: float = 10.0  # between two checks of the folder, and for hung calls
-    free_seconds: float = (
-        1.0  # between two measurements of the free space, and two checks of the log
-    )
-    hung_seconds: float = 30.0  # a commit or a system call that takes longer hangs
-    # Of the write-ahead log of the index; less on a small file system. A short log stays in the page cache, and is
-    # soon written over: that costs half as much as growing it.
+    read_grace_ms: int = 15 * 60 * 1000  # grace period for superseded data, for reads in flight
+    short_grace_ms: int = 60 * 1000  # grace period on a nearly full drive
+    flags_seconds: float = 1.0  # interval at which chosen flags are written
+    collect_seconds: float = 5.0  # polling interval for garbage
+    collect_batch: int = 64  # garbage bodies removed per commit
+    guard_seconds: float = 10.0  # interval of the checks for a lost directory and hung calls
+    free_seconds: float = 1.0  # interval of the checks of free space and log size
+    hung_seconds: float = 30.0  # a commit or system call counts as hung after this long
+    # The log size that triggers a checkpoint (less on a small file system). A short log stays in the page cache and is
+    # overwritten soon, which costs half as much as growing it.
     checkpoint_bytes: int = 4 << 20
-    ballast_bytes: int = 8 << 20  # of the file ballast.py keeps; at most 1 % of a file system
-    min_free_bytes: int = 1 << 30  # at most a tenth of a small file system
+    ballast_bytes: int = 8 << 20  # size of the ballast file, capped at 1 % of the file system
+    min_free_bytes: int = 1 << 30  # the reserve, capped at a tenth of the file system
     min_free_ratio: float = 0.02
-    bad_shards_allowed: int = 3  # distinct shards with read errors before the drive is taken out
-    scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # makes that of an open drive
+    bad_shards_allowed: int = 3  # the drive fails when this many shards have had read errors
+    scrubber: Callable[[ScrubTarget], DriveScrubber] | None = None  # scrubber factory
     limits: Limits = attrs.field(factory=Limits)
     background: BackgroundSwitch = attrs.field(
         factory=lambda: BackgroundSwitch(BackgroundSettings())

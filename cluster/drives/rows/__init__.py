@@ -1,1 +1,1 @@
-"""A drive's registers and shards, as rows of its index: the same code over SQLite and over the simulator's index."""
+"""A drive's registers and shards as rows of its index. The same code runs on SQLite and in the simulator."""

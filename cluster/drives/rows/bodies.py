@@ -1,4 +1,4 @@
-"""A register's body rows hold small objects and long part lists, each beside the record, under its own rowid."""
+"""The body rows of registers, which store inline objects and long part lists separately from the record."""
 
 from collections.abc import Callable
 
@@ -11,7 +11,7 @@ from cluster.register.records import BodyId, KeyState
 
 
 class RowBodies:
-    """Reads body rows, and adds and drops them in the batch that changes their register."""
+    """Reads body rows, and adds or deletes them in the same batch that changes their register."""
 
     def __init__(
         self, commits: GroupCommit, reads: GroupRead, cache: RowCache, *, last: int
@@ -20,14 +20,14 @@ class RowBodies:
         self._next = last + 1
 
     def new_rowid(self) -> int:
-        """A rowid that was never used before."""
+        """Allocates an unused rowid."""
         self._next += 1
         return self._next - 1
 
     def read(
         self, key: RowKey, row: Row, body: BodyId, then: Callable[[bytes | None], None]
     ) -> None:
-        """Call `then` with the bytes, now or when they are read; None: they are not here, or cannot be read."""
+        """Calls `then`, possibly at once, with the body's bytes, or with None if it is missing or unreadable."""
         data = row.body_data.get(body)
         rowid = row.body_rowids.get(body)
         if data is not None or rowid is None:
@@ -44,7 +44,7 @@ class RowBodies:
         self._reads.submit(lambda index: index.body(rowid), on_read)
 
     def write(self, row: Row, old: KeyState, write: WriteRow) -> None:
-        """Add the bodies that a decided state brings, and drop those of the old state that it does not refer to."""
+        """Adds the bodies that an accepted state introduces, and drops the old ones that it no longer references."""
         if write.drop_bodies:
             self._drop_unreferenced(row, old, write)
         rowids = row.body_rowids
@@ -56,7 +56,10 @@ class RowBodies:
                 self._commits.batch.bodies[rowid] = data
 
     def _drop_unreferenced(self, row: Row, old: KeyState, write: WriteRow) -> None:
-        """A part list stays until the new state is chosen: only then may the data that it names be collected."""
+        """Drops replaced inline bodies.
+
+        Part lists are kept until the new state is chosen, because only then may the data that they list be collected.
+        """
         for version in old.versions:
             body = version.body
             if body is None or body.id not in write.drop_bodies:
@@ -69,9 +72,10 @@ class RowBodies:
                 self._drop(row.body_rowids.pop(body.id))
 
     def drop_old_lists(self, row: Row, chosen: KeyState) -> bool:
-        """Drop the part lists that the chosen state does not refer to; False: there is none.
+        """Drops the part lists that the chosen state does not reference, and returns whether there were any.
 
-        Of lists from before a restart the data is not collected here: the search for unreferenced shards finds it.
+        The data of lists that were replaced before a restart is not collected here. The scan for unreferenced shards
+        finds it later.
         """
         left = row.body_rowids.keys() - chosen.body_ids()
         still_needed = {rowid for _, rowid in row.old_lists}
@@ -84,7 +88,7 @@ class RowBodies:
         return bool(left)
 
     def drop_all(self, row: Row) -> None:
-        """Drop all bodies of a row that is deleted."""
+        """Drops all bodies of a row that is being deleted."""
         for rowid in row.body_rowids.values():
             self._drop(rowid)
 

@@ -1,6 +1,7 @@
-"""A drive writes chosen flags many at a time. One by one they would cost as much as the rows that they belong to.
+"""Batches the writes of chosen flags, which individually would cost as much as writing the rows themselves.
 
-Nobody waits for a flag. After a crash those of the last second are lost, and a reader confirms these rows once more.
+No client request needs a flag to be durable. A crash loses the flags of about the last second, and the next reader then
+confirms those rows again.
 """
 
 import trio
@@ -9,11 +10,11 @@ from cluster.base.ids import RowKey
 from cluster.drives.index.group_commit import GroupCommit
 from cluster.drives.index.row_cache import Row
 
-FLAGS_COLLECTED = 1024  # at most: then they go into the next commit
+FLAGS_COLLECTED = 1024  # this many pending flags trigger a write
 
 
 class ChosenFlags:
-    """Collects the flags of cached rows. Call `write` now and then, and before the stored flags are read."""
+    """The chosen flags that are not yet in a batch. Call `write` periodically and before reading stored flags."""
 
     def __init__(self, commits: GroupCommit) -> None:
         self._commits = commits
@@ -24,11 +25,11 @@ class ChosenFlags:
 
     @property
     def has_dead(self) -> bool:
-        """Whether the index lacks the flag of a deleted object: a listing would have to look at its row."""
+        """Whether the flag of a deleted object is not yet durable, so that a listing could not skip its row."""
         return self._holds_dead or self._dead_seq > self._commits.durable
 
     def add(self, key: RowKey, row: Row) -> None:
-        """The row is known to be chosen. It stays in the cache until its flag is durable."""
+        """Queues the flag of a chosen row. The row stays in the cache until the flag is durable."""
         row.lacks_flag = True
         if row.register is not None and row.register.state.live is None:
             self._holds_dead = True
@@ -39,18 +40,18 @@ class ChosenFlags:
             self.write()
 
     def drop(self, key: RowKey) -> None:
-        """The row is written again, or deleted."""
+        """Discards the pending flag of a row that is being rewritten or deleted."""
         row = self._rows.pop(key, None)
         if row is not None:
             row.lacks_flag = False
 
     async def wait(self) -> None:
-        """Wait until there are flags to write."""
+        """Waits until there are flags to write."""
         while not self._rows:
             await self._idle.park()
 
     def write(self) -> None:
-        """Put all collected flags into the next commit."""
+        """Adds all pending flags to the open batch."""
         if self._holds_dead and self._rows:
             self._dead_seq = self._commits.seq
         rows, self._rows, self._holds_dead = self._rows, {}, False

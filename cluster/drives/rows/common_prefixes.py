@@ -1,4 +1,4 @@
-"""Listing with a delimiter: each common prefix costs one witness row, not all of its rows. Pure."""
+"""Pure logic for listings with a delimiter, which returns one row per common prefix and skips the others."""
 
 from collections.abc import Callable
 from typing import TypeAlias
@@ -9,12 +9,12 @@ from cluster.base.ids import RowKey
 from cluster.register.keys import successor
 from cluster.register.messages import ScanRow
 
-ROWS_SEEN = 16_384  # that one rolled-up page may read: it may then hold fewer rows than `limit`
-_PAGE_ROWS = 128  # that a rolled-up scan reads at a time
+ROWS_SEEN = 16_384  # rows read per page at most, even if the page is then short
+_PAGE_ROWS = 128  # rows per read of the index
 
 ScanPage: TypeAlias = Callable[
     [RowKey, RowKey | None, int], tuple[list[ScanRow], RowKey | None]
-]  # start, stop, limit -> rows, where to go on
+]  # (start, stop, limit) -> (rows, next cursor)
 
 
 def roll_up(
@@ -25,16 +25,16 @@ def roll_up(
     delimiter: bytes,
     prefix_len: int,
 ) -> tuple[list[ScanRow], RowKey | None]:
-    """Scan, and show each common prefix by one witness: its first row that is live or not known to be chosen.
+    """Scans a range, representing each common prefix by its first row that is live or not known to be chosen.
 
-    Returns the rows and where to go on; None: `stop` is reached.
+    Returns the rows and the next cursor, which is None at the end of the range.
     """
     found: list[ScanRow] = []
     cursor: RowKey | None = start
     seen = 0
     while cursor is not None and len(found) < limit and seen < ROWS_SEEN:
         page, cursor = scan(cursor, stop, _PAGE_ROWS)
-        # A short page has skipped as many rows as many full ones read: the next request goes on.
+        # A short page has already skipped many rows, so it uses up the budget of this request.
         seen += len(page) if len(page) == _PAGE_ROWS else ROWS_SEEN
         skip_to = b""
         for row in page:

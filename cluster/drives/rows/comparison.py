@@ -1,6 +1,6 @@
-"""A drive compares its rows with those of other drives, and takes over or drops what differs.
+"""The drive's side of anti-entropy: it reports its rows, installs states that it missed, and purges tombstones.
 
-Answers the messages of register.anti_entropy.
+The messages are defined in register.anti_entropy.
 """
 
 from collections import OrderedDict
@@ -45,12 +45,10 @@ from cluster.register.keys import bucket_of, is_part
 from cluster.register.messages import CHOSEN, Done, Failed, Learn, Reply, ReplyTo
 from cluster.register.records import BOTTOM, BodyId
 
-_PURGED_BUDGET = (
-    16 << 20
-)  # bytes for remembering purged rows; of all older ones only the latest batch is kept
-_PURGE_BYTES = 200  # of one purged row, without its key
+_PURGED_BUDGET = 16 << 20  # bytes for tracking purged rows; older purges share one batch number
+_PURGE_BYTES = 200  # memory per tracked row, without its key
 _ROWS_AT_A_TIME = 64
-_ROWS_WALKED = 256
+_SCAN_PAGE_ROWS = 256
 
 
 AntiEntropyRequest: TypeAlias = (
@@ -62,11 +60,11 @@ NamesRows: TypeAlias = GetBallots | Purge | DropHints | DropUnneeded
 
 
 class RowComparison:
-    """Answers anti-entropy messages.
+    """The handler of anti-entropy messages on one drive.
 
-    A row's version is the number of the batch that changed it last, as far as the drive remembers, and never too low.
-    As `version` the drive gives out the number of its last durable batch: every later change of a row, after a restart
-    too, has a higher one.
+    The version of a row is the number of the batch that last changed it, or an upper bound if the drive no longer knows
+    that. In replies, the drive reports its last durable batch as `version`. Any later change to a row has a higher
+    number, even after a restart, so an Install can detect that the row has changed in the meantime.
     """
 
     def __init__(
@@ -81,13 +79,13 @@ class RowComparison:
         self._commits, self._reads = commits, reads
         self._pages = IndexPages(acceptor.control, reads)
         self._searched_for: int | None = None  # `undecided.left_out` when the last search began
-        self._next_row = FIRST_ROW  # where the search for undecided rows goes on
-        self._purged: OrderedDict[RowKey, int] = OrderedDict()  # and the batch that deleted each
+        self._next_row = FIRST_ROW  # cursor of the search for undecided rows
+        self._purged: OrderedDict[RowKey, int] = OrderedDict()  # row -> batch that purged it
         self._purged_bytes = 0
         self._last_other_purge = commits.durable  # no row outside `_purged` was deleted later
 
     def handle(self, request: AntiEntropyRequest, reply: ReplyTo) -> None:
-        """Decide one message and answer it, now or when what the answer shows is durable."""
+        """Handles one message, and replies once the state that the reply reflects is durable."""
         refusal = self._refuse(request)
         if refusal is not None:
             reply(refusal)
@@ -106,7 +104,7 @@ class RowComparison:
             case ListMissing():
                 reply(MissingRows(self._list_missing(request), self._commits.durable))
             case Sync() | ListHints() | ListRows():
-                # The page must show what was accepted before this drive went over to the epoch.
+                # The page must include everything that was accepted before the drive switched to this epoch.
                 self._rows.with_stored_flags(partial(self._show_page, request, reply), reply)
             case RaiseFloor() | DropFences():
                 self._change_drive(request)
@@ -129,19 +127,19 @@ class RowComparison:
     def _change_drive(self, request: RaiseFloor | DropFences) -> None:
         if isinstance(request, DropFences):
             self._deleted_buckets.drop_fences(request)
-            # Rows of deleted buckets are not in `_purged`: an Install that was read before may bring one back.
+            # Rows of deleted buckets are not in `_purged`, so an Install prepared earlier could resurrect one.
             self._last_other_purge = max(self._last_other_purge, self._commits.seq)
         elif self._acceptor.raise_floor(request.floor):
             self._put_floor()
 
     def _confirm(self, reply: ReplyTo) -> None:
-        """Answer Done when everything that was decided until now is durable."""
+        """Replies with Done once all changes made so far are durable."""
         self._rows.reply_when_durable(self._commits.newest, reply, Done())
 
     # -- missing and undecided rows
 
     def _list_missing(self, request: ListMissing) -> list[MissingRow]:
-        """Without rows of deleted buckets: no drive has them any more, and they would take the places of others."""
+        """Lists missing and undecided rows, dropping those of deleted buckets, which can never be repaired."""
         dead, found = self._acceptor.control.dead, []
         # Half of the page for each kind, so that neither starves the other.
         undecided = self._rows.undecided.due(request, (request.limit + 1) // 2, trio.current_time())
@@ -155,31 +153,31 @@ class RowComparison:
         return found
 
     async def find_undecided(self) -> None:
-        """Search a page of stored rows, the next one at every call, for rows without a LEARN. Raises DriveError.
+        """Searches the next page of stored rows for rows that are not marked as chosen. Raises DriveError.
 
-        One search over all rows follows the start of the drive, and another one whenever rows did not fit into memory.
+        A full pass runs after the drive is opened, and again whenever the in-memory list has overflowed.
         """
         start, left_out = self._next_row, self._rows.undecided.left_out
         if start == FIRST_ROW:
             if self._searched_for == left_out:
                 return
             await self._commits.committed(self._commits.newest)  # the index must show these rows
-        rows = await self._reads.run(lambda index: index.scan_flags(start, None, _ROWS_WALKED))
+        rows = await self._reads.run(lambda index: index.scan_flags(start, None, _SCAN_PAGE_ROWS))
         if start == FIRST_ROW:
             self._searched_for = left_out
         for row, ballot, flags in rows:
             if not flags & CHOSEN:
                 self._note_undecided(RowAt(row, ballot))
-        self._next_row = RowKey(rows[-1][0] + b"\0") if len(rows) == _ROWS_WALKED else FIRST_ROW
+        self._next_row = RowKey(rows[-1][0] + b"\0") if len(rows) == _SCAN_PAGE_ROWS else FIRST_ROW
 
     def _note_undecided(self, stored: RowAt) -> None:
-        """A stored row has no chosen flag: if it is still so, a quorum will be asked about it."""
+        """Queues a stored row without the chosen flag for a quorum read, unless the row has changed since."""
         row, ballot, undecided = stored.row, stored.ballot, self._rows.undecided
         if row not in undecided and self._is_current(row, ballot):
             undecided.add(row, ballot, trio.current_time())
 
     def _is_current(self, key: RowKey, ballot: Ballot) -> bool:
-        """Whether a stored row without the chosen flag is still so: the cache knows what is not durable yet."""
+        """Returns whether a stored row is still undecided at `ballot`, taking cached changes into account."""
         row = self._rows.cache.get(key)
         if row is None or row.register is None:
             return row is None
@@ -194,9 +192,10 @@ class RowComparison:
         conclude: Callable[[], None],
         reply: ReplyTo,
     ) -> None:
-        """Call `handle_row` with each row when it is read, and `conclude` after the last.
+        """Calls `handle_row` for each row of the request as it is read, and then `conclude`.
 
-        Where one cannot be read, only `reply` is called. Background work names all rows in turn, so they are not cached for it.
+        If a row cannot be read or the request is refused, `reply` receives the error and `conclude` is not called. The
+        rows are not kept in the cache, because background scans visit every row and would flush it.
         """
         left, is_over = len(request.rows), False
 
@@ -206,32 +205,32 @@ class RowComparison:
                 is_over = True
                 reply(answer)
 
-        def on_row(place: int, row: Row) -> None:
+        def on_row(offset: int, row: Row) -> None:
             nonlocal left
             refusal = self._refuse(request)  # the layout may have changed meanwhile
             if refusal is not None:
                 fail(refusal)
                 return
-            handle_row(place, request.rows[place], row)
+            handle_row(offset, request.rows[offset], row)
             left -= 1
             if not left and not is_over:
                 conclude()
 
         if not left:
             conclude()
-        for place, named in enumerate(request.rows):
-            self._rows.with_row(named.row, partial(on_row, place), fail, keep=False)
+        for offset, named in enumerate(request.rows):
+            self._rows.with_row(named.row, partial(on_row, offset), fail, keep=False)
 
     def _get_ballots(self, request: GetBallots, reply: ReplyTo) -> None:
-        """The drive misses each row that it holds below the named ballot."""
+        """Replies with the ballots of the requested rows, and records a row as missing if its ballot is too old."""
         ballots: list[Ballot | None] = [None] * len(request.rows)
         seq = 0
 
-        def handle_row(place: int, named: RowAt, row: Row) -> None:
+        def handle_row(offset: int, named: RowAt, row: Row) -> None:
             nonlocal seq
             seq = max(seq, row.seq)
             if row.register is not None:
-                ballots[place] = row.register.ballot
+                ballots[offset] = row.register.ballot
                 if row.register.ballot < named.ballot:
                     self._rows.missing.add(named.row, named.ballot)
 
@@ -249,7 +248,7 @@ class RowComparison:
         )
 
     def _purge(self, named: RowAt, row: Row) -> None:
-        """Delete a tombstone, if the row still is that."""
+        """Deletes a row if it is still the given tombstone."""
         held = CORRUPT if row.register is None else row.register
         chosen = self._acceptor.learn(Learn(row=named.row, ballot=named.ballot), held)
         if chosen is not None:
@@ -268,7 +267,7 @@ class RowComparison:
             self._last_other_purge = max(self._last_other_purge, seq)
 
     def forget_purges(self) -> None:
-        """Remember only the latest batch of all purges."""
+        """Frees the per-row purge history, keeping only the number of the last batch that purged a row."""
         self._last_other_purge = max([self._last_other_purge, *self._purged.values()])
         self._purged.clear()
         self._purged_bytes = 0
@@ -278,9 +277,9 @@ class RowComparison:
         self._commits.schedule()
 
     def _drop_unneeded(self, named: RowAt, row: Row) -> None:
-        """Miss a row no longer, and delete that of a part.
+        """Removes a row from the missing rows, and deletes it if it is a part row.
 
-        A corrupt row is repaired first; a newer one is asked about again.
+        A corrupt row is left until it is repaired, and a row with a newer ballot until it is checked again.
         """
         if row.register is None or row.register.ballot > named.ballot:
             return
@@ -289,7 +288,7 @@ class RowComparison:
             self._rows.delete(named.row, row)
 
     def _drop_hints(self, request: DropHints, reply: ReplyTo) -> None:
-        """Hints about a newer state than the named one stay."""
+        """Drops hints, except for rows whose state is newer than the ballot in the request."""
         known: list[RowKey] = []
 
         def handle_row(_: int, named: RowAt, row: Row) -> None:
@@ -346,7 +345,7 @@ class RowComparison:
 
 
 def _read_page(request: Sync, index: IndexReads) -> tuple[list[SyncRow], RowKey | None]:
-    """Rows with their bodies until the page is full; one row at least, however large."""
+    """Reads rows with their bodies until the page is full. The first row is included whatever its size."""
     rows: list[SyncRow] = []
     cursor, size = request.start, 0
     while len(rows) < request.limit:
@@ -364,13 +363,13 @@ def _read_page(request: Sync, index: IndexReads) -> tuple[list[SyncRow], RowKey 
     return rows, cursor
 
 
-def _sync_row(key: RowKey, head: HeadRow | None, index: IndexReads, room: int) -> SyncRow:
+def _sync_row(key: RowKey, head: HeadRow | None, index: IndexReads, budget_bytes: int) -> SyncRow:
     if head is None:
         return SyncRow(key, None, 0, b"", {})
     bodies: dict[BodyId, bytes] = {}
     for body, rowid in unpack_bodies(head.bodies).items():
-        data = index.body(rowid) if room > 0 else None
+        data = index.body(rowid) if budget_bytes > 0 else None
         if data is not None:
             bodies[body] = data
-            room -= len(data)
+            budget_bytes -= len(data)
     return SyncRow(key, head.ballot.pack(), head.flags, head.state, bodies)

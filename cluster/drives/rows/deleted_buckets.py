@@ -1,6 +1,6 @@
-"""Rows and data of deleted buckets are dropped, a few at a time.
+"""Incremental removal of the rows and data of deleted buckets.
 
-A bucket's id is never used again; its fence stays until all is gone.
+A bucket id is never reused, and the bucket's fence is kept until all its rows are gone.
 """
 
 from collections.abc import Sequence
@@ -20,23 +20,23 @@ from cluster.register.keys import successor
 from cluster.register.records import BodyId, Part, decode_state, named_parts
 
 ROWS_AT_A_TIME = 256
-_PARTS_AT_A_TIME = 2048  # after so many no further row is read
+_PARTS_AT_A_TIME = 2048  # a sweep stops reading rows after this many parts
 
 
 class DeletedBuckets:
-    """Knows which deleted buckets have rows left. After a restart it reads the index once for each."""
+    """Tracks which deleted buckets still have rows. After a restart, it checks the index again for each of them."""
 
     def __init__(
         self, acceptor: Acceptor, commits: GroupCommit, reads: GroupRead, rows: RegisterRows
     ) -> None:
         self._acceptor, self._commits, self._reads, self._rows = acceptor, commits, reads, rows
         self._swept: set[BucketId] = set()
-        self._accepted: dict[BucketId, int] = {}  # the batch with which its last rows are durable
+        self._accepted: dict[BucketId, int] = {}  # the batch that holds its last writes
 
     async def sweep(self) -> bool:
-        """Drop some rows of each deleted bucket; True: there may be more.
+        """Deletes some rows of each deleted bucket, and returns whether more may remain.
 
-        Raises DriveError where the index cannot be read.
+        Raises DriveError if the index cannot be read.
         """
         dead = self._acceptor.control.dead
         unswept = dead - self._swept
@@ -52,11 +52,11 @@ class DeletedBuckets:
         return bool(unswept - self._swept)
 
     def is_swept(self, bucket: BucketId) -> bool:
-        """Whether a bucket is deleted, and no row of it is left."""
+        """Returns whether the bucket is deleted and has no rows left."""
         return bucket in self._swept
 
     def drop_fences(self, request: DropFences) -> None:
-        """Forget deleted buckets for good, as far as the acceptor allows it."""
+        """Removes the fences of deleted buckets, to the extent that the acceptor allows."""
         for bucket in self._acceptor.unfence(request):
             self._swept.discard(bucket)
             self._accepted.pop(bucket, None)
@@ -76,13 +76,13 @@ class DeletedBuckets:
 def _read_some(
     bucket: BucketId, index: IndexReads
 ) -> list[tuple[HeadRow, list[Part], set[DataId]]]:
-    """Reads some rows of a bucket, each with the parts that it names, and the data that it has removed lately."""
+    """Reads some rows of a bucket, each with the parts that it references and the data that it recently removed."""
     stop, found, left = successor(bucket), [], _PARTS_AT_A_TIME
     for head in index.scan_heads(
         RowKey(bucket), None if stop is None else RowKey(stop), ROWS_AT_A_TIME
     ):
         parts, removed = list[Part](), set[DataId]()
-        with suppress(msgspec.DecodeError):  # the search for unreferenced shards finds the others
+        with suppress(msgspec.DecodeError):  # left to the scan for unreferenced shards
             state = decode_state(head.state)
             removed.update(*(applied.removed for applied in state.ring))
             parts = named_parts(state, partial(_read_body, index, head))

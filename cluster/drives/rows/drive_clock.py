@@ -1,4 +1,4 @@
-"""Measures time for one drive: when garbage and reference checks are due, and how old ballots and data ids are."""
+"""A drive's clock, which schedules garbage collection and reference checks and estimates the age of data ids."""
 
 from collections.abc import Callable
 
@@ -10,10 +10,11 @@ _SAVE_MS = 1000  # a restart delays what is due by at most this much
 
 
 class DriveClock:
-    """A clock that advances at the rate of real time, and does not go back when the drive is opened again.
+    """A clock that advances at the rate of real time and does not go back when the drive is reopened (ADR 22).
 
-    It does not follow the wall clock or the peers while the process runs, so no jump shortens a grace period. It is
-    stored with the due times that were taken from it, so these still come after a start with a wrong date.
+    It follows neither the wall clock nor the peers while the process runs, so a clock jump cannot shorten a grace
+    period. Its value is stored together with the due times derived from it, so they are still reached after a restart
+    with a wrong date.
     """
 
     def __init__(
@@ -25,11 +26,11 @@ class DriveClock:
         self.hybrid_ms()  # the estimate continues from the stored ceiling
 
     def now_ms(self) -> int:
-        """The time to compare due times with."""
+        """Returns the current time in milliseconds, for comparison with due times."""
         return self._steady_ms() + self._lead_ms
 
     def due_in(self, delay_ms: int) -> int:
-        """A due time for an entry that the caller adds to the open batch."""
+        """Returns the due time for an entry that the caller adds to the open batch, and saves the clock if needed."""
         now_ms, control = self.now_ms(), self._acceptor.control
         if now_ms >= control.clock_ms + _SAVE_MS:
             control.clock_ms = now_ms
@@ -37,9 +38,9 @@ class DriveClock:
         return now_ms + delay_ms
 
     def hybrid_ms(self) -> int:
-        """An estimate of the cluster's hybrid time, from the ballots that this drive has seen.
+        """Estimates the cluster's hybrid time from the ballots that this drive has seen.
 
-        It only tells when a question is worth asking; the chosen state of a register decides.
+        The estimate only determines when a check is made. The outcome depends on the chosen state of the register.
         """
         seen_ms = self._acceptor.control.ceiling_ms - self._acceptor.limits.ceiling_lease_ms
         self._hybrid.advance_past(Ballot(seen_ms, 0, 0))

@@ -1,11 +1,11 @@
-"""A drive remembers gaps between its rows, so that a new key costs no read of the index.
+"""A negative cache of key ranges without rows, which lets a drive create a new key without reading the index.
 
-When a read finds no row, the drive reads the names of the two rows beside it: between them there is nothing. Rising
-names, such as those with a date, then stay in one known gap, and a new bucket is one as a whole. Where new names lie
-anywhere among millions of others, gaps are of no use, and the drive seldom searches for them.
+When a read finds no row, the drive looks up the two neighbouring keys and remembers the gap between them. Ascending
+keys, such as timestamps, then keep falling into a known gap, as do all keys of a new bucket. Gaps do not help when new
+keys are scattered among millions of others, so the lookups back off exponentially when they yield no hits.
 
-Measured with PUTs of 4 KiB under a common prefix to one node with six drives: the node takes a third less CPU time with
-one client, and about 18 % less with 10 or 32 clients.
+With PUTs of 4 KiB under a common prefix to one node with six drives, the node uses a third less CPU time with one
+client, and about 18 % less with 10 or 32 clients.
 """
 
 from bisect import bisect_left
@@ -17,30 +17,30 @@ from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import IndexReads
 
 GAPS_KEPT = 8192
-_MOST_MISSES = 1024  # reads without a result, between two searches that are of no use
-_BEHIND_ALL = b"\xff" * 17  # a row has a bucket id of 16 bytes, and then a letter
+_MAX_BACKOFF = 1024  # longest backoff between gap lookups, in reads that find no row
+_AFTER_ALL_KEYS = b"\xff" * 17  # above all keys, which start with a 16-byte id and a letter
 
 
 class KnownGaps:
-    """Open intervals between neighbouring rows, without any stored or accepted row."""
+    """A set of open key intervals that contain no stored or accepted row."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead, limit: int = GAPS_KEPT) -> None:
         self._commits, self._reads, self._limit = commits, reads, limit
         self._starts: list[bytes] = []  # in order; the intervals do not overlap
         self._ends: dict[bytes, bytes] = {}  # by start
-        self._written: set[RowKey] | None = None  # rows that the search under way may not see
-        self._misses, self._patience = 0, 1
+        self._written: set[RowKey] | None = None  # rows that the running lookup may not see
+        self._misses, self._backoff = 0, 1
 
     def __contains__(self, row: RowKey) -> bool:
-        """Whether the drive surely has no such row."""
+        """Returns whether the row is known not to exist."""
         at = bisect_left(self._starts, row) - 1
         if at < 0 or row >= self._ends[self._starts[at]]:
             return False
-        self._patience = 1
+        self._backoff = 1
         return True
 
     def add_row(self, row: RowKey) -> None:
-        """The drive accepts a state of this row. The gap around it becomes two."""
+        """Splits the gap around a row that the drive is writing."""
         if self._written is not None:
             self._written.add(row)
         starts, ends = self._starts, self._ends
@@ -52,19 +52,19 @@ class KnownGaps:
                 self._drop(slice(None, None, 2))
 
     def find_gap(self, row: RowKey) -> None:
-        """A read has found no such row: search the gap around it, if that has been of use lately."""
+        """Looks up the gap around a row that a read did not find, subject to the backoff."""
         self._misses += 1
-        if self._written is not None or self._misses < self._patience:
+        if self._written is not None or self._misses < self._backoff:
             return
-        self._misses, self._patience = 0, min(2 * self._patience, _MOST_MISSES)
+        self._misses, self._backoff = 0, min(2 * self._backoff, _MAX_BACKOFF)
         in_flight = self._commits.in_flight
-        # The search passes over `row` itself, which may have been written and committed since it was read.
+        # The lookup ignores `row` itself, which may have been written and committed since it was read.
         self._written = {row, *self._commits.batch.heads}
         self._written.update(in_flight.heads if in_flight is not None else ())
         self._reads.submit(partial(_find_neighbours, row), self._on_found)
 
     def clear(self) -> None:
-        """Forget all gaps."""
+        """Forgets all gaps."""
         self._starts.clear()
         self._ends.clear()
 
@@ -72,9 +72,9 @@ class KnownGaps:
         written, self._written = self._written or set(), None
         if found is None:
             return
-        start, end = found[0] or b"", found[1] or _BEHIND_ALL
+        start, end = found[0] or b"", found[1] or _AFTER_ALL_KEYS
         first = bisect_left(self._starts, start)
-        self._drop(slice(first, bisect_left(self._starts, end, first)))  # they lie in the new one
+        self._drop(slice(first, bisect_left(self._starts, end, first)))  # the new gap covers them
         self._starts.insert(first, start)
         self._ends[start] = end
         for row in written:

@@ -1,4 +1,4 @@
-"""A drive keeps a copy of the layout, durable together with the epoch by which its acceptor refuses requests."""
+"""A drive's durable copy of the layout, and the position and vote that the drive derives from it."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,14 +12,14 @@ from cluster.register.acceptor import Acceptor, Control
 
 
 class LayoutCopy:
-    """The layout on one drive, with the epoch by which the drive's acceptor refuses requests."""
+    """The layout stored on one drive. It is committed together with the epoch that the acceptor enforces."""
 
     def __init__(
         self, control: Control, commits: GroupCommit, on_kept: Callable[[bytes], None]
     ) -> None:
-        """`on_kept` gets each layout at the moment when its epoch comes into force."""
+        """`on_kept` is called with each layout at the moment when its epoch takes effect."""
         self._control, self._commits, self._on_kept = control, commits, on_kept
-        self._newest = control.epoch  # of all that `keep` was called with
+        self._newest = control.epoch  # the highest epoch passed to `keep`
 
     @property
     def epoch(self) -> int:
@@ -28,16 +28,16 @@ class LayoutCopy:
 
     @property
     def data(self) -> bytes:
-        """The layout that was kept last; empty: none yet."""
+        """The encoded layout that was stored last, or b"" if there is none yet."""
         return self._control.layout
 
     async def keep(self, epoch: int, data: bytes) -> None:
-        """Make a layout durable, then go by it. Older layouts are ignored. Raises DriveError."""
+        """Stores a layout durably and then puts it into effect. Older layouts are ignored. Raises DriveError."""
         control, commits = self._control, self._commits
         if epoch < control.epoch or (epoch == control.epoch and data == control.layout):
             return
         if epoch < self._newest:
-            return  # a newer layout is being written, and must not be overtaken
+            return  # a newer layout is being written and must not be overwritten
         self._newest = epoch
         commits.batch.ctl |= {"epoch": b"%d" % epoch, "layout": data}
         # A forced recovery may have undone the state by which a reference check declared a body to be garbage.
@@ -54,9 +54,9 @@ class LayoutCopy:
 
 
 def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
-    """Give the acceptor the drive's place in a kept layout, and its vote. False: the drive has no place.
+    """Sets the acceptor's set, position and vote from an encoded layout. Returns False if the drive has no position.
 
-    A drive without a layout keeps the place for which it was formatted, and votes.
+    A drive without a layout keeps the position for which it was formatted, and votes.
     """
     acceptor.voting = not data
     if not data:
@@ -73,7 +73,7 @@ def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
             refs = (position.ref, position.learner, position.previous)
             if any(ref is not None and ref.drive == drive for ref in refs):
                 acceptor.set_id, acceptor.position = erasure_set.set_id, number
-                # The drive that had the place before is asked for its rows by the one that takes them over.
+                # The previous drive of a position must still serve its rows to the drive that replaces it.
                 is_former = position.previous is not None and position.previous.drive == drive
                 counts = position.voting or position.recovery == "refilling"
                 acceptor.voting = is_former or (position.drive == drive and counts)
@@ -82,10 +82,10 @@ def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
 
 
 def restart_commits_at(data: bytes, drive: DriveId) -> int:
-    """The commit number with which a drive goes on if a kept layout takes it back after a rollback; 0: it does not.
+    """Returns the commit number at which a rolled-back drive resumes, or 0 if the layout does not readmit it.
 
-    The number is the time of the recovery in microseconds. No drive commits that often, so it is above every watermark
-    that a peer may still remember.
+    The number is the time of the forced recovery in microseconds. No drive commits that often, so it exceeds every
+    watermark that a peer may still have.
     """
     try:
         layout = decode_layout(data)
@@ -99,7 +99,10 @@ def restart_commits_at(data: bytes, drive: DriveId) -> int:
 
 
 def state_by_vote(state: DriveState, reason: str, *, voting: bool) -> tuple[DriveState, str]:
-    """Adapt a drive's state to its vote: it is REBUILDING without one. A drive that is out of service stays out."""
+    """Returns the drive's state and reason, switched between ACTIVE and REBUILDING according to its vote.
+
+    A drive that is out of service stays out of service.
+    """
     if not voting and state in VOTING:
         return DriveState.REBUILDING, "the layout gives it no vote"
     if voting and state is DriveState.REBUILDING:

@@ -1,4 +1,4 @@
-"""A drive shows pages of its rows for listings: durable rows, with chosen flags that may not be durable yet."""
+"""Serves pages of a drive's rows for listings. The rows are durable, but their chosen flags may not be yet."""
 
 from functools import partial
 from typing import TypeAlias
@@ -14,18 +14,18 @@ from cluster.register.acceptor import Acceptor
 from cluster.register.keys import object_row, successor
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
 
-_Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows, and where to go on
-_DURABLE = 0  # the batch of what was read from the index: it is durable
+_Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
+_DURABLE = 0  # batch number for rows read from the index, which are always durable
 
 
 class ListingPages:
-    """Answers Scan and ScanUploads."""
+    """The handler of Scan and ScanUploads requests."""
 
     def __init__(self, acceptor: Acceptor, reads: GroupRead, rows: RegisterRows) -> None:
         self._acceptor, self._reads, self._rows = acceptor, reads, rows
 
     def handle(self, request: Scan | ScanUploads, reply: ReplyTo) -> None:
-        """Answer one page."""
+        """Replies with one page."""
         refusal = self._acceptor.check_request(request.start, request.epoch, request.bucket_epoch)
         if refusal is not None:
             reply(refusal)
@@ -64,7 +64,7 @@ class ListingPages:
         self._reads.submit(work, on_read)
 
     def _with_newest_flag(self, found: ScanRow) -> ScanRow:
-        """A row as stored, with the chosen flag that may not be durable yet."""
+        """Returns the stored row, with the chosen flag added if the cache has it for the same ballot."""
         row = self._rows.cache.get(found.row)
         if (
             row is not None

@@ -1,7 +1,7 @@
-"""The rows of a drive's registers: read through a cache, and changed with the next commit.
+"""The rows of a drive's registers, which are read through a cache and written by group commit.
 
-A change takes along all that depends on the row: its bodies, the index of open uploads, hints, and data that nothing
-refers to any more.
+Changing a row also updates everything that depends on it: its bodies, the table of open uploads, its hint, and the
+garbage entries for data that is no longer referenced.
 """
 
 from collections.abc import Callable
@@ -32,7 +32,7 @@ LOST = Failed("the drive failed before the write was durable")
 
 
 class RegisterRows:
-    """Reads and changes rows. It decides nothing: the acceptor does."""
+    """Reads rows and applies the acceptor's decisions to them."""
 
     def __init__(
         self,
@@ -46,12 +46,12 @@ class RegisterRows:
         grace_ms: int,
         on_write: Callable[[RowKey], None],
     ) -> None:
-        """`on_write` is told of each row that is written, before a read can show it."""
+        """`on_write` is called for each row that is written, before any read can observe the change."""
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self.clock, self._on_write = clock, on_write
         self.cache = RowCache(cache_bytes)
         self._waiting: dict[RowKey, list[tuple[Callable[[Row], None], ReplyTo]]] = {}
-        self._not_kept: set[RowKey] = set()  # of the rows that are waited for
+        self._not_kept: set[RowKey] = set()  # rows being read that are to be evicted after use
         self._gaps = KnownGaps(commits, reads)
         self.ceiling_seq = 0  # the batch that makes the acceptor's ceiling durable
         self.missing = KnownMissingRows()
@@ -85,10 +85,11 @@ class RegisterRows:
         with_body: bool = False,
         keep: bool = True,
     ) -> None:
-        """Call `then` with the row, now or when it is read; where it cannot be read, `reply` gets the failure.
+        """Calls `then` with the row, immediately if no read is needed. If the read fails, `reply` receives the error.
 
-        `with_body`: a small body is wanted next, so it is read along. Without `keep`, a row that was not cached
-        leaves the cache again, unless it has been changed.
+        Args:
+            with_body: Whether to prefetch the row's inline body in the same read.
+            keep: If false, a row that was not already cached is evicted after use, unless it was modified.
         """
         row = self.cache.get(key)
         if row is not None:
@@ -125,23 +126,23 @@ class RegisterRows:
                 if row.register is None:
                     self._acceptor.corrupt_bound(key)
                     self.missing.add(key, None)
-            for then, _ in waiting:  # one before may have evicted the row, or replaced it
+            for then, _ in waiting:  # an earlier waiter may have evicted or replaced the row
                 then(self.cache.get_or_put_back(key, row))
-            if not is_kept:  # only now: all who have waited must change the cached row
+            if not is_kept:  # not earlier, because all waiters must modify the same cached row
                 self.cache.evict(key, self._commits.durable)
         if not error and len(rows) < len(wanted):
             self._gaps.find_gap(next(key for key in wanted if key not in rows))
         self._trim()
 
     def read_again(self, key: RowKey) -> None:
-        """Read a row that seems to be damaged in the index. If it is, it counts as missing from then on."""
+        """Rereads a row that appears to be corrupt in the index, and records it as missing if it is."""
         row = self.cache.get(key)
         if row is not None and max(row.seq, row.flag_seq) <= self._commits.durable:
             self.cache.drop(key)
         self.with_row(key, lambda _: None, lambda _: None)
 
     def drop_bad_body(self, key: RowKey, rowid: int) -> None:
-        """Drop a damaged body of a row. The row counts as missing until it is written anew, with all its bodies."""
+        """Drops a corrupt body, and records its row as missing until it is rewritten with all its bodies."""
 
         def drop(row: Row) -> None:
             bodies = [body for body, known in row.body_rowids.items() if known == rowid]
@@ -161,7 +162,7 @@ class RegisterRows:
         self.with_row(key, drop, lambda _: None)
 
     def drop_caches(self) -> None:
-        """Forget the gaps, and the cached rows that the index has, too."""
+        """Clears the known gaps and evicts all durable rows."""
         self.cache.clear(self._commits.durable)
         self._gaps.clear()
 
@@ -170,9 +171,9 @@ class RegisterRows:
             self.chosen_flags.write()
 
     def reply_when_durable(self, seq: int, reply: ReplyTo, answer: Reply) -> None:
-        """Answer when batch `seq` is durable.
+        """Sends `answer` once batch `seq` is durable.
 
-        A drive that has failed shows nothing any more, not even durable rows.
+        A drive that has failed always replies with an error, even about rows that are durable.
         """
         if self._commits.failed:
             reply(LOST)
@@ -182,21 +183,21 @@ class RegisterRows:
             self._commits.when_durable(seq, lambda ok: reply(answer if ok else LOST))
 
     def with_stored_flags(self, then: Callable[[], None], reply: ReplyTo) -> None:
-        """Call `then` when the index shows all that was accepted until now, and what of it is chosen."""
+        """Calls `then` once all states accepted so far, and their chosen flags, are in the index."""
         self.chosen_flags.write()
         self._commits.when_durable(self._commits.newest, lambda ok: then() if ok else reply(LOST))
 
     # -- changing
 
     def write(self, key: RowKey, row: Row, write: WriteRow) -> None:
-        """Put a decided state into the next batch; `row.seq` then names that."""
+        """Adds an accepted state to the open batch, and sets `row.seq` to the number of that batch."""
         self._on_write(key)
         commits, batch = self._commits, self._commits.batch
         old = row.register.state if row.register is not None else BOTTOM.state
         register = write.register
         state = register.state
         self.bodies.write(row, old, write)
-        # What the states between removed, when this drive has missed some, only their ring remembers.
+        # If the drive missed intermediate states, only the op ring records the data that they removed.
         row.has_gap = row.has_gap or write.missed
         if write.names_data or state.uploads or old.uploads:
             self._write_dependents(key, row, old, write)
@@ -222,7 +223,7 @@ class RegisterRows:
         commits.schedule()
 
     def _write_dependents(self, key: RowKey, row: Row, old: KeyState, write: WriteRow) -> None:
-        """Add to the batch what changes beside a row that refers to shards or open uploads, or did before."""
+        """Updates the other tables for a row whose old or new state references shards or open uploads."""
         batch, register = self._commits.batch, write.register
         self.reference_checks.on_write(key, row.register, write)
         row.superseded += write.superseded
@@ -232,7 +233,7 @@ class RegisterRows:
             batch.debt[part.data_id, self._acceptor.position] = owner_row(key)
 
     def put_ceiling(self, ceiling_ms: int) -> None:
-        """Make the acceptor's new ceiling durable with the next batch."""
+        """Adds the acceptor's new ceiling to the open batch."""
         self._commits.batch.ctl["ceiling_ms"] = b"%d" % ceiling_ms
         self.ceiling_seq = self._commits.seq
 
@@ -247,7 +248,7 @@ class RegisterRows:
             self._commits.batch.uploads[key] = bool(new.uploads)
 
     def mark_chosen(self, key: RowKey, row: Row, decision: MarkChosen) -> None:
-        """Set a row's chosen flag, and discard what the chosen state replaced."""
+        """Sets a row's chosen flag, and discards what the chosen state replaced."""
         batch, register = self._commits.batch, decision.register
         row.register = register
         head = batch.heads.get(key)
@@ -265,18 +266,18 @@ class RegisterRows:
         self.superseded.discard_replaced(key, row, register)
 
     def delete(self, key: RowKey, row: Row) -> None:
-        """Delete a row with the next batch."""
+        """Deletes a row and its bodies in the open batch."""
         self._commits.batch.delete_head(key)
         self.bodies.drop_all(row)
         self.on_deleted(key)
         self._commits.schedule()
 
     def on_deleted(self, key: RowKey) -> None:
-        """The next batch deletes this row: the drive neither misses it nor asks about it any more."""
+        """Updates the cache and the in-memory queues for a row that the open batch deletes."""
         self.missing.drop(key)
         self.undecided.drop(key)
         self.chosen_flags.drop(key)
-        # Cached until that is durable: the index still has the old row, and would be believed.
+        # Cache the empty state until the deletion is durable, or a read would find the old row in the index.
         self.cache.put(key, Row(BOTTOM, {}, self._commits.seq, 0))
 
 

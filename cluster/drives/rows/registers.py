@@ -1,10 +1,8 @@
-"""The registers of a drive: the pure acceptor decides, and its decisions are carried out on the drive's rows.
+"""The driver of a drive's registers, which passes messages to the pure acceptor and applies its decisions to the rows.
 
-The index below may be SQLite's or the simulator's: both run this code.
-
-A reply that shows a row waits until that row is durable. LEARN is the exception, since it tells a fact and promises
-nothing: readers see the chosen flag at once, and it becomes durable with a later commit (see chosen_flags). Where it
-is lost, a reader confirms the state once more.
+A reply that reveals a row is sent only when that row is durable. LEARN is the exception, because it states a fact and
+promises nothing. Readers see the chosen flag at once, and it becomes durable with a later commit (see chosen_flags). If
+the flag is lost, the next reader confirms the state again.
 """
 
 from collections.abc import Callable, Mapping
@@ -49,7 +47,7 @@ _OF_A_ROW = (Accept, Learn, Prepare, Query, ReadBody)  # the most frequent first
 
 
 class Registers:
-    """Answers register messages."""
+    """The handler of all register messages on one drive."""
 
     def __init__(
         self,
@@ -77,7 +75,7 @@ class Registers:
             on_write=on_write,
         )
         self._cache = self.rows.cache
-        # These messages are frequent: each costs few calls of Python where its row is cached.
+        # These messages are the hot path, so they are dispatched with as few Python calls as possible.
         self._on_row: dict[type, Callable[[Any, ReplyTo, Row], None]] = {
             Query: self._query,
             Prepare: self._prepare,
@@ -103,7 +101,7 @@ class Registers:
         return self._acceptor.is_gc_paused
 
     def handle(self, request: Request, reply: ReplyTo) -> None:
-        """Decide one message and answer it, now or when what the answer shows is durable."""
+        """Handles one message, and replies once the state that the reply reflects is durable."""
         if self._commits.is_full or self._reads.is_full:
             reply(Failed("the drive is overloaded"))
             return
@@ -126,9 +124,9 @@ class Registers:
             self._comparison.handle(request, reply)
 
     async def sweep(self) -> bool:
-        """Write the collected chosen flags, drop some rows of deleted buckets, and find some undecided rows.
+        """Writes pending chosen flags, deletes some rows of deleted buckets, and scans a page for undecided rows.
 
-        True: there may be more to drop. Raises DriveError.
+        Returns whether more rows may remain to be deleted. Raises DriveError.
         """
         self.rows.chosen_flags.write()
         is_more = not self.is_gc_paused and await self._deleted_buckets.sweep()
@@ -214,9 +212,9 @@ class Registers:
 
     def _keep_hints(self, request: Learn, register: Register | None) -> None:
         if register is not None and register.chosen and register.ballot > request.ballot:
-            return  # the drives that missed the later state count
+            return  # only the hint for the later state matters
         self.rows.hints.put(request.row, ~request.acceptors & _ALL_DRIVES)
-        self.rows.chosen_flags.write()  # a hint counts for a chosen row alone
+        self.rows.chosen_flags.write()  # a hint is delivered only if its row is marked chosen
 
     def _fence(self, request: Fence, reply: ReplyTo) -> None:
         if self._acceptor.fence(request):

@@ -1,4 +1,7 @@
-"""The rows of a drive's shards: present, missing (heal debt) and garbage. A shard counts once its row is durable."""
+"""The index rows that track a drive's shards as present, queued for repair, or garbage.
+
+A shard counts as stored once its row is durable.
+"""
 
 import sys
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
@@ -18,14 +21,12 @@ from cluster.register.keys import AFTER_SYSTEM
 
 _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
-_DueGarbage: TypeAlias = tuple[
-    DataId, int, list[ShardRow]
-]  # a body, since when it is due, its shards
+_DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
 
 
 class ShardRows:
-    """Reads and changes the rows of shards, over the same commits and reads as the registers."""
+    """Reads and modifies shard rows. They are committed in the same batches as the registers."""
 
     def __init__(
         self,
@@ -38,20 +39,20 @@ class ShardRows:
         self._removing: set[ShardKey] = set()
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
-        """Run a read on the index. Raises DriveError."""
+        """Runs a read on the index. Raises DriveError."""
         return await self._reads.run(work)
 
     async def find(self, data_id: DataId, position: int) -> ShardRow | None:
-        """The row of a durable shard. Raises DriveError."""
+        """Returns the row of a durable shard, or None. Raises DriveError."""
         return await self.read(lambda index: index.shard(data_id, position))
 
     async def add(
         self, row: ShardRow, body: bytes | None, on_withdrawn: Callable[[], None] = lambda: None
     ) -> None:
-        """Add the row of a new shard; durable when this returns. Raises DriveError.
+        """Durably adds the row of a new shard. `body` is the data of a small shard. Raises DriveError.
 
-        Where it is cancelled, the row is withdrawn. `on_withdrawn` is called when that is durable, and not before: a
-        row whose file is gone would claim that the shard is here, and no heal debt would say that it is missing.
+        On cancellation the row is withdrawn, and `on_withdrawn` is called once the withdrawal is durable. The file must
+        not be removed earlier, or a crash could leave a row for a shard that is neither present nor queued for repair.
         """
         commits = self._commits
         if commits.failed:
@@ -71,17 +72,17 @@ class ShardRows:
         if not is_durable:
             raise DriveError(commits.failed)
 
-    def restore(self, row: ShardRow, flaw: str) -> None:
-        """Write the row of a durable shard with the next commit, and heal debt where it has a flaw. Never blocks."""
+    def restore(self, row: ShardRow, corruption: str) -> None:
+        """Adds a shard's row to the open batch, and queues the shard for repair if `corruption` is not empty."""
         batch = self._commits.batch
         batch.shards.append(row)
         if row.home is not None:
             self._registers.reference_checks.on_staged(row, row.home)
-        batch.heal[row.data_id, row.position] = (row.owner, flaw) if flaw else None
+        batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
         self._commits.schedule()
 
     def withdraw(self, row: ShardRow, reason: str) -> None:
-        """Drop a shard's row with the next commit, and record heal debt. Never blocks."""
+        """Deletes a shard's row in the open batch, and queues the shard for repair."""
         batch = self._commits.batch
         batch.drop_shards.append((row.data_id, row.position))
         batch.heal[row.data_id, row.position] = (row.owner, reason)
@@ -90,9 +91,9 @@ class ShardRows:
         self._commits.schedule()
 
     def add_debt(self, header: ShardHeader | ShardRow, reason: str) -> None:
-        """Record heal debt with the next commit. Never blocks.
+        """Queues a shard for repair in the open batch.
 
-        A shard that is being removed gets none: its file goes before its row.
+        A shard that is being garbage collected is ignored, because its file is expected to disappear before its row.
         """
         shard = header.data_id, header.position
         if not self._commits.failed and shard not in self._removing:
@@ -100,16 +101,16 @@ class ShardRows:
             self._commits.schedule()
 
     def add_lacking(self, owners: Mapping[DataId, RowKey], position: int) -> None:
-        """Record heal debt for these bodies with the next commit, except for those that are here by then."""
+        """Queues the shards of these bodies for repair, except those that are present when the batch is committed."""
         for data_id, owner in owners.items():
             self._commits.batch.debt[data_id, position] = owner
         self._commits.schedule()
 
     async def count_debt(self, without: Collection[DataId]) -> tuple[int, bool]:
-        """Count the shards that are owed, and tell whether there are hints for other drives.
+        """Returns the length of the repair queue, and whether the drive holds hints for other drives.
 
-        Shards of the bodies in `without` do not count, nor do hints on system registers: these have no shards, and
-        nobody asks for the hints of a former system set. Raises DriveError.
+        The bodies in `without` are not counted. Hints on system registers are ignored too, because these registers have
+        no shards, and the hints of a former system set are never requested. Raises DriveError.
         """
         return await self.read(
             lambda index: (
@@ -125,11 +126,15 @@ class ShardRows:
         *,
         early_ms: int = 0,
     ) -> float | None:
-        """Remove some garbage: rows of deleted buckets, and at most `limit` bodies that are due within `early_ms`.
+        """Removes some rows of deleted buckets, and up to `limit` garbage bodies that are due within `early_ms`.
 
-        `unlink` removes the files of the shards, before their rows go. Both are gone when this returns. Returns for how
-        many seconds the oldest garbage left has been due; None: there is none. Raises DriveError, and what `unlink`
-        raises.
+        `unlink` is called to remove the shard files before their rows are deleted. Errors from it propagate.
+
+        Returns:
+            The number of seconds by which garbage collection is behind, or None if nothing more is due.
+
+        Raises:
+            DriveError: The index could not be read or written.
         """
         is_more = await self._registers.sweep()
         if self._registers.is_gc_paused:

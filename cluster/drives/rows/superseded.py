@@ -1,4 +1,4 @@
-"""What a chosen state replaced is discarded: old data, old part lists, and the part rows of closed uploads."""
+"""Discards what a chosen state has replaced: old data, old part lists, and the part rows of closed uploads."""
 
 from collections.abc import Callable
 
@@ -17,13 +17,13 @@ from cluster.register.records import BodyId, Register, decode_parts, decode_stat
 from cluster.register.spill import has_moved, may_have_moved
 
 ReadBodyOf = Callable[[RowKey, Row, BodyId, Callable[[bytes | None], None]], None]
-PARTS_AT_ONCE = 250  # rows that are deleted in one go: an upload may have 10,000
+PARTS_AT_ONCE = 250  # part rows deleted per step; an upload may have 10,000
 
 
 class SupersededData:
-    """Enters data as garbage, which the drive removes after the grace.
+    """Marks replaced data as garbage, which the drive removes after the grace period.
 
-    `on_deleted` is told of each part row that goes.
+    `on_deleted` is called for each part row that is deleted.
     """
 
     def __init__(
@@ -42,7 +42,7 @@ class SupersededData:
         self._on_deleted, self._read_body = on_deleted, read_body
 
     def discard_replaced(self, key: RowKey, row: Row, register: Register) -> None:
-        """The row's state was chosen: discard what it replaced. Never blocks."""
+        """Discards what the row's newly chosen state replaced. It does not block."""
         state = register.state
         is_simple = not (row.superseded or row.old_lists or row.closed_uploads or row.has_gap)
         if is_simple and not (state.ring and state.ring[-1].removed):
@@ -50,7 +50,7 @@ class SupersededData:
         still_open = {upload.upload_id for upload in state.uploads}
         if not is_part(key):
             referred = record_data(state)
-            # The chosen state tells which of them were deleted: others may have moved to another register.
+            # A superseded version was not necessarily deleted. It may have moved to a spill register.
             gone = [version for version in row.superseded if not has_moved(version, state)]
             removed = {part.data_id for version in gone for part in version.parts}
             for applied in state.ring if row.has_gap else state.ring[-1:]:
@@ -60,8 +60,8 @@ class SupersededData:
                 body, upload = version.body, version.upload_id
                 assert body is not None
                 if row.body_rowids.get(body.id) == rowid:
-                    continue  # the state that left it out was never chosen
-                # Or the state that brought it was never chosen, or the version has moved.
+                    continue  # the state that dropped the list was never chosen
+                # The parts must stay if the state that added the list was never chosen, or if the version moved.
                 is_needed = body.id in row.body_rowids or upload in still_open
                 if is_needed or has_moved(version, state):
                     self._commits.batch.drop_bodies.add(rowid)
@@ -74,7 +74,7 @@ class SupersededData:
         row.superseded, row.old_lists, row.closed_uploads, row.has_gap = (), (), (), False
 
     def discard(self, data: set[DataId]) -> None:
-        """Nothing refers to this data any more: it is removed when the reads in flight are over."""
+        """Marks unreferenced data as garbage. The grace period lets reads in flight finish."""
         for data_id in data:
             self._commits.batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         if data:
@@ -83,10 +83,10 @@ class SupersededData:
     def _discard_list(
         self, key: RowKey, row: Row, chosen: Register, rowid: int, upload: UploadId | None
     ) -> None:
-        """Drop an old part list, and discard its parts, but not those that the upload's object still uses.
+        """Drops an old part list and discards its parts, except those that the upload's object still uses.
 
-        The object has another list when parts of it have moved. Copies are then left to their reference checks: a list
-        with copies that was not chosen may be proposed again.
+        The object has a different list if some of its parts were moved to another set. The copies made by such moves
+        are left to their reference checks, because a list with copies that was not chosen may be proposed again.
         """
         referred = set(record_data(chosen.state))
         made = next((v for v in chosen.state.versions if upload and v.upload_id == upload), None)
@@ -100,9 +100,8 @@ class SupersededData:
             self._commits.schedule()
 
         def on_new(data: bytes | None) -> None:
-            if (
-                data is None
-            ):  # it may name any of the parts: the walk over all data finds the others
+            if data is None:
+                # The new list may reference any part, so the scrubber must find the unused ones.
                 on_old(None, "")
             else:
                 referred.update(part.data_id for part in decode_parts(data))
@@ -114,14 +113,14 @@ class SupersededData:
             self._reads.submit(lambda index: index.body(rowid), on_old)
 
     def _close_upload(self, key: RowKey, upload: UploadId, row: Row, register: Register) -> None:
-        """Delete the part rows of a closed upload, and discard the parts that the object does not use.
+        """Deletes the part rows of a closed upload, and discards the parts that the object does not use.
 
-        Where the object may have moved to a spill register, all this is left to healing, which reads that.
+        If the object may have moved to a spill register, this is left to healing, which can read that register.
         """
         state, chosen = register.state, register.ballot
         referred = set(record_data(state))
         bucket = bucket_of(key)
-        # Not always the newest version: others may have been put beside it before this state was chosen.
+        # This is not always the newest version, since others may have been added before this state was chosen.
         made = next((v for v in state.versions if v.upload_id == upload), None)
         if made is None and may_have_moved(upload, state):
             return
@@ -147,8 +146,8 @@ class SupersededData:
             self._reads.submit(lambda index: index.scan(cursor, stop, PARTS_AT_ONCE), on_read)
 
         def on_list(data: bytes | None) -> None:
-            # A list that cannot be read may name any of the parts: healing asks other drives, and drops the part rows
-            # then.
+            # An unreadable list may reference any of the parts. Healing then reads it from other drives and drops
+            # the part rows.
             if data is not None:
                 referred.update(part.data_id for part in decode_parts(data))
                 read_parts(start)

@@ -1,4 +1,4 @@
-"""Stands for a drive that cannot be opened: every request gets the reason as its error."""
+"""A placeholder for a drive that is out of service. It fails every request with the reason."""
 
 import math
 from collections.abc import Collection, Sequence
@@ -14,7 +14,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 
 
 class AbsentDrive:
-    """See cluster.drives.drive.Drive. An absent drive never votes, and never says that a shard does not exist."""
+    """A Drive that never votes and never claims that a shard does not exist (I12)."""
 
     cost = math.inf
     layout: LayoutCopy | None = None
@@ -24,17 +24,17 @@ class AbsentDrive:
     fenced = BALLOT_ZERO
 
     def __init__(self, status: DriveStatus) -> None:
-        """`status`: MISSING, WRONG, HUNG or FAULTY, and why."""
+        """`status` holds the drive's state, such as MISSING or FAULTY, and the reason for it."""
         self._status = status
 
     @property
     def root(self) -> Path:
-        """Where the folder is, or was."""
+        """The last known path of the drive's directory."""
         return Path(self._status.path)
 
     @property
     def drive_id(self) -> DriveId:
-        """The drive's identity, as the other drives remember it."""
+        """The drive's id, as recorded on the other drives."""
         return self._status.drive
 
     @property
@@ -61,7 +61,7 @@ class AbsentDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         raise DriveError(self._status.reason)
@@ -82,16 +82,16 @@ class AbsentDrive:
         raise DriveError(self._status.reason)
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
-        """See Drive. The report is lost: there is no disk to write it to."""
+        """Discards the report, because there is no disk to write it to."""
 
     def forgive(self, bodies: Collection[DataId]) -> None:
-        """See HostedDrive. Nobody knows what the drive owes."""
+        """Does nothing, because the repair queue is unavailable."""
 
     def drop_caches(self) -> None:
-        """See HostedDrive. The drive has none."""
+        """Does nothing, because there are no caches."""
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
-        """See HostedDrive. The drive is out of service already."""
+        """Does nothing, because the drive is already out of service."""
 
     async def status(self) -> DriveStatus:
         """See Drive."""

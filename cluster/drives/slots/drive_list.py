@@ -1,7 +1,8 @@
-"""Changes the list of a node's drives while the node runs. Every drive of the node stores the whole list.
+"""Adds drives to and removes drives from a running node's drive list, which is stored on each of its drives.
 
-The list has a revision, and the highest one counts at a start. A new drive gets the new list first: so a start after an
-interruption knows either the old list or the new one, and the new drive is ready in both cases. All functions block.
+The list has a revision number, and the highest revision wins at startup. A new drive receives the new list first, so
+after an interruption the node sees either the old list or the new one with a fully formatted drive. All functions
+block.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -30,9 +31,10 @@ from cluster.drives.slots.start_plan import Plan, Slot, inspect_folders
 
 
 def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) -> DriveId | None:
-    """Raises ConfigError unless the folder can become another drive of the node.
+    """Checks that a directory can become a new drive of the node, and raises ConfigError if it cannot.
 
-    `damaged`: faulty drives of the node that are given up. Returns the one that the folder holds; None: it is empty.
+    The directory must be empty or hold one of the `damaged` drives, which are being replaced. Returns the id of that
+    drive, or None if the directory is empty.
     """
     for slot in plan.slots:
         inside, outside = path.is_relative_to(slot.path), slot.path.is_relative_to(path)
@@ -54,7 +56,7 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
 
 
 def _describe_use(plan: Plan, found: FoundFolder) -> str:
-    """Why a folder cannot become a drive, and what to do."""
+    """Returns a message that says why a directory cannot become a drive, and what to do about it."""
     form = found.format
     if form is None:
         if found.content is FolderContent.ABSENT:
@@ -76,15 +78,20 @@ def take_in_folder(
     files: FileOps,
     damaged: Mapping[DriveId, str] = MappingProxyType({}),
 ) -> Plan:
-    """Formats a folder as another drive. Returns the node's plan with it as the last slot.
+    """Formats a directory as a new drive, and returns the node's plan with that drive as the last slot.
 
-    `others`: the folders of the node's open drives. `damaged`: faulty drives that are given up, and why they are out:
-    the new drive keeps the shards in such a folder, and gets an index of its own. Raises ConfigError.
+    Args:
+        others: The directories of the node's open drives, which receive the new list.
+        damaged: The faulty drives that are being replaced, with their faults. If the directory holds one of them, the
+            new drive keeps its shard files and starts with an empty index.
+
+    Raises:
+        ConfigError: The directory is unsuitable, or the format or the list could not be written.
     """
     former = check_new_folder(plan, path, damaged)
     member = NodeDrive(
         drive=drive, path=str(path), set_id=0, position=0
-    )  # the layout will place it
+    )  # the layout assigns the real position later
     slot = Slot(member=member, path=path, state=DriveState.ACTIVE)
     changed = replace(
         plan,
@@ -108,11 +115,12 @@ def take_in_folder(
 
 
 def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> None:
-    """Removes the index of a drive that never comes back. Raises ConfigError, OSError.
+    """Deletes the index of a drive that is permanently retired. Raises ConfigError or OSError.
 
-    The folder itself says so before: with an empty index the drive would vote as if it had promised nothing.
+    The drive is first marked as faulty in its own directory. Otherwise a crash could let it reopen with an empty index
+    and vote as if it had made no promises.
     """
-    lock = DriveLock(path)  # until the drive is closed
+    lock = DriveLock(path)  # fails if the drive is still open
     try:
         if not store_fault([path], former, reason, files):
             raise ConfigError(f"{path} cannot be written: its disk is broken, or hangs")
@@ -124,7 +132,7 @@ def _drop_index(path: Path, former: DriveId, reason: str, files: FileOps) -> Non
 
 
 def drop_from_list(plan: Plan, drive: DriveId, others: Sequence[Path], files: FileOps) -> Plan:
-    """Takes a drive out of the list for good: its folder is left alone, and never opened again. Raises ConfigError."""
+    """Removes a drive from the list permanently, leaving its directory untouched. Raises ConfigError."""
     slots = tuple(slot for slot in plan.slots if slot.member.drive != drive)
     changed = replace(plan, slots=slots, revision=plan.revision + 1)
     _require_stored(changed, others, files)
@@ -139,7 +147,7 @@ def _require_stored(plan: Plan, others: Sequence[Path], files: FileOps) -> None:
 
 
 def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
-    """Writes the list of drives into those that have an older one. Returns whether any drive has it now."""
+    """Writes the drive list to the drives that have an older revision. Returns whether any drive now has it."""
     members = {member.drive: member for member in _members(plan)}
 
     def work(root: Path) -> bool:
@@ -156,7 +164,7 @@ def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
                 changed = replace(form, members=listed, revision=plan.revision)
                 write_format(root, changed, files)
         except OSError:
-            return False  # the drive has an error of its own; another one may store the list
+            return False  # this drive is failing, but another may store the list
         return True
 
     return any(call_for_folders(work, roots).values())

@@ -1,10 +1,10 @@
-"""Records why drives left service, so that they are verified before they return, also after a restart.
+"""Records why drives left service, so that they are verified before they return, even after a restart (ADR 18).
 
-The marks are kept in the state directory, because a drive that has failed cannot store anything, and all drives of a
-node may fail together. A lost mark costs no more safety than a power cut does: every opening reads the write-ahead log
-from the medium, and peers compare the commit number with their watermarks.
+The marks are kept in the state directory, because a failed drive cannot store anything and all drives of a node may
+fail together. Losing a mark is no less safe than a power failure, because every open reads the write-ahead log from the
+disk rather than from the page cache.
 
-The same file has a recent commit number of every drive. It reveals a snapshot that was put back while no peer was
+The same file holds a recent commit number for every drive. This detects a snapshot that was restored while no peer was
 running.
 """
 
@@ -23,7 +23,7 @@ from cluster.drives.os_errors import INDEX_DAMAGED
 from cluster.state.secrets import write_private
 
 MARKS_FILE = "drive-faults.json"
-_WRITE_SECONDS = 2.0  # the state directory may be on the storage that hangs
+_WRITE_SECONDS = 2.0  # the state directory may be on the disk that hangs
 
 
 class FaultKind(enum.Enum):
@@ -61,22 +61,22 @@ class FaultMark(msgspec.Struct, frozen=True):
 
     @property
     def needs_index_check(self) -> bool:
-        """Whether the whole index is read before the drive returns. A timeout has damaged nothing."""
+        """Whether the whole index must be verified before the drive returns. A hang cannot have corrupted it."""
         return self.kind is not FaultKind.HANG
 
     def explain(self, latest: str = "") -> str:
-        """The cause and the way out, for operators. `latest`: why the last attempt to return failed."""
+        """Describes the fault and its remedy for operators. `latest` is why the last attempt to reopen failed."""
         attempt = f" (now: {latest})" if latest and not latest.startswith(self.reason) else ""
         return f"{self.reason}{attempt}. {_ADVICE[self.kind]}"
 
 
 def classify_failure(reason: str) -> FaultKind:
-    """The kind of fault of a drive whose files or index have reported this error."""
+    """Returns the kind of fault that an error message from a drive's files or index indicates."""
     return FaultKind.CORRUPTION if reason.startswith(INDEX_DAMAGED) else FaultKind.IO_ERROR
 
 
 class FaultMarksNotStored(msgspec.Struct, frozen=True):
-    """Event: the marks could not be written. They apply until the node stops."""
+    """Event: the fault marks could not be written, so they last only until the node stops."""
 
     path: str
     reason: str
@@ -93,10 +93,10 @@ _decoder = msgspec.json.Decoder(_MarksFile)
 
 
 class FaultMarks:
-    """The marks of the drives of one node."""
+    """The fault marks and commit watermarks of one node's drives."""
 
     def __init__(self, state: Path) -> None:
-        """Read the marks from a state directory. Blocking. Raises ConfigError."""
+        """Reads the marks from a state directory. This blocks, and raises ConfigError if the file is unreadable."""
         self._path, self._writer = state / MARKS_FILE, trio.CapacityLimiter(1)
         try:
             self._stored = _decoder.decode(self._path.read_bytes())
@@ -108,16 +108,16 @@ class FaultMarks:
             ) from error
 
     def get(self, drive: DriveId) -> FaultMark | None:
-        """The mark of a drive, if it has one."""
+        """Returns the mark of a drive, or None."""
         return self._stored.faults.get(drive.hex())
 
     def acknowledged(self, drive: DriveId) -> int:
-        """The highest commit number that the drive is known to have reported as durable; 0: none."""
+        """Returns the highest commit number that the drive is known to have reported as durable, or 0."""
         mark = self.get(drive)
         return max(mark.acknowledged if mark else 0, self._stored.watermarks.get(drive.hex(), 0))
 
     async def put(self, drive: DriveId, mark: FaultMark | None, emit: Emit) -> None:
-        """Set or clear a mark at once, and wait briefly until that is durable. Errors become events."""
+        """Sets or clears a mark, and waits up to two seconds for it to be durable. Errors are emitted as events."""
         if mark == self.get(drive):
             return
         others = {name: one for name, one in self._stored.faults.items() if name != drive.hex()}
@@ -125,7 +125,7 @@ class FaultMarks:
         await self._store(replace(self._stored, faults=faults), emit)
 
     async def put_watermarks(self, commits: Mapping[DriveId, int], emit: Emit) -> None:
-        """Store the numbers of commits that all the node's drives have reported as durable. See `put`."""
+        """Stores the last durable commit number of each drive, with the same guarantees as `put`."""
         watermarks = {drive.hex(): number for drive, number in commits.items()}
         if watermarks != self._stored.watermarks:
             await self._store(replace(self._stored, watermarks=watermarks), emit)
@@ -134,7 +134,7 @@ class FaultMarks:
         self._stored = content
         problem = "its disk does not answer"
         with trio.move_on_after(_WRITE_SECONDS) as scope:
-            scope.shield = True  # a node that is being stopped needs the mark when it starts
+            scope.shield = True  # the mark must survive a shutdown
             try:
                 await trio.to_thread.run_sync(
                     self._write, limiter=self._writer, abandon_on_cancel=True

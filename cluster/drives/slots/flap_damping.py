@@ -1,4 +1,4 @@
-"""Decides how long a drive that keeps failing is held out of service. Pure.
+"""The pure policy for how long a drive that fails repeatedly is held out of service.
 
 Each failure adds to a penalty that decays exponentially, as in route flap damping (RFC 2439, 2.3).
 """
@@ -19,7 +19,7 @@ class FlapDamping:
     _updated: float = attrs.field(default=0.0, init=False)
 
     def record_failure(self, now: float) -> float:
-        """Count a failure, and return the seconds for which the drive is held out.
+        """Counts a failure, and returns the number of seconds for which to hold the drive out.
 
         Failures in quick succession cost 0, 1, 3, 7, ... units, up to LONGEST_HOLD_SECONDS.
         """
@@ -29,5 +29,5 @@ class FlapDamping:
         return min(self.unit_seconds * factor, LONGEST_HOLD_SECONDS)
 
     def reset(self) -> None:
-        """Forget all failures."""
+        """Forgets all failures."""
         self._penalty = 0.0

@@ -1,13 +1,14 @@
-"""Keeps one drive in service: opens it, and opens it again after a fault has passed.
+"""Supervises one drive: opens it, and reopens it after a fault has cleared.
 
-A drive may return after any time, provided that it still has every commit that it has acknowledged: then its votes are
-true, and the other drives know what it has missed. Each opening checks that (see DriveFolder). ADR 18 has the argument.
+A drive may return after any length of time, provided that it still has every commit that it acknowledged. Its votes
+then remain valid, and the other drives know what it has missed. DriveFolder checks this on every open, and ADR 18 gives
+the safety argument. When a drive is reopened depends on its fault:
 
-    missing, wrong   opened when its directory is back
-    hung             opened when all its calls have returned
-    I/O error        opened when that succeeds, after its whole index was read from the medium
+    missing, wrong   when its directory is back
+    hung             when all its system calls have returned
+    I/O error        when its whole index has been read back from the disk and verified
     corruption       as after an I/O error, but only at a restart or on request
-    rollback         kept in quarantine, until it is replaced or a forced recovery takes it back
+    rollback         never; it is quarantined until it is replaced or a forced recovery readmits it
 """
 
 import errno
@@ -45,12 +46,12 @@ from cluster.drives.slots.start_plan import Plan, Slot, find_drive
 _T = TypeVar("_T")
 _NO_ACCESS = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
 OPENING_ERRORS = (OSError, apsw.Error, IndexVersionError, DriveError)
-_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
-_LONGEST_RETRY_SECONDS = 60.0  # after a verification that took long, and failed
+_SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
+_LONGEST_RETRY_SECONDS = 60.0  # longest delay after a slow, failed verification
 
 
 class DriveNotOpened(msgspec.Struct, frozen=True):
-    """Event: a drive could not be opened at the start of the node, or was found unfit to return."""
+    """Event: a drive could not be opened at startup, or failed its verification."""
 
     path: str
     state: DriveState
@@ -58,7 +59,7 @@ class DriveNotOpened(msgspec.Struct, frozen=True):
 
 
 class DriveReturned(msgspec.Struct, frozen=True):
-    """Event: a drive has come into service while the node runs."""
+    """Event: a drive has entered service while the node is running."""
 
     drive: DriveId
     path: str
@@ -73,7 +74,7 @@ class DriveHeldOut(msgspec.Struct, frozen=True):
 
 
 class SlotOwner(Protocol):
-    """What a SlotKeeper needs of the node's list of drives."""
+    """The interface of DriveSlots that a SlotKeeper uses."""
 
     plan: Plan
     runtime: Runtime
@@ -84,25 +85,25 @@ class SlotOwner(Protocol):
     is_needed: Callable[[DriveId], bool]
 
     def publish(self, drive: LocalDrive | AbsentDrive) -> None:
-        """Send the requests for a drive to this object from now on."""
+        """Routes all further requests for the drive to this object."""
         ...
 
     def find_witnesses(self, drive: DriveId) -> list[LocalDrive | AbsentDrive]:
-        """The other drives that can store that this one was rolled back."""
+        """Returns the other drives, on which a rollback of this drive can be recorded."""
         ...
 
     async def forget_rollback(self, drive: DriveId) -> None:
-        """Remove the mark of a rollback from the lists that the drives of the node store."""
+        """Clears the drive's rollback mark from the drive lists stored on the node's drives."""
         ...
 
 
 class SlotKeeper:
-    """The life of one drive in a running node. `known` is set once it is open, or cannot be opened."""
+    """The supervisor of one drive. `known` is set once the drive has opened or has failed to open."""
 
     def __init__(self, slot: Slot, owner: SlotOwner) -> None:
         self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
         self.drive_id, self.known = slot.member.drive, trio.Event()
-        self.brake = Brake()  # pretended faults outlast each opening, as those of a disk do
+        self.brake = Brake()  # injected faults persist across reopens, as real ones do
         self.mark = owner.marks.get(self.drive_id)
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
@@ -110,21 +111,21 @@ class SlotKeeper:
         self._damping = FlapDamping(owner.settings.hung_seconds)
         self._hold_seconds = self._retry_seconds = 0.0
         self._requested, self._attempted = trio.Event(), trio.Event()
-        self._thread = trio.CapacityLimiter(1)  # a disk that hangs takes no thread from other work
+        self._thread = trio.CapacityLimiter(1)  # a hung disk must not use up shared threads
         self._is_serving = False
 
     @property
     def fault(self) -> FaultKind | None:
-        """Why the drive is out; None: it is in service, or merely missing."""
+        """The drive's fault, or None if it is in service or merely missing."""
         return self.mark.kind if self.mark is not None else None
 
     @property
     def acknowledged(self) -> int:
-        """The commit number that the drive had reached when it last left service, or before the node's start."""
+        """The commit number that the drive had reached when it last left service, or before the node started."""
         return self._acknowledged
 
     async def run(self) -> None:
-        """Run until cancelled. Raises ConfigError, but only before `known` is set."""
+        """Supervises the drive until cancelled. It can raise ConfigError, but only before `known` is set."""
         try:
             while True:
                 if self._slot.state is DriveState.ACTIVE:
@@ -139,7 +140,7 @@ class SlotKeeper:
             self.brake.set(0.0)
 
     async def readmit(self) -> None:
-        """Forget the drive's penalty, try to open it now, and wait for the result. That may take for ever."""
+        """Resets the flap penalty, tries to open the drive now, and waits for the result without a timeout."""
         self._damping.reset()
         self._hold_seconds = 0.0
         if not self._is_serving and self.fault is not FaultKind.ROLLBACK:
@@ -147,7 +148,7 @@ class SlotKeeper:
             await self._attempted.wait()
 
     def _stay_out(self) -> None:
-        """Tell those who wait for the drive that it was not opened."""
+        """Notifies the waiting tasks that the drive was not opened."""
         if not self.known.is_set():
             self._report_not_opened()
             self.known.set()
@@ -158,10 +159,10 @@ class SlotKeeper:
             attempted, self._attempted = self._attempted, trio.Event()
             attempted.set()
 
-    # -- what others see
+    # -- reporting
 
     def describe(self) -> AbsentDrive:
-        """The drive while it is out of service, with the cause and the way out."""
+        """Returns a placeholder for the drive whose reason explains the fault and its remedy."""
         slot, mark = self._slot, self.mark
         state, reason = slot.state, slot.reason
         if mark is not None and (mark.kind is not FaultKind.HANG or reason == mark.reason):
@@ -175,7 +176,7 @@ class SlotKeeper:
         return describe_absent(replace(slot, state=state, reason=reason))
 
     def show(self) -> None:
-        """Publish the drive as out of service."""
+        """Publishes the drive as out of service."""
         self._owner.publish(self.describe())
 
     def _report_not_opened(self) -> None:
@@ -185,7 +186,7 @@ class SlotKeeper:
     # -- in service
 
     async def _attempt(self) -> None:
-        """Open the drive, and run it until it is out of service and closed."""
+        """Opens the drive, and runs it until it has left service and is closed."""
         self._requested = trio.Event()
         try:
             await self._serve()
@@ -200,7 +201,7 @@ class SlotKeeper:
                 self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
 
     async def _serve(self) -> None:
-        """Raises ConfigError: another process has the drive."""
+        """Does the work of `_attempt`. Raises ConfigError if another process has locked the drive."""
         owner, slot, begun = self._owner, self._slot, trio.current_time()
         drive, self._retry_seconds = None, 0.0
         try:
@@ -220,9 +221,10 @@ class SlotKeeper:
         finally:
             self._is_serving = False
         if drive is not None:
-            # No call of this opening may land after one of the next. It also bounds the threads.
+            # No write from this open may reach the disk after one from the next. Waiting also bounds the number of
+            # threads.
             await drive.wait_closed()
-            if self.fault is FaultKind.HANG and drive.write_error:  # the call has failed in the end
+            if self.fault is FaultKind.HANG and drive.write_error:  # the hung write failed
                 await self._set_mark(classify_failure(drive.write_error), drive.write_error)
 
     async def _enter_service(self, drive: LocalDrive) -> None:
@@ -267,14 +269,14 @@ class SlotKeeper:
     # -- rolled back
 
     async def _wait_until_taken_back(self) -> None:
-        """Keep the drive in quarantine whenever it can be opened, until a forced recovery takes it back."""
+        """Keeps the drive in quarantine whenever it can be opened, until a forced recovery readmits it."""
         owner, cleared = self._owner, replace(self._slot.member, faulty="")
         await self._store_rollback()
         while True:
             slot = await self._offload(
                 partial(find_drive, replace(self._slot, member=cleared), owner.plan)
             )
-            with suppress(*OPENING_ERRORS, ConfigError):  # then it is merely out
+            with suppress(*OPENING_ERRORS, ConfigError):  # the drive just stays out of service
                 if slot.state is DriveState.ACTIVE and await self._quarantine(slot):
                     break
             self.show()
@@ -283,7 +285,7 @@ class SlotKeeper:
         self._slot, self.mark, self._acknowledged = slot, None, 0
 
     async def _quarantine(self, slot: Slot) -> bool:
-        """Show the drive to a forced recovery. True: one has taken it back; False: its disk has failed or gone."""
+        """Exposes the drive to forced recovery. Returns True once it is readmitted, or False if its disk fails."""
         owner = self._owner
         async with open_local_drive(
             slot.path, owner.plan.cluster, slot.member, owner.runtime, settings=owner.settings,
@@ -302,13 +304,13 @@ class SlotKeeper:
         return is_taken_back
 
     async def _store_rollback(self) -> None:
-        """Write the rollback into another drive, in case this one loses its own record of it, too."""
+        """Records the rollback on the other drives, in case this drive also loses its own record of it."""
         owner = self._owner
         assert self.mark is not None
         while not self._slot.member.faulty and (others := owner.find_witnesses(self.drive_id)):
             roots = [drive.root for drive in others]
             note = partial(store_fault, roots, self.drive_id, self.mark.reason, owner.files)
-            with trio.CancelScope(shield=True):  # a node that is stopped must know when it starts
+            with trio.CancelScope(shield=True):  # the mark must survive a shutdown
                 if await self._offload(note):
                     return
             await trio.sleep(owner.search_seconds)
@@ -316,7 +318,7 @@ class SlotKeeper:
     # -- out of service
 
     async def _wait_for_next_attempt(self) -> None:
-        """Wait until the drive may be opened again, and its directory is there."""
+        """Waits until the drive may be reopened and its directory is present."""
         owner = self._owner
         if self.fault is FaultKind.CORRUPTION:
             await self._requested.wait()
@@ -334,7 +336,7 @@ class SlotKeeper:
             await self._offload(partial(call_for_folders, heal, [self._slot.path]))
 
     async def _hold_out(self) -> None:
-        """Keep a drive that flaps out of service, as long as its set can do without it."""
+        """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
         if not self._hold_seconds:
             return
         self._emit(DriveHeldOut(self.drive_id, str(self._slot.path), math.ceil(self._hold_seconds)))
@@ -346,7 +348,7 @@ class SlotKeeper:
         self.show()
 
     async def _offload(self, work: Callable[[], _T]) -> _T:
-        """Run `work` in the slot's thread, and wait for one if none can be started."""
+        """Runs `work` in the slot's thread, retrying until a thread can be started."""
         while True:
             try:
                 return await trio.to_thread.run_sync(
@@ -359,7 +361,7 @@ class SlotKeeper:
 
 
 def describe_absent(slot: Slot) -> AbsentDrive:
-    """The stand-in for the drive of a slot."""
+    """Returns the placeholder for the drive of a slot."""
     member = slot.member
     status = DriveStatus(
         drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
@@ -369,9 +371,9 @@ def describe_absent(slot: Slot) -> AbsentDrive:
 
 
 def explain_opening_error(slot: Slot, error: Exception) -> Slot:
-    """The slot's state after a failed opening.
+    """Returns the slot with the state and reason that follow from a failed open.
 
-    The drive is FAULTY, unless free space, a mount, a chmod or a retry can help.
+    The drive is FAULTY unless freeing space, mounting, fixing permissions or retrying could help.
     """
     reason = f"{slot.path} cannot be opened: {error}"
     if isinstance(error, apsw.Error):

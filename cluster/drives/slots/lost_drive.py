@@ -1,4 +1,4 @@
-"""Stands in for a drive that a forced recovery has given up, so that nothing uses it if it comes back."""
+"""A placeholder for a drive that a forced recovery has abandoned, so that nothing uses it if it comes back."""
 
 from msgspec.structs import replace
 
@@ -12,7 +12,7 @@ _REASON = (
 
 
 class LostDrive(AbsentDrive):
-    """See cluster.drives.drive.Drive. The real drive is only asked for its path."""
+    """An AbsentDrive that consults the real drive only for its path."""
 
     def __init__(self, drive: Drive, set_id: int, position: int) -> None:
         status = DriveStatus(

@@ -1,7 +1,7 @@
-"""Shows a drive that was rolled back to a forced recovery, and to nothing else.
+"""Makes a rolled-back drive accessible to forced recovery and to nothing else (ADR 21).
 
-Such a drive has forgotten votes, so it is FAULTY. But it stays open: its node may have no other copy of the layout, the
-operator has to see what it still holds, and the forced layout that takes it back has to reach it (ADR 21).
+Such a drive has lost votes, so it is FAULTY. It stays open nevertheless, because its node may have no other copy of the
+layout, the operator needs to see what it still holds, and the forced layout that readmits it must be stored on it.
 """
 
 from msgspec.structs import replace
@@ -14,7 +14,7 @@ from cluster.register.messages import ReadBody, ReplyTo, Request
 
 
 class QuarantinedDrive(AbsentDrive):
-    """See cluster.drives.drive.Drive. It keeps the layout, and answers the survey of a forced recovery."""
+    """An AbsentDrive that still stores the layout and answers the survey requests of a forced recovery."""
 
     def __init__(self, drive: LocalDrive, status: DriveStatus) -> None:
         """`drive` must have been opened with `quarantine`; `status` describes its fault."""
@@ -23,7 +23,7 @@ class QuarantinedDrive(AbsentDrive):
         self.layout, self.fenced = drive.layout, drive.fenced
 
     def submit(self, request: Request, reply: ReplyTo) -> None:
-        """See Drive. A body row may be shown to anyone, because the reader checks its digest."""
+        """See Drive. Body rows may be served to any reader, because the reader verifies their digests."""
         is_survey = isinstance(request, Sync | FindLacking) and request.is_survey
         if is_survey or isinstance(request, ReadBody):
             self._drive.submit(request, reply)

@@ -1,6 +1,7 @@
-"""Verifies drives that are out of service and clears their marks, in a running node or a stopped one.
+"""Verifies drives that are out of service and clears their fault marks, on a running or a stopped node.
 
-It needs no quorum: a drive that has all its acknowledged commits may vote whatever the others have done meanwhile.
+No quorum is needed, because a drive that has all its acknowledged commits may vote regardless of what the other drives
+have done in the meantime.
 """
 
 from collections.abc import Collection
@@ -27,11 +28,11 @@ from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_folders, pl
 from cluster.state.directory import StateFolder
 
 Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
-_ANSWER_SECONDS = 20.0  # less than a command waits for the node
+_ANSWER_SECONDS = 20.0  # shorter than the command line's timeout
 
 
 class Readmission(msgspec.Struct, frozen=True):
-    """The result for one drive. "pending": the running node is still waiting for its disk, or verifying it."""
+    """The result for one drive. "pending" means that the node is still waiting for the disk or verifying it."""
 
     drive: str
     path: str
@@ -40,7 +41,7 @@ class Readmission(msgspec.Struct, frozen=True):
 
 
 async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> list[Readmission]:
-    """Have a running node verify these drives at once, however often they have failed. Waits up to 20 seconds."""
+    """Makes a running node verify these drives now, regardless of flap damping. Waits for up to 20 seconds."""
     was_out = {drive for drive in drives if slots.by_id[drive].state not in ANSWERING}
     pending = set(drives)
 
@@ -67,9 +68,9 @@ async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> lis
 async def readmit_stopped(
     state: StateFolder, drives: Collection[str], emit: Emit
 ) -> list[Readmission]:
-    """Verify the drives with these ids, of a stopped node. Raises ConfigError.
+    """Verifies the drives of a stopped node that have these hexadecimal ids. Raises ConfigError.
 
-    The caller holds the lock of the node's state directory. This reads each index once, and blocks meanwhile.
+    The caller must hold the lock on the state directory. This blocks while it reads each index in full.
     """
     record = state.read_record()
     if record is None:
@@ -110,7 +111,7 @@ async def readmit_stopped(
 
 
 def _probe(root: Path) -> None:
-    """Make calls that hang if the disk does. Their errors show again when the drive is opened."""
+    """Makes system calls that hang if the disk does. Errors are ignored, since opening the drive reports them."""
     try:
         DriveLock(root).release()
         FileOps().sync_directory(root)
@@ -119,7 +120,7 @@ def _probe(root: Path) -> None:
 
 
 def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
-    """Open a drive as after an I/O error, and close it. Returns its new mark, and why it must stay out."""
+    """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
     try:
         folder = DriveFolder(
             slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,

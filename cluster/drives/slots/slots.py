@@ -1,7 +1,7 @@
-"""Keeps the drives of a node open, one in each slot.
+"""The drives of a running node, each in its own slot.
 
-Slots come and go while the node runs: `add` formats a folder as another drive, `remove` lets a drive go for good. While
-a drive cannot be used, an AbsentDrive stands in its slot, and its SlotKeeper decides when it returns.
+Slots can be added and removed while the node runs. While a drive is unusable, an AbsentDrive occupies its slot, and the
+slot's SlotKeeper decides when to reopen it.
 """
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -30,21 +30,21 @@ from cluster.drives.slots.keeper import DriveNotOpened, SlotKeeper, describe_abs
 from cluster.drives.slots.start_plan import Plan, Slot
 
 _T = TypeVar("_T")
-_SHORTAGE_SECONDS = 0.5  # until the next try to start a thread
-OPEN_SECONDS = 10.0  # a start does not wait longer for a drive
+_SHORTAGE_SECONDS = 0.5  # delay before retrying to start a thread
+OPEN_SECONDS = 10.0  # longest time that startup waits for a drive
 _WATERMARK_SECONDS = 30.0
-_SEARCH_SECONDS = 2.0  # between two searches for a missing folder
+_SEARCH_SECONDS = 2.0  # polling interval for a missing directory
 
 
 class _RunningSlot(msgspec.Struct, frozen=True):
-    """The task of a slot."""
+    """A handle on the task that supervises a slot."""
 
     scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
     ended: trio.Event = msgspec.field(default_factory=trio.Event)
 
 
 class DriveSlots:
-    """The drives of a node. Made by open_slots."""
+    """The drives of a node. Use `open_slots` to create an instance."""
 
     def __init__(
         self,
@@ -60,14 +60,14 @@ class DriveSlots:
         self.plan, self.runtime, self._nursery = plan, runtime, nursery
         self.settings, self.files, self.marks = settings, files, marks
         self.search_seconds = search_seconds
-        # Whether the drive's set needs it so much that it is not held out for flapping.
+        # Whether the drive's set cannot do without it, which overrides flap damping.
         self.is_needed: Callable[[DriveId], bool] = lambda _: False
         self.is_given_up: Callable[[DriveId], bool] = lambda _: False  # by a forced recovery
         self.by_id: Mapping[DriveId, LocalDrive | AbsentDrive] = {}
         self.keepers: dict[DriveId, SlotKeeper] = {}
         self._running: dict[DriveId, _RunningSlot] = {}
         self._changed = trio.Event()
-        self._list_lock = trio.Lock()  # for changes of the node's list of drives
+        self._list_lock = trio.Lock()  # serializes changes to the drive list
 
     @property
     def drives(self) -> Sequence[LocalDrive | AbsentDrive]:
@@ -79,16 +79,16 @@ class DriveSlots:
         self._use({**self.by_id, drive.drive_id: drive})
 
     def _use(self, drives: Mapping[DriveId, LocalDrive | AbsentDrive]) -> None:
-        self.by_id = drives  # a new mapping: requests under way go on with the old one
+        self.by_id = drives  # copy on write; running requests keep the old mapping
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
     async def wait_changed(self) -> None:
-        """Wait until a drive enters or leaves service, or is out for another reason."""
+        """Waits until a drive enters or leaves service, or the reason for its absence changes."""
         await self._changed.wait()
 
     async def store_watermarks(self) -> None:
-        """Note in the state directory how far each drive has come, so that the next start detects an older copy."""
+        """Saves each drive's last commit number in the state directory, so that the next start detects a rollback."""
         commits = {drive: keeper.acknowledged for drive, keeper in self.keepers.items()}
         for drive in self.drives:
             if isinstance(drive, LocalDrive) and drive.drive_id in commits:
@@ -96,13 +96,13 @@ class DriveSlots:
         await self.marks.put_watermarks(commits, self.runtime.emit)
 
     async def keep_watermarks(self) -> None:
-        """Store the watermarks periodically, in case the node is killed. Runs until cancelled."""
+        """Saves the watermarks periodically, in case the node is killed. Runs until cancelled."""
         while True:
             await trio.sleep(_WATERMARK_SECONDS)
             await self.store_watermarks()
 
     def find_open_roots(self, without: DriveId | None = None) -> list[Path]:
-        """The folders of the drives that are open, and so are certainly this node's."""
+        """Returns the directories of the open drives, which are known to belong to this node."""
         return [
             drive.root
             for drive in self.by_id.values()
@@ -115,7 +115,7 @@ class DriveSlots:
 
     async def forget_rollback(self, drive: DriveId) -> None:
         """See SlotOwner."""
-        async with self._list_lock:  # drives that are taken back together change the same files
+        async with self._list_lock:  # concurrent readmissions rewrite the same files
             roots = [one.root for one in self.drives if one.layout is not None]
             await self._offload(partial(store_fault, roots, drive, "", self.files))
             slots = (
@@ -127,12 +127,12 @@ class DriveSlots:
             self.plan = replace(self.plan, slots=tuple(slots))
 
     def find_damaged(self) -> list[DriveId]:
-        """The drives that can only return as replacements: their indexes are corrupt, or lack commits."""
+        """Returns the drives that must be replaced because their index is corrupt or was rolled back."""
         final = {FaultKind.CORRUPTION, FaultKind.ROLLBACK}
         return [drive for drive, keeper in self.keepers.items() if keeper.fault in final]
 
     def find_reusable(self, drive: DriveId | None) -> dict[DriveId, str]:
-        """The drive with its fault, if it is faulty or given up: then its own directory can become its replacement."""
+        """Returns {drive: fault} if the drive is faulty or abandoned, so that its directory may be reused, else {}."""
         keeper = self.keepers.get(drive) if drive is not None else None
         if keeper is not None and keeper.mark is None and self.is_given_up(keeper.drive_id):
             return {keeper.drive_id: "it was given up by a forced recovery"}
@@ -141,19 +141,19 @@ class DriveSlots:
         return {keeper.drive_id: keeper.mark.reason}
 
     def pretend(self, drive: DriveId, fault: PretendedFault) -> None:
-        """Let a drive behave as with a bad disk, whether it is in service or not."""
+        """Injects a fault into a drive, whether or not it is in service."""
         found = self.by_id[drive]
         if isinstance(found, LocalDrive):
             found.pretend(fault)
         else:
             apply_pretended_fault(self.keepers[drive].brake, fault)
 
-    # -- drives come and go
+    # -- adding and removing drives
 
     async def add(self, path: Path, drive_id: DriveId, replacing: DriveId | None = None) -> None:
-        """Format a folder as another drive, and open it. Raises ConfigError.
+        """Formats a directory as a new drive and opens it. Raises ConfigError.
 
-        The folder is empty, or holds the faulty drive `replacing`, whose index is then removed.
+        The directory must be empty or hold the faulty drive `replacing`, whose index is then deleted.
         """
         async with self._list_lock:
             faulty = self.find_reusable(replacing)
@@ -161,9 +161,9 @@ class DriveSlots:
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")
             take_in = partial(take_in_folder, self.plan, path, drive_id, roots, self.files, faulty)
-            with trio.CancelScope(shield=True):  # what the drives store must be known here
+            with trio.CancelScope(shield=True):  # `plan` must match what the drives store
                 for former in faulty:
-                    await self._stop(former)  # it must not be opened while it loses its index
+                    await self._stop(former)  # it must not reopen while its index is deleted
                     self.keepers[former].show()
                 try:
                     self.plan = await self._offload(take_in)
@@ -172,14 +172,14 @@ class DriveSlots:
                         self._run(self.keepers[former])
                     raise
             keeper = self.start(self.plan.slots[-1])
-            keeper.known.set()  # an error of this drive does not end the node
+            keeper.known.set()  # an error from this drive must not stop the node
             being_opened = self.by_id[drive_id]
         with trio.move_on_after(OPEN_SECONDS):
             while self.by_id[drive_id] is being_opened:
                 await self._changed.wait()
 
     async def remove(self, drive_id: DriveId) -> None:
-        """Close a drive, and never open it again. Its folder stays as it is. Raises ConfigError."""
+        """Closes a drive and removes it from the node, leaving its directory untouched. Raises ConfigError."""
         async with self._list_lock:
             if drive_id not in self.by_id:
                 return
@@ -195,14 +195,14 @@ class DriveSlots:
     # -- one slot
 
     def start(self, slot: Slot) -> SlotKeeper:
-        """Begin to open the drive of a slot."""
+        """Starts opening the drive of a slot in the background."""
         keeper = self.keepers[slot.member.drive] = SlotKeeper(slot, self)
         self.publish(describe_absent(slot))
         self._run(keeper)
         return keeper
 
     def start_without(self, slot: Slot) -> None:
-        """Let the node start while a drive is still being opened. The drive gets into service when it is open."""
+        """Reports a drive that is still opening as missing, so that startup can continue without it."""
         reason = (
             f"{slot.path} is still being opened: its disk is slow or hangs, or it is being verified"
         )
@@ -228,7 +228,7 @@ class DriveSlots:
             await running.ended.wait()
 
     async def _offload(self, work: Callable[[], _T]) -> _T:
-        """Run `work` in a thread, and wait for one if none can be started."""
+        """Runs `work` in a thread, retrying until one can be started."""
         while True:
             try:
                 return await self.runtime.offload(work)
@@ -247,9 +247,10 @@ async def open_slots(
     search_seconds: float = _SEARCH_SECONDS,
     open_seconds: float = OPEN_SECONDS,
 ) -> AsyncIterator[DriveSlots]:
-    """Run the drives of the node while the block runs.
+    """Opens the node's drives and supervises them for the duration of the block.
 
-    `state`: the directory with their fault marks. Raises (in a group) ConfigError where another process has a drive.
+    `state` is the state directory, which holds the fault marks. If another process has locked a drive, this raises
+    ConfigError inside an exception group.
     """
     marks = await runtime.offload(partial(FaultMarks, state))
     async with trio.open_nursery() as nursery:

@@ -1,10 +1,9 @@
-"""Decides at a start which folders are opened as drives, which are formatted, and which are left alone.
+"""Decides at startup which directories to open as drives, which to format, and which to leave alone.
 
-A folder is formatted only when no folder of the node has an identity yet, or when the other drives say `forming`: then
-an earlier first start was interrupted, and this one finishes it. A drive is recognised by its id, not by its path. A
-folder that should have an identity and has none is MISSING, because an unmounted drive looks just like an empty folder.
-A folder with foreign content, another node's drive or a copy of a drive is WRONG: nothing is written there, and the
-node serves without it.
+A directory is formatted only if none of the node's directories holds a drive yet, or if the other drives are marked
+`forming`, which means that the first start was interrupted. Drives are recognized by id rather than by path. A drive
+whose directory is empty is MISSING, because an unmounted disk looks exactly like an empty directory. A directory with
+foreign files, another node's drive or a copy of a drive is WRONG. The node never writes to it and runs without it.
 """
 
 from collections import Counter
@@ -36,30 +35,30 @@ NO_ANSWER = "does not answer (its disk may hang)"
 
 
 class Slot(msgspec.Struct, frozen=True, kw_only=True):
-    """One drive of the node, and what is to be done with it."""
+    """One drive of the node and what to do with it at startup."""
 
     member: NodeDrive
     path: Path
-    state: DriveState  # ACTIVE: open it
+    state: DriveState  # ACTIVE means that the drive is to be opened
     reason: str = ""
     format_it: bool = False
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """The node's drives. `forming`: this is the first start, or continues one that was interrupted."""
+    """The node's drives. `forming` is true during the first start, including one that resumes after an interruption."""
 
     cluster: ClusterId
     node: NodeId
     code: str
     slots: tuple[Slot, ...]
     forming: bool
-    # The folders that the operator named: a missing drive may come back in any of them.
+    # The configured directories. A missing drive may reappear in any of them.
     folders: tuple[Path, ...]
-    left_out: tuple[FoundFolder, ...] = ()  # named folders that hold no drive of the node
-    revision: int = 0  # of the list of drives: see Format
+    left_out: tuple[FoundFolder, ...] = ()  # directories without a drive of this node
+    revision: int = 0  # revision of the drive list; see Format
     copies: Mapping[Path, DriveId] = msgspec.field(
         default_factory=dict
-    )  # folders with a copy of a drive
+    )  # directories that hold a copy of a drive
 
     @property
     def is_new(self) -> bool:
@@ -73,11 +72,11 @@ class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
     cluster: ClusterId
     node: NodeId
     code: str
-    drives: tuple[DriveId, ...]  # in the order of the folders
+    drives: tuple[DriveId, ...]  # in the order of the directories
 
 
 def inspect_folders(paths: Sequence[Path]) -> list[FoundFolder]:
-    """Inspect folders without changing them. A folder that cannot be read, or whose disk hangs, counts as damaged."""
+    """Inspects directories without modifying them. One that is unreadable or hangs is reported as DAMAGED."""
 
     def work(path: Path) -> FoundFolder:
         try:
@@ -102,18 +101,25 @@ def plan_drives(
     last_places: Mapping[DriveId, Path] | None = None,
     names: AssignedNames | None = None,
 ) -> Plan:
-    """Decide what to do with the folders. Raises ConfigError with a message that says what the operator can do.
+    """Decides what to do with each directory.
 
-    `arrange` takes a number of new drives, and gives the code and the (set, position) of each; `new_id` draws 16 random
-    bytes. `owner` and `last_places` come from the state folder: the node that the drives should belong to, and where
-    each drive was. `names`: ids for new drives; None: they are drawn here.
+    Args:
+        code: The erasure code that the operator requested, if any.
+        arrange: Given a number of new drives, returns their erasure code and the (set, position) of each.
+        new_id: Returns 16 random bytes.
+        owner: The cluster and node that the drives should belong to, according to the state directory.
+        last_places: The last known path of each drive, according to the state directory.
+        names: The ids to give to new drives. If None, they are generated.
+
+    Raises:
+        ConfigError: The directories cannot be used. The message says what the operator can do.
     """
     if not any(found.format for found in founds):
         refuse_used_folders(founds)
-        if names is not None:  # the layout will tell the real places
+        if names is not None:  # the layout assigns the real positions later
             return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
         code, arranged = arrange(len(founds))
-        return _plan_first_start(founds, _draw_names(code, len(founds), new_id), arranged)
+        return _plan_first_start(founds, _generate_ids(code, len(founds), new_id), arranged)
     return plan_known_drives(founds, code=code, owner=owner, last_places=last_places)
 
 
@@ -124,11 +130,12 @@ def plan_known_drives(
     owner: Owner | None,
     last_places: Mapping[DriveId, Path] | None,
 ) -> Plan:
-    """Like plan_drives, where at least one folder holds a drive."""
+    """Does the work of `plan_drives` when at least one directory already holds a drive."""
     owner = find_owner(founds, owner)
     founds = [_reject_foreign_drive(found, owner) for found in founds]
     formats = [found.format for found in founds if found.format is not None]
-    # A format that is no longer forming is newer than others. Each fault may be stored on another drive.
+    # A format that is no longer `forming` is newer than one that is. Faults are merged from all drives below, because
+    # each may be recorded on a different one.
     reference = max(formats, key=lambda form: (not form.forming, form.revision))
     if code is not None and code != reference.code:
         raise ConfigError(
@@ -136,12 +143,12 @@ def plan_known_drives(
         )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
     members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
-    places = {m.drive: Path(m.path) for m in members} | dict(last_places or {})
-    copies = _find_copies(founds, places)
+    known_paths = {m.drive: Path(m.path) for m in members} | dict(last_places or {})
+    copies = _find_copies(founds, known_paths)
     founds = [_reject_copy(found, copies) for found in founds]
     founds = [_reject_former_drive(found, members) for found in founds]
     forming = all(form.forming for form in formats)
-    assigned = _assign_folders(members, founds, places)
+    assigned = _assign_folders(members, founds, known_paths)
     slots = tuple(
         _make_slot(member, found, founds, forming=forming)
         for member, found in zip(members, assigned, strict=True)
@@ -161,7 +168,7 @@ def plan_known_drives(
     )
 
 
-def _draw_names(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
+def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> AssignedNames:
     return AssignedNames(
         code=code, drives=tuple(DriveId(new_id()) for _ in range(drives)), cluster=ClusterId(new_id()),
         node=NodeId(int.from_bytes(new_id()[:4], "big")),
@@ -169,9 +176,9 @@ def _draw_names(code: str, drives: int, new_id: Callable[[], bytes]) -> Assigned
 
 
 def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
-    """Find the node that the drives belong to: `owner` if it has any of them, else the node with most.
+    """Returns `owner` if it has any of the drives or, if `owner` is None, the node that has the most.
 
-    Raises ConfigError.
+    Raises ConfigError if `owner` has none of them, or if there is a tie.
     """
     counts = Counter((f.format.cluster, f.format.node) for f in founds if f.format is not None)
     if owner is not None and owner in counts:
@@ -193,7 +200,7 @@ def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
 
 
 def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> str:
-    """Says what to do with drives of the right cluster that belong to several nodes, or to another than `owner`."""
+    """Returns advice for drives of the right cluster that belong to several nodes, or to a node other than `owner`."""
     paths: dict[NodeId, list[str]] = {}
     for found in founds:
         if found.format is not None:
@@ -212,7 +219,7 @@ def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> 
 
 
 def _reject_foreign_drive(found: FoundFolder, owner: Owner) -> FoundFolder:
-    """The folder, marked as FOREIGN if it holds a drive of another node."""
+    """Marks the directory as FOREIGN if it holds a drive of another node."""
     form = found.format
     if form is None or (form.cluster, form.node) == owner:
         return found
@@ -223,17 +230,18 @@ def _reject_foreign_drive(found: FoundFolder, owner: Owner) -> FoundFolder:
 
 
 def _find_copies(
-    founds: Sequence[FoundFolder], places: Mapping[DriveId, Path]
+    founds: Sequence[FoundFolder], known_paths: Mapping[DriveId, Path]
 ) -> dict[Path, DriveId]:
-    """Find folders with the identity of a drive that still lies at its old place.
+    """Finds directories that have the id of a drive that is still at its last known path.
 
-    If no folder with that identity lies at the old place, nothing tells the copy from the drive.
+    If the drive is no longer at that path, a copy cannot be distinguished from the original.
     """
     drives = {found.path: found.format.drive for found in founds if found.format is not None}
     return {
         path: drive
         for path, drive in drives.items()
-        if (place := places.get(drive)) not in {None, path} and drives.get(place) == drive
+        if (known_path := known_paths.get(drive)) not in {None, path}
+        and drives.get(known_path) == drive
     }
 
 
@@ -246,7 +254,7 @@ def _reject_copy(found: FoundFolder, copies: Mapping[Path, DriveId]) -> FoundFol
 
 
 def _reject_former_drive(found: FoundFolder, members: Sequence[NodeDrive]) -> FoundFolder:
-    """The folder, marked as FOREIGN if it holds a drive that was replaced or retired."""
+    """Marks the directory as FOREIGN if it holds a drive that was replaced or retired."""
     if found.format is None or found.format.drive in {member.drive for member in members}:
         return found
     return FoundFolder(
@@ -263,9 +271,9 @@ def _explain_unused(found: FoundFolder) -> FoundFolder:
 
 
 def _assign_folders(
-    members: Sequence[NodeDrive], founds: Sequence[FoundFolder], places: Mapping[DriveId, Path]
+    members: Sequence[NodeDrive], founds: Sequence[FoundFolder], known_paths: Mapping[DriveId, Path]
 ) -> list[FoundFolder]:
-    """Assign a folder to each drive: the one with its identity, else the one at its old place, else any other."""
+    """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
     by_path = {found.path: found for found in founds}
     assigned: dict[DriveId, FoundFolder] = {}
     for found in founds:
@@ -273,22 +281,24 @@ def _assign_folders(
             assigned.setdefault(found.format.drive, found)
     left = {found.path for found in founds} - {found.path for found in assigned.values()}
     for member in members:
-        place = places[member.drive]
-        if member.drive not in assigned and place in left:
-            assigned[member.drive] = by_path[place]
-            left.remove(place)
+        known_path = known_paths[member.drive]
+        if member.drive not in assigned and known_path in left:
+            assigned[member.drive] = by_path[known_path]
+            left.remove(known_path)
     spare = [found for found in founds if found.path in left]
     for member in members:
         if member.drive not in assigned:
             nowhere = FoundFolder(
-                path=places[member.drive], content=FolderContent.UNNAMED, detail="was not named"
+                path=known_paths[member.drive],
+                content=FolderContent.UNNAMED,
+                detail="was not named",
             )
             assigned[member.drive] = spare.pop(0) if spare else nowhere
     return [assigned[member.drive] for member in members]
 
 
 def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
-    """Raise ConfigError for a folder that must not be formatted."""
+    """Raises ConfigError if any of the directories must not be formatted."""
     for found in founds:
         if found.content is FolderContent.FOREIGN:
             raise ConfigError(
@@ -302,7 +312,7 @@ def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
 
 
 def _plan_first_start(
-    founds: Sequence[FoundFolder], names: AssignedNames, places: Sequence[tuple[int, int]]
+    founds: Sequence[FoundFolder], names: AssignedNames, positions: Sequence[tuple[int, int]]
 ) -> Plan:
     if len(founds) != len(names.drives):
         raise ConfigError(
@@ -311,7 +321,7 @@ def _plan_first_start(
         )
     members = tuple(
         NodeDrive(drive=drive, path=str(found.path), set_id=set_id, position=position)
-        for found, drive, (set_id, position) in zip(founds, names.drives, places, strict=True)
+        for found, drive, (set_id, position) in zip(founds, names.drives, positions, strict=True)
     )
     return Plan(
         cluster=names.cluster,
@@ -329,7 +339,7 @@ def _plan_first_start(
 def _make_slot(
     member: NodeDrive, found: FoundFolder, founds: Sequence[FoundFolder], *, forming: bool
 ) -> Slot:
-    """Decide the state of a drive whose assigned folder is `found`."""
+    """Decides the state of a drive whose assigned directory is `found`."""
 
     def unusable(state: DriveState, reason: str) -> Slot:
         return Slot(member=member, path=found.path, state=state, reason=reason)
@@ -363,7 +373,7 @@ def _make_slot(
 
 
 def find_drive(slot: Slot, plan: Plan) -> Slot:
-    """Search the node's folders for a drive of the running node. Blocking; nothing is formatted here."""
+    """Searches the node's directories for a drive and returns its updated slot. This blocks, and formats nothing."""
     owner = plan.cluster, plan.node
     founds = [_reject_foreign_drive(found, owner) for found in inspect_folders(plan.folders)]
     copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
@@ -395,7 +405,7 @@ def format_drives(plan: Plan, files: FileOps) -> None:
 
 
 def mark_formed(plan: Plan, files: FileOps) -> None:
-    """Write into the drives that the cluster is formed: the first start is over."""
+    """Records on the drives that the first start has completed."""
 
     def work(path: Path) -> None:
         try:

@@ -1,1 +1,1 @@
-"""The shard files of a local drive: writes, reads and verifies them."""
+"""Writing, reading and verifying the shard files of a local drive."""

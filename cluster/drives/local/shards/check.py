@@ -1,4 +1,4 @@
-"""Reads a shard file from its disk, and checks every byte of it. Blocking: for worker threads."""
+"""Verifies a whole shard file with direct I/O. This blocks and must run in a worker thread."""
 
 import mmap
 from collections.abc import Iterator
@@ -27,14 +27,14 @@ from cluster.erasure.shard_format import (
     unpack_owner,
 )
 
-_PIECE_BYTES = 1 << 20  # read by one call: a client's read waits for it on a disk
-_PAGE_BYTES = 4096  # reads past the page cache begin and end at its multiples
+_PIECE_BYTES = 1 << 20  # bytes per read, which bounds the delay for client reads
+_PAGE_BYTES = 4096  # alignment for direct I/O
 
 
 def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -> Iterator[int]:
-    """Check the file of a shard against its row, a piece at each step. Yields how many bytes were read.
+    """Verifies a shard file against its row incrementally, yielding the number of bytes read at each step.
 
-    Raises ShardMissingError, ShardCorruptError, OSError.
+    Raises ShardMissingError, ShardCorruptError or OSError.
     """
     path = shard_path(root, row.data_id, row.position)
     try:
@@ -80,7 +80,7 @@ def _check(pieces: "_Pieces", cluster: ClusterId, row: ShardRow) -> Iterator[int
 
 
 class _Pieces:
-    """Bytes of a file, which are read in large pieces, in order."""
+    """A sequential reader that fetches a file in large, page-aligned pieces."""
 
     def __init__(self, fd: int, size: int, files: FileOps) -> None:
         self._fd, self.size, self._files = fd, size, files
@@ -92,7 +92,7 @@ class _Pieces:
         self.bytes_read = 0
 
     def read(self, start: int, stop: int) -> memoryview:
-        """Bytes start..stop-1, valid until the next call. Raises ShardFormatError where the file ends before."""
+        """Returns the bytes in [start, stop), valid until the next call. Raises ShardFormatError at end of file."""
         if not self._start <= start <= stop <= self._stop:
             self._start = start - start % _PAGE_BYTES
             count = self._files.read(self._fd, [self._buffer], self._start)

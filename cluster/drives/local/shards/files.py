@@ -1,10 +1,10 @@
-"""Writes and reads shard files.
+"""Writes and reads shard files. All functions block and must run in a worker thread.
 
-A file is written once, under its final name. Only what repairs a bad shard has another name until it is complete: the
-good blocks of the old file may still be needed. Blocking: for worker threads.
+A file is written once, under its final name. The exception is the replacement for a corrupt shard, which has a
+temporary name until it is complete, because the intact blocks of the old file may still be needed.
 
-A shard exists when its index row does, not when its file does: the row is committed after the file and its directory
-entry are durable. The folder follows from time bits of the data id, so that PUTs of the same moment sync one directory.
+A shard exists only once its index row does. The row is committed after the file and its directory entry are durable.
+The subdirectory is chosen by the timestamp bits of the data id, so that concurrent PUTs sync the same directory.
 """
 
 import os
@@ -41,17 +41,17 @@ from cluster.erasure.shard_format import (
 
 FANOUT = 256
 _FOLDER_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
-REPAIR_SUFFIX = ".repair"  # of a file that will take the place of a bad one
-_BLOCKS_AT_A_TIME = 16  # of a file that is read through
+REPAIR_SUFFIX = ".repair"  # marks the unfinished replacement of a corrupt file
+_BLOCKS_AT_A_TIME = 16  # blocks per read when verifying a whole file
 
 
 def shard_path(root: Path, data_id: DataId, position: int) -> Path:
-    """The path of a shard's file. Names are made of random ids, never of keys."""
+    """Returns the path of a shard's file. It is derived from the data id and never from the object key."""
     return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
 
 
 def find_missing_folders(root: Path) -> list[Path]:
-    """The directories for shards that a drive lacks, each after its parent. Raises OSError."""
+    """Returns the shard directories that a drive lacks, parents first. Raises OSError."""
     shards = root / "shards"
     try:
         present, missing = {entry.name for entry in shards.iterdir()}, []
@@ -61,7 +61,7 @@ def find_missing_folders(root: Path) -> list[Path]:
 
 
 def make_folders(root: Path, files: FileOps) -> None:
-    """Create the directories for shards that a drive lacks, durably. Raises OSError."""
+    """Durably creates any missing shard directories. Raises OSError."""
     if missing := find_missing_folders(root):
         for folder in missing:
             folder.mkdir()
@@ -78,14 +78,14 @@ class ShardWriter:
         self._final_path = shard_path(root, header.data_id, header.position)
         self._path = self._final_path  # of the file that is being written
         self._fd = -1
-        self._is_made = False  # an older file of that name must not be removed
+        self._is_made = False  # `discard` may only remove a file that we created
         self._offset = 0
-        self._pages: WholePages | None = None  # None: the blocks go to the page cache
+        self._pages: WholePages | None = None  # None unless direct I/O is used
         self._blocks = 0
         self.payload_bytes = 0
 
     def begin(self) -> None:
-        """Create the file, beside the old one if there is one."""
+        """Creates the file, under a temporary name if the shard already has one."""
         try:
             self._fd = self._files.create(self._path)
         except FileExistsError:
@@ -95,17 +95,17 @@ class ShardWriter:
         self._is_made = True
 
     def write(self, blocks: Sequence[Blob]) -> None:
-        """Append blocks, in one call.
+        """Appends blocks that are not the last ones.
 
-        More will follow, so the shard is a large one. Then parity goes past the page cache: as long as all drives
-        serve, clients read data alone.
+        Only large shards are written this way. Their parity bypasses the page cache, because clients read only data
+        shards as long as all drives are in service.
         """
         if not self._offset and self._header.position >= self._header.k:
             self._pages = WholePages(self._fd, self._files)
         self._append(self._frame(blocks))
 
     def _frame(self, blocks: Sequence[Blob]) -> list[Blob]:
-        """The next blocks with their CRCs, behind the header if they are the first."""
+        """Returns the blocks interleaved with their CRCs, preceded by the header at the start of the file."""
         data_id, position = self._header.data_id, self._header.position
         buffers: list[Blob] = [] if self._offset else [pack_header(self._header, self._cluster)]
         for block in blocks:
@@ -122,7 +122,7 @@ class ShardWriter:
             self._offset += self._files.append(self._fd, self._offset, buffers)
 
     def finish(self, digests: bytes, last: Sequence[Blob]) -> None:
-        """Write the last blocks and the footer, and make the file and its directory entry durable."""
+        """Writes the last blocks and the footer, and makes the file and its directory entry durable."""
         buffers = self._frame(last)
         footer = pack_footer(self._header, self.payload_bytes, digests)
         self._append([*buffers, pack_owner(self._header), footer])
@@ -136,13 +136,13 @@ class ShardWriter:
         self._files.sync_directory(self._path.parent)
 
     def close(self) -> None:
-        """Close the file. Idempotent."""
+        """Closes the file. Calling it again has no effect."""
         if self._fd >= 0:
             fd, self._fd = self._fd, -1
             self._files.close(fd)
 
     def discard(self) -> None:
-        """Remove the file."""
+        """Closes and removes the file."""
         self.close()
         if self._is_made:
             self._files.unlink(self._path)
@@ -154,14 +154,14 @@ def read_blocks(
     first: int,
     lengths: Sequence[int],
     files: FileOps,
-    room: memoryview | None = None,
+    buffer: memoryview | None = None,
 ) -> list[memoryview]:
-    """Read blocks first, first+1, … of a shard file, into `room` if there is one. Raises as fill_blocks."""
-    if room is None:
-        # One buffer for all would be new memory, which the system clears page by page: that takes longer than the read.
+    """Reads consecutive blocks from block `first` on, into `buffer` if it is given. See `fill_blocks` for errors."""
+    if buffer is None:
+        # A single large buffer would be fresh memory, and zeroing its pages takes the kernel longer than the read.
         blocks = [memoryview(bytearray(length)) for length in lengths]
     else:
-        blocks = [room[start:stop] for start, stop in pairwise(accumulate(lengths, initial=0))]
+        blocks = [buffer[start:stop] for start, stop in pairwise(accumulate(lengths, initial=0))]
     fill_blocks(root, header, first, blocks, files)
     return blocks
 
@@ -173,9 +173,9 @@ def fill_blocks(
     blocks: Sequence[memoryview],
     files: FileOps,
 ) -> None:
-    """Read blocks first, first+1, … of a shard file into these buffers, and check their CRCs.
+    """Reads consecutive blocks from block `first` on into the given buffers, and verifies their CRCs.
 
-    Raises ShardMissingError, ShardCorruptError, OSError.
+    Raises ShardMissingError, ShardCorruptError or OSError.
     """
     path = shard_path(root, header.data_id, header.position)
     crcs = memoryview(bytearray(CRC_BYTES * len(blocks)))
@@ -191,7 +191,7 @@ def fill_blocks(
 
 
 def room_for_pages(lengths: Sequence[int]) -> int:
-    """Bytes of the whole pages that hold such blocks, wherever in their file they begin."""
+    """Returns the buffer size that direct I/O needs for blocks of these lengths, at any file offset."""
     return ((sum(lengths) + CRC_BYTES * len(lengths)) // DISK_PAGE + 2) * DISK_PAGE
 
 
@@ -200,20 +200,20 @@ def read_past_cache(
     header: ShardHeader,
     first: int,
     lengths: Sequence[int],
-    room: memoryview,
+    buffer: memoryview,
     files: FileOps,
 ) -> list[memoryview]:
-    """See LocalShard.read_uncached. Raises ShardCorruptError, OSError."""
+    """Implements LocalShard.read_uncached. Raises ShardCorruptError or OSError."""
     path = shard_path(root, header.data_id, header.position)
     page, before = divmod(block_offset(first, header.block), DISK_PAGE)
     fd = files.open_past_cache(path)
     try:
-        got = files.read(fd, [room], page * DISK_PAGE)
+        got = files.read(fd, [buffer], page * DISK_PAGE)
     finally:
         files.close(fd)
     buffers, at = list[memoryview](), before
     for length in lengths:
-        buffers += (room[at : at + length], room[at + length : at + length + CRC_BYTES])
+        buffers += (buffer[at : at + length], buffer[at + length : at + length + CRC_BYTES])
         at += length + CRC_BYTES
     _check_blocks(path, header, first, buffers, got - before)
     return buffers[::2]
@@ -222,7 +222,7 @@ def read_past_cache(
 def _check_blocks(
     path: Path, header: ShardHeader, first: int, buffers: Sequence[memoryview], got: int
 ) -> None:
-    """`buffers`: blocks and their CRCs in turn, of which `got` bytes were read."""
+    """Verifies `buffers`, which alternate between blocks and CRCs. `got` is the number of bytes that were read."""
     if got < sum(map(len, buffers)):
         raise ShardCorruptError(f"{path.name}: shorter than its record says")
     for number, (block, crc) in enumerate(zip(buffers[::2], buffers[1::2], strict=True), first):
@@ -233,7 +233,7 @@ def _check_blocks(
 def read_footer(
     root: Path, cluster: ClusterId, header: ShardHeader, stripes: int, files: FileOps
 ) -> Footer:
-    """Read the footer of a shard file, and check its header. Raises like read_blocks."""
+    """Returns the footer of a shard file after verifying its header. See `fill_blocks` for errors."""
     path = shard_path(root, header.data_id, header.position)
     fd = _open(path, files)
     try:
@@ -259,15 +259,15 @@ def _open(path: Path, files: FileOps) -> int:
 
 
 def list_shards(root: Path) -> Iterator[tuple[DataId, int, Path]]:
-    """List every shard file of a drive. See list_folder."""
+    """Yields every shard file of a drive, as `list_folder` does."""
     for number in range(FANOUT):
         yield from list_folder(root, number)
 
 
 def list_folder(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
-    """List the shard files of one fan-out folder: (data id, position, path).
+    """Yields (data id, position, path) for each shard file in one fan-out directory.
 
-    Unfinished repairs are among them, and have paths that end in REPAIR_SUFFIX. Other files are ignored.
+    Unfinished repairs, whose paths end in REPAIR_SUFFIX, are included. Other files are ignored.
     """
     folder = root / "shards" / f"{number:02x}"
     with os.scandir(folder) as entries:
@@ -280,7 +280,7 @@ def list_folder(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
 
 
 def skip_empty_folders(root: Path, first: int) -> int:
-    """The first fan-out folder from `first` on that holds a shard, or is missing; FANOUT: there is none."""
+    """Returns the first fan-out directory from `first` on that has a shard or is missing, or FANOUT if none does."""
     for number in range(first, FANOUT):
         try:
             if next(list_folder(root, number), None) is not None:
@@ -295,18 +295,17 @@ class FoundShard(msgspec.Struct, frozen=True):
 
     header: ShardHeader
     payload_bytes: int
-    flaw: str  # what is wrong with the blocks; empty: nothing
+    corruption: str  # describes the corruption, or is empty if the blocks are intact
 
 
 def verify_unknown_shard(
     root: Path, cluster: ClusterId, path: Path, files: FileOps
 ) -> FoundShard | None:
-    """Read and check a shard file that has no index row; None: the file is incomplete.
+    """Reads and verifies a shard file that has no index row. Returns None if the file is incomplete.
 
-    Raises FileNotFoundError, OSError.
-
-    All blocks are checked: after a power cut the end of a file may be there while earlier parts are not. They are
-    read from the medium: after a failed fsync the page cache may hold a complete file that the disk does not have.
+    All blocks are verified, because after a power failure the end of a file may be present while earlier parts are not.
+    They are read from the disk, because after a failed fsync the page cache may hold data that the disk lacks. Raises
+    OSError.
     """
     files.evict(path)
     fd = files.open_read(path)
@@ -329,7 +328,7 @@ def verify_unknown_shard(
 def _read_identity(
     fd: int, size: int, cluster: ClusterId, files: FileOps
 ) -> tuple[ShardHeader, int]:
-    """Header and payload bytes. Raises ShardFormatError."""
+    """Returns the header and the payload size of a shard file. Raises ShardFormatError."""
 
     def read(start: int, stop: int) -> bytes:
         data = bytearray(max(0, stop - start))

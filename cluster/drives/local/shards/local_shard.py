@@ -1,4 +1,4 @@
-"""Reads a shard file of a LocalDrive in a thread of the caller."""
+"""Direct access to a shard file of a LocalDrive from the caller's own thread."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -16,7 +16,7 @@ _CACHED = CachedFileOps()
 
 
 class LocalShardFile:
-    """See cluster.drives.drive.LocalShard. `running` gets its calls, because they may hang."""
+    """The implementation of LocalShard. Its reads are registered with `running`, so that a hang is detected."""
 
     def __init__(
         self,
@@ -45,15 +45,15 @@ class LocalShardFile:
         )
 
     def read_uncached(
-        self, first: int, lengths: Sequence[int], room: memoryview
+        self, first: int, lengths: Sequence[int], buffer: memoryview
     ) -> Sequence[memoryview] | None:
         """See LocalShard."""
         return self._try(
-            lambda: read_past_cache(self._root, self._header, first, lengths, room, self._files)
+            lambda: read_past_cache(self._root, self._header, first, lengths, buffer, self._files)
         )
 
     def _try(self, read: Callable[[], _T]) -> _T | None:
-        """Run a read; None after any error: Drive.read_blocks meets the error again, and records the damage."""
+        """Runs a read, and returns None on error. The fallback to Drive.read_blocks then records any corruption."""
         number = self._running.begin("a read of a file")
         try:
             return read()

@@ -1,4 +1,4 @@
-"""Reads shards of a LocalDrive from index rows or files. A shard that cannot be read becomes heal debt."""
+"""Reads the shards of a LocalDrive from index rows or files, and queues unreadable shards for repair."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 
 
 class ShardReads:
-    """Does the shard reads of cluster.drives.drive.Drive."""
+    """The implementation of the shard reads in the Drive interface."""
 
     def __init__(
         self,
@@ -37,10 +37,10 @@ class ShardReads:
         self._threads, self._rows = threads, rows
         self._bad_shards_allowed, self._on_broken = bad_shards_allowed, on_broken
         self._bad_shards: set[tuple[DataId, int]] = set()
-        self.reads = 0  # by clients and repairs, also of shards in the page cache
+        self.reads = 0  # counts reads by clients and repairs, including cache hits
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int], room: memoryview | None
+        self, header: ShardHeader, first: int, lengths: Sequence[int], buffer: memoryview | None
     ) -> Sequence[memoryview]:
         """See Drive."""
         self.reads += 1
@@ -53,7 +53,7 @@ class ShardReads:
                     )
                 return [memoryview(row[1])]
         return await self._read_file(
-            header, lambda: read_blocks(self._root, header, first, lengths, self._files, room)
+            header, lambda: read_blocks(self._root, header, first, lengths, self._files, buffer)
         )
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
@@ -77,9 +77,9 @@ class ShardReads:
         return row.payload_bytes if is_here else None
 
     def begin_check(self, row: ShardRow) -> Callable[[], Awaitable[int | None]]:
-        """Begin to check a shard's whole file. Each call of the result checks a piece of it.
+        """Returns a function that verifies the next piece of a shard's file each time it is called.
 
-        Such a call returns how many bytes it has read, None at the end, and raises like read_blocks.
+        The function returns the number of bytes read, or None at the end, and raises the same errors as `read_blocks`.
         """
         pieces = check_shard(self._root, self._cluster, row, self._files)
 
@@ -90,7 +90,7 @@ class ShardReads:
         return lambda: self._read_file(row, work, may_take_long=True)
 
     async def _find_row_shard(self, header: ShardHeader) -> tuple[ShardRow, bytes] | None:
-        """The row and payload of a shard that lies in the index; None: the shard is a file, or missing."""
+        """Returns the row and payload of a shard stored in the index, or None if it is a file or is missing."""
 
         def work(index: IndexReads) -> tuple[ShardRow, bytes | None] | None:
             row = index.shard(header.data_id, header.position)
@@ -101,7 +101,7 @@ class ShardReads:
             return None
         row, data = found
         if data is None:
-            # It is one block, so nothing of it is good.
+            # The shard is a single block, so no part of it is worth keeping.
             self._rows.withdraw(row, "the shard's row fails its checksum")
             raise ShardCorruptError("the shard's row fails its checksum")
         return row, data
@@ -113,11 +113,11 @@ class ShardReads:
     async def _read_file(
         self, header: ShardHeader | ShardRow, work: Callable[[], _T], *, may_take_long: bool = False
     ) -> _T:
-        """Run `work` in a thread, and record heal debt if it cannot read the shard's file."""
+        """Runs `work` in a thread, and queues the shard for repair if its file cannot be read."""
         try:
             return await self._threads.run(work, may_take_long=may_take_long)
         except (ShardMissingError, ShardCorruptError) as error:
-            # Without a row the file was collected meanwhile, or is still being written: no heal debt.
+            # Without a row, the shard was just collected or is still being written, so it needs no repair.
             if not await self._rows.find(header.data_id, header.position):
                 raise ShardMissingError(str(error)) from error
             self._rows.add_debt(header, str(error))

@@ -1,4 +1,4 @@
-"""Writes one shard to a LocalDrive. The shard counts once its index row is committed."""
+"""Writes one shard to a LocalDrive. The shard counts as stored once its index row is committed."""
 
 import threading
 from collections.abc import Callable, Collection, Sequence
@@ -16,18 +16,18 @@ from cluster.drives.local.shards.files import ShardWriter
 from cluster.drives.rows.shards import ShardKey, ShardRows
 from cluster.erasure.shard_format import ShardHeader
 
-ROW_SHARD_BYTES = 16 * 1024  # shards up to this are index rows: a file would cost two more syncs
+ROW_SHARD_BYTES = 16 * 1024  # smaller shards go in the index, which saves two fsyncs
 
 
 def is_row_shard(first: int, lengths: Sequence[int]) -> bool:
-    """Whether a read is of a shard that is small enough to be an index row: its only block is short."""
+    """Returns whether a read covers a single first block that is small enough to be stored in the index."""
     return first == 0 and len(lengths) == 1 and lengths[0] <= ROW_SHARD_BYTES
 
 
 class LocalStage:
-    """See cluster.drives.drive.Stage.
+    """The Stage implementation of a LocalDrive.
 
-    A small shard stays in memory until `close` and becomes an index row; a larger one is a file.
+    A small shard is buffered until `close` and stored in the index. A larger one is written to a file.
     """
 
     def __init__(
@@ -44,19 +44,19 @@ class LocalStage:
         writing: set[ShardKey],
         states: Collection[DriveState] = STAGING,
     ) -> None:
-        """`discard_later` takes the call that removes the file of an aborted stage, for a worker thread.
+        """Registers the shard in `writing`, where it stays until it is committed or its row and file are removed.
 
-        The shard is in `writing` until it is kept, or until its row and file are gone again.
+        `discard_later` must arrange for its argument, which removes an aborted file, to run in a worker thread.
         """
         self._root, self._cluster, self._header = root, cluster, header
         self._health, self._rows, self._threads, self._files = health, rows, threads, files
-        # The states in which the drive goes on with this shard. One that was admitted may use half of the reserve.
+        # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
         self._states = {*states, DriveState.READONLY}
         self._discard_later = discard_later
         self._buffered: list[bytes] = []
         self._bytes = 0
         self._writer: ShardWriter | None = None
-        self._has_file = False  # or may soon have
+        self._has_file = False  # true as soon as file I/O is requested
         self._is_over = False
         # An abandoned thread may still be writing when the file is to be removed.
         self._lock = threading.Lock()
@@ -70,7 +70,7 @@ class LocalStage:
             await self._run_file_work(lambda: self._open_writer().write(left))
 
     def _buffer(self, blocks: Sequence[Blob]) -> Sequence[Blob]:
-        """Keep the blocks of a small shard in memory. Returns those that have to be written to its file now."""
+        """Buffers blocks while the shard is small, and returns those that must be written to the file now."""
         if self._has_file:
             return blocks
         self._bytes += sum(map(len, blocks))
@@ -87,7 +87,7 @@ class LocalStage:
         return self._writer
 
     async def _run_file_work(self, work: Callable[[], None]) -> None:
-        """Run `work` in a thread. Any error, and a cancellation, aborts the stage. Raises DriveError."""
+        """Runs `work` in a thread. An error or a cancellation aborts the stage. Raises DriveError."""
         if self._is_over or self._health.state not in self._states:
             kind = DriveFullError if self._health.state in FULL else DriveError
             raise kind(self._health.reason or "the stage was aborted")
@@ -128,11 +128,11 @@ class LocalStage:
         self._release()
 
     def _release(self) -> None:
-        """Let others write the shard. For any thread."""
+        """Allows another stage to write this shard. It may be called from any thread."""
         self._writing.discard((self._header.data_id, self._header.position))
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """See Stage. A shard that comes at once is written and synced by one thread, without another change."""
+        """See Stage. A shard that arrives in one piece is written and synced in a single thread call."""
         header, left = self._header, self._buffer(last)
         if not self._has_file and not left:
             body = b"".join(self._buffered)

@@ -1,7 +1,7 @@
-"""Appends to a file in whole pages, past the page cache.
+"""Appends to a file in whole pages with direct I/O.
 
-The cache is for what clients read. To fill it costs several times as much as the write itself where the system has to
-find the memory first.
+This keeps the page cache for data that clients read. It is also cheaper, because filling the cache costs several times
+as much as the write itself when the kernel must reclaim memory first.
 """
 
 import errno
@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from cluster.drives.drive import Blob
 from cluster.drives.local.file_ops import FileOps
 
-DISK_PAGE = 4096  # a multiple of the sectors of all disks
-ROOM_BYTES = 512 * 1024  # written at a time
-_MOST_KEPT = 8
+DISK_PAGE = 4096  # a multiple of every common sector size
+ROOM_BYTES = 512 * 1024  # bytes per write
+_MAX_FREE_BUFFERS = 8
 
-_free: list[memoryview] = []  # memory for the next calls, of any thread and file
+_free: list[memoryview] = []  # aligned buffers for reuse, shared by all threads
 
 
 class WholePages:
-    """Appends to one file, and keeps what does not fill a page until `finish`. For one thread at a time."""
+    """An appender that holds back a partial last page until `finish`. It is not thread-safe."""
 
     def __init__(self, fd: int, files: FileOps) -> None:
         self._fd, self._files = fd, files
@@ -28,28 +28,28 @@ class WholePages:
         self._rest = b""
 
     def append(self, buffers: Sequence[Blob]) -> int:
-        """Write all whole pages that there are now. Returns the bytes that were taken."""
+        """Writes all complete pages and buffers the remainder. Returns the total length of `buffers`."""
         try:
-            room = _free.pop()
+            aligned = _free.pop()
         except IndexError:
-            room = memoryview(mmap.mmap(-1, ROOM_BYTES))  # begins at a page
+            aligned = memoryview(mmap.mmap(-1, ROOM_BYTES))  # page-aligned
         filled = len(self._rest)
-        room[:filled] = self._rest
+        aligned[:filled] = self._rest
         for buffer in buffers:
             left = memoryview(buffer)
             while left:
                 piece = left[: ROOM_BYTES - filled]
-                room[filled : filled + len(piece)] = piece
+                aligned[filled : filled + len(piece)] = piece
                 filled, left = filled + len(piece), left[len(piece) :]
                 if filled == ROOM_BYTES:
-                    self._write(room)
+                    self._write(aligned)
                     filled = 0
         whole = filled // DISK_PAGE * DISK_PAGE
         if whole:
-            self._write(room[:whole])
-        self._rest = bytes(room[whole:filled])
-        if len(_free) < _MOST_KEPT:
-            _free.append(room)
+            self._write(aligned[:whole])
+        self._rest = bytes(aligned[whole:filled])
+        if len(_free) < _MAX_FREE_BUFFERS:
+            _free.append(aligned)
         return sum(map(len, buffers))
 
     def _write(self, pages: memoryview) -> None:
@@ -58,7 +58,7 @@ class WholePages:
         except OSError as error:
             if error.errno != errno.EINVAL or not self._is_direct:
                 raise
-            self._go_through_cache()  # the file system says only now that it knows no such writes
+            self._go_through_cache()  # some file systems reject O_DIRECT only on write
             self._offset += self._files.append(self._fd, self._offset, [pages])
 
     def _go_through_cache(self) -> None:
@@ -67,7 +67,7 @@ class WholePages:
             self._files.bypass_cache(self._fd, on=False)
 
     def finish(self) -> None:
-        """Write the rest. The caller syncs the file."""
+        """Writes the remaining partial page. The caller must sync the file."""
         if self._rest:
             self._go_through_cache()
             self._files.append(self._fd, self._offset, [self._rest])

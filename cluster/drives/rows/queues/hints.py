@@ -1,4 +1,4 @@
-"""Hinted handoff: a drive keeps durable hints on which rows other drives missed, until these drives have them."""
+"""Hinted handoff: a drive durably records which rows other drives have missed, until those drives have them."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -18,22 +18,22 @@ class _FoundHints(msgspec.Struct, frozen=True):
 
     page: RowPage
     undecided: list[RowAt]
-    rowless: list[RowKey]  # the hint came after its row was deleted
+    rowless: list[RowKey]  # hints that were written after their row was deleted
     is_empty: bool  # there are no hints for any drive
 
 
 class HintedHandoff:
-    """Keeps one hint for a row: a bitmap of the drives that missed it."""
+    """The hints of one drive. Each row has at most one, which is a bitmap of the drives that missed the row."""
 
     def __init__(self, commits: GroupCommit, reads: GroupRead) -> None:
         self._commits, self._reads = commits, reads
-        self._dropping = 0  # reads under way for `drop`
-        self._put_meanwhile: set[RowKey] = set()  # what these reads show of such rows is outdated
+        self._dropping = 0  # reads in flight for `drop`
+        self._put_meanwhile: set[RowKey] = set()  # rows for which those reads are stale
         self._last_put = 0  # the batch with the newest hint of this process
-        self.is_empty = False  # known from a read: there are no hints, as on most days
+        self.is_empty = False  # a read has shown that there are no hints, which is usual
 
     def put(self, row: RowKey, missed: int) -> None:
-        """Replace the hint of a row, with the next batch."""
+        """Replaces the hint of a row in the open batch. A bitmap of 0 deletes it."""
         self._commits.batch.hints[row] = missed
         self._last_put, self.is_empty = self._commits.seq, False
         self._commits.schedule()
@@ -43,10 +43,10 @@ class HintedHandoff:
     def show(
         self, request: ListHints, reply: ReplyTo, on_undecided: Callable[[RowAt], None]
     ) -> None:
-        """Answer with a page of the rows that one drive missed.
+        """Replies with a page of the rows that one drive has missed.
 
-        Such a row may have been written again just before a crash. `on_undecided` gets it: until a quorum has said what
-        became of that, the hint can be neither shown nor dropped.
+        A hinted row may lack the chosen flag if it was rewritten just before a crash. Such a row is passed to
+        `on_undecided`, because its hint can be neither delivered nor dropped until a quorum has resolved it.
         """
         if self.is_empty:
             reply(RowPage([], None))
@@ -68,10 +68,10 @@ class HintedHandoff:
         self._reads.submit(partial(_find_hints, request), on_read)
 
     def drop(self, request: DropHints, rows: Sequence[RowKey], reply: ReplyTo) -> None:
-        """Remove one drive from the hints of these rows."""
+        """Removes one drive from the hints of the given rows."""
         commits = self._commits
         in_flight = commits.in_flight.hints if commits.in_flight is not None else {}
-        # The read may not see what is not durable yet. Such hints are dropped when the drive asks again.
+        # The read may miss hints that are not durable yet, so those are left for a later request.
         stored = [row for row in rows if row not in commits.batch.hints and row not in in_flight]
         self._dropping += 1
 
@@ -83,10 +83,10 @@ class HintedHandoff:
             if found is None:
                 reply(Failed(error))
                 return
-            batch, all_places = self._commits.batch, (1 << request.places) - 1
+            batch, all_positions = self._commits.batch, (1 << request.places) - 1
             for row, missed in found.items():
                 if row not in batch.hints and row not in outdated:
-                    batch.hints[row] = missed & all_places & ~(1 << request.position)
+                    batch.hints[row] = missed & all_positions & ~(1 << request.position)
                     self._commits.schedule()
                     self._last_put, self.is_empty = self._commits.seq, False
             reply(Done())  # a hint that comes back after a crash is dropped again

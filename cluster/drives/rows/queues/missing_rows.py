@@ -1,7 +1,7 @@
-"""The rows that a drive knows to be missing here: corrupt rows, and rows of which it missed a chosen state. No I/O.
+"""The rows that a drive needs from other drives, because its copy is corrupt or it missed a chosen state.
 
-Bounded, and in memory alone: a corrupt row is found again at its next read, and of a missed state other drives keep
-durable hints.
+The list is bounded and kept only in memory. Losing an entry is safe, because a corrupt row is detected again at its
+next read, and other drives keep durable hints for a missed state.
 """
 
 from itertools import islice
@@ -14,7 +14,7 @@ MISSING_ROWS_KEPT = 10_000
 
 
 class KnownMissingRows:
-    """In the order in which they were added. A row's ballot is that of the chosen state; None: the row is corrupt."""
+    """A FIFO queue of missing rows, each with the ballot of its chosen state, or None if the row is corrupt."""
 
     def __init__(self, limit: int = MISSING_ROWS_KEPT) -> None:
         self._limit = limit
@@ -24,7 +24,7 @@ class KnownMissingRows:
         return len(self._rows)
 
     def add(self, row: RowKey, ballot: Ballot | None) -> None:
-        """The drive lacks the state that was chosen at `ballot`; None: the row is corrupt."""
+        """Records that the drive lacks the state chosen at `ballot`, or that the row is corrupt if `ballot` is None."""
         known = self._rows.get(row)
         if row in self._rows:
             if known is not None and (ballot is None or ballot > known):
@@ -33,20 +33,20 @@ class KnownMissingRows:
             self._rows[row] = ballot
 
     def drop_up_to(self, row: RowKey, ballot: Ballot) -> None:
-        """The drive now has a sound state of the row at this ballot."""
+        """Removes the entry if an intact state at `ballot` satisfies it."""
         if row in self._rows:
             missing = self._rows[row]
             if missing is None or missing <= ballot:
                 del self._rows[row]
 
     def drop(self, row: RowKey) -> None:
-        """The row was deleted."""
+        """Removes the entry of a deleted row."""
         self._rows.pop(row, None)
 
     def first(self, request: ListMissing, limit: int) -> list[MissingRow]:
-        """The rows that were added first.
+        """Returns the oldest entries that the request covers.
 
-        They go to the end, so that a row which no drive can give does not hold up the rest.
+        They move to the end of the queue, so that a row that no drive can supply does not block the others.
         """
         asked = (item for item in self._rows.items() if request.covers(item[0]))
         some = list(islice(asked, limit))

@@ -1,10 +1,13 @@
-"""A drive keeps durable reference checks for bodies that lie in another set than their register, or seem unreferenced.
+"""Durable reference checks, for bodies that are stored outside their register's set or appear to be unreferenced.
 
-A drive of the register writes an outgoing check in the transaction that accepts the state which causes it, and deletes
-it when the drives of the body have it. A drive of the body keeps its own check as long as the body: which register to
-ask, and when. The first comes with the shard, in case that no record ever names it. For a body of the drive's own set
-there is none at first: its record is on this drive, too. The walk over all data adds one where no record names an old
-body. A check may arrive twice: it proves nothing, it only causes a question.
+A reference check says which register to read, and when, to find out whether a body is still referenced. It proves
+nothing by itself, so duplicates are harmless. There are two kinds:
+
+- An OUTGOING check is written by a drive of the register, in the transaction that accepts the state that causes it. It
+  is deleted once the drives that hold the body have stored it.
+- An OWN check is kept by a drive that holds the body, for as long as it holds it. The first one is written with the
+  shard, in case no record ever references the body. A body in its register's own set starts without a check, because
+  its record is on the same drive. The scrubber adds one if no record references an old body.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -37,11 +40,11 @@ from cluster.register.remote_bodies import (
 
 CHECKS_AT_A_TIME = 256
 _NEVER_MS = 1 << 62
-# A body that is referred to is checked again: the outgoing check of a later state may have been lost with its drives.
+# Referenced bodies are rechecked, because the outgoing check of a later state may have been lost with its drives.
 RECHECK_MS = 30 * 24 * 3_600_000
-_SPILLS_READ = 64  # of a key, for a page of bodies
-_SOON_MS = 60_000  # a version is committed that soon after its data came, as a rule
-_CHOICE_MS = 2_000  # an accepted state is chosen by then, as a rule
+_SPILLS_READ = 64  # spill registers read per key for one page of bodies
+_SOON_MS = 60_000  # a version is usually committed within this time of its data
+_CHOICE_MS = 2_000  # an accepted state is usually chosen within this time
 _UNDECIDED_MS = 120_000  # a check that could not be decided is due again within this time
 _UNNAMED_KEPT = 10_000
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
@@ -56,7 +59,7 @@ class DueCheck(msgspec.Struct, frozen=True):
 
 
 class ReferenceChecks:
-    """The reference checks of one drive, over the same commits and reads as its registers."""
+    """The reference checks of one drive. They are committed in the same batches as its registers."""
 
     def __init__(
         self,
@@ -70,12 +73,12 @@ class ReferenceChecks:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._clock, self._grace_ms = clock, grace_ms
         self._no_checks = {kind: KnownEmpty(commits) for kind in CheckKind}
-        self._unnamed: set[DataId] = set()  # by their last verdict
+        self._unnamed: set[DataId] = set()  # bodies whose last verdict was UNNAMED
 
     # -- outgoing checks: written with the registers' changes
 
     def on_write(self, row: RowKey, held: Register | None, write: WriteRow) -> None:
-        """Add the checks that accepting a state over the held one calls for."""
+        """Adds the outgoing checks that are needed when a new state replaces `held`."""
         home, new = self._acceptor.set_id, write.register
         checks = checks_on_change(row, home, held or BOTTOM, new.state, new.ballot)
         for check in checks + checks_on_lists(row, home, new, write.message.bodies):
@@ -89,14 +92,14 @@ class ReferenceChecks:
         upload: UploadId | None,
         chosen: Ballot,
     ) -> None:
-        """Add checks for parts of a closed upload to which the state chosen at this ballot does not refer."""
+        """Adds checks for the remote parts of a closed upload that the state chosen at `chosen` does not reference."""
         home = self._acceptor.set_id
         for part in unreferenced_remote_parts(parts, referred, home):
             # This ballot outranks the checks of earlier states.
             self._put(CheckKind.OUTGOING, make_check(row, home, part, chosen, upload), 0)
 
     def on_dead(self, row: RowKey, parts: Sequence[Part]) -> None:
-        """Add checks for the bodies of a row that goes with its deleted bucket."""
+        """Adds checks for the remote bodies of a row that is removed because its bucket was deleted."""
         home = self._acceptor.set_id
         for part in unreferenced_remote_parts(parts, (), home):
             check = make_check(row, home, part, BALLOT_ZERO, None, dead=True)
@@ -114,13 +117,13 @@ class ReferenceChecks:
     # -- own checks
 
     def on_staged(self, row: ShardRow, home: int) -> None:
-        """Add a check for a new shard, due when it is too old to be named by a record for the first time."""
+        """Adds a check for a new shard, due once the age rule prevents any record from introducing its body."""
         age_ms = max(0, self._clock.hybrid_ms() - data_id_hlc(row.data_id))
         self._put_first(row.data_id, row.owner, home, self._first_check_ms - age_ms)
 
     @property
     def _first_check_ms(self) -> int:
-        """The age from which no record can name a body for the first time."""
+        """The age after which no record can reference a body for the first time (I8)."""
         return self._acceptor.limits.max_put_ms + self._acceptor.limits.op_ttl_ms
 
     def _put_first(self, data_id: DataId, owner: RowKey, home: int, delay_ms: int) -> None:
@@ -129,9 +132,10 @@ class ReferenceChecks:
         self._put(CheckKind.OWN, check, delay_ms)
 
     async def add_unreferenced(self, after: DataId, last: DataId) -> None:
-        """Add a check for each old body in this range that no record of this drive refers to. Raises DriveError.
+        """Adds a check for each old body in (after, last] that no record on this drive references. Raises DriveError.
 
-        A drive without a vote adds none: it has yet to get the records, or has no place, and names no register's set.
+        A non-voting drive adds none, because it either has not received all records yet or has no position, and so
+        cannot identify the register's set.
         """
         if not self._acceptor.voting:
             return
@@ -142,7 +146,7 @@ class ReferenceChecks:
             self._put_first(data_id, owner, self._acceptor.set_id, 0)
 
     async def add_checks(self, checks: Sequence[ReferenceCheck]) -> None:
-        """Take over the checks that concern this drive; durable when this returns. Raises DriveError."""
+        """Durably stores those of the given checks that concern this drive. Raises DriveError."""
         assert len(checks) <= CHECKS_AT_A_TIME
         acceptor, commits = self._acceptor, self._commits
         if commits.failed:
@@ -157,7 +161,7 @@ class ReferenceChecks:
     # -- due checks, and their results
 
     async def due(self, kind: CheckKind) -> list[DueCheck]:
-        """A page of the checks that are due, the oldest first. Raises DriveError."""
+        """Returns a page of the checks that are due, oldest first. Raises DriveError."""
         if self._no_checks[kind].is_known:
             return []
         now, end_read = self._clock.now_ms(), self._no_checks[kind].begin_read()
@@ -171,13 +175,13 @@ class ReferenceChecks:
         return [DueCheck(self._read(row), row) for row in rows]
 
     async def has_undecided(self) -> bool:
-        """Whether a check may yet find that the drive lacks a shard which a record names now. Raises DriveError."""
+        """Returns whether a pending check may still reveal that a referenced shard is missing. Raises DriveError."""
         limit, until_ms = len(self._unnamed) + 1, self._clock.now_ms() + _UNDECIDED_MS
         found = await self._reads.run(lambda index: index.due_without_shard(until_ms, limit))
         return len(found) == limit or not self._unnamed.issuperset(found)
 
     async def has_outgoing(self, matters: Callable[[ReferenceCheck], bool]) -> bool:
-        """Whether a check that `matters` has yet to be delivered. Reads all of them, at worst. Raises DriveError."""
+        """Returns whether any undelivered check satisfies `matters`. This may read all checks. Raises DriveError."""
         after = DataId(bytes(16))
         while rows := await self._reads.run(partial(_read_outgoing, after)):
             checks = [self._read(row) for row in rows]
@@ -192,16 +196,16 @@ class ReferenceChecks:
         return msgspec.structs.replace(check, dead=True) if is_dead else check
 
     def mark_sent(self, due: DueCheck, positions: int, again_ms: int) -> None:
-        """The drives at these positions have the check. It is sent to the rest after `again_ms`."""
+        """Records delivery to the drives in the bitmap `positions`. The others are retried after `again_ms`."""
         check = _decoder.decode(due.row)
         left = check.positions & ~positions
         rest = msgspec.structs.replace(check, positions=left) if left else None
         self._replace(CheckKind.OUTGOING, due, rest, again_ms)
 
     def apply_verdict(self, due: DueCheck, verdict: BodyVerdict, again_ms: int) -> None:
-        """Collect the body, or keep it and record a missing shard as heal debt.
+        """Marks the body as garbage, or keeps it and queues its shard for repair if that is missing.
 
-        The next check is due after `again_ms`, unless the verdict has a time of its own.
+        The next check is due after `again_ms`, except that KEEP rechecks after RECHECK_MS and COLLECT never does.
         """
         batch, check = self._commits.batch, due.check
         data_id = DataId(check.data_id)
@@ -237,12 +241,12 @@ def _read_outgoing(after: DataId, index: IndexReads) -> Sequence[bytes]:
 
 
 def _find_unreferenced(after: DataId, last: DataId, index: IndexReads) -> Mapping[DataId, RowKey]:
-    """The bodies without a check to which no chosen row of their owner refers, and these owners."""
+    """Returns the bodies, with their owner rows, that have no check and that no chosen local row references."""
     found = index.unchecked_bodies(after, last)
     referred = set[DataId]()
     for row, head in index.heads(list(set(found.values()))).items():
         if head is not None and head.flags & CHOSEN:
-            with suppress(msgspec.DecodeError):  # of a corrupt row no references are known
+            with suppress(msgspec.DecodeError):  # the references of a corrupt row are unknown
                 state = decode_state(head.state)
                 referred |= record_data(state)
                 if state.spilled is not None:
@@ -251,8 +255,11 @@ def _find_unreferenced(after: DataId, last: DataId, index: IndexReads) -> Mappin
 
 
 def _spilled_data(index: IndexReads, owner: RowKey, newest: DataId) -> set[DataId]:
-    """The data of old versions of a key, from soon after this body on: the rest is left to the quorum."""
-    stamp = Ballot(data_id_hlc(newest) + _SOON_MS, 0, 0)
-    rows = index.scan(*spills_from(owner, stamp), _SPILLS_READ)
+    """Returns the data that a key's spill registers reference, starting from versions slightly newer than `newest`.
+
+    Only a limited number of registers is read. A reference that this misses merely causes a quorum read.
+    """
+    ballot = Ballot(data_id_hlc(newest) + _SOON_MS, 0, 0)
+    rows = index.scan(*spills_from(owner, ballot), _SPILLS_READ)
     states = [decode_state(row.encoded) for row in rows if row.flags & CHOSEN]
     return {data_id for state in states for data_id in record_data(state)}

@@ -1,4 +1,4 @@
-"""Heal debt: the bodies whose shard a drive should hold, and lacks or cannot read. It stays until the shard is here."""
+"""The durable queue of a drive's missing and corrupt shards. An entry is removed when its shard is rebuilt."""
 
 from collections.abc import Callable
 from functools import partial
@@ -27,7 +27,7 @@ _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 
 
 class ShardDebts:
-    """Answers what healing asks about the debt."""
+    """The handler of healing's requests about the repair queue and the drive's own reference checks."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class ShardDebts:
     def handle(
         self, request: ListDebts | FindLacking | DropDebts | ListChecks, reply: ReplyTo
     ) -> None:
-        """Answer one message."""
+        """Handles one request."""
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)

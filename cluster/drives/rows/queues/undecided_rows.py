@@ -1,8 +1,8 @@
-"""Rows that a drive has accepted without a LEARN after it: a quorum has to say whether they were chosen. No I/O.
+"""The rows that a drive has accepted without receiving a LEARN. A quorum read must determine their outcome.
 
-Other drives have no hints about these rows: a coordinator that died between ACCEPT and LEARN told nobody who missed
-them. Bounded, and in memory alone: rows that do not fit, or were accepted before a restart, are found again by a search
-of the index.
+Hints do not cover these rows, because a coordinator that dies between ACCEPT and LEARN never reports which drives
+missed the write. The list is bounded and kept only in memory. Rows that do not fit, or were accepted before a restart,
+are found again by a scan of the index.
 """
 
 from cluster.base.clock import Ballot
@@ -14,7 +14,7 @@ UNDECIDED_SECONDS = 10.0  # a LEARN follows its ACCEPT within milliseconds
 
 
 class UndecidedRows:
-    """In the order in which they were added."""
+    """A FIFO queue of undecided rows, each with its ballot and the time when it was queued."""
 
     def __init__(self) -> None:
         self._rows: dict[RowKey, tuple[float, Ballot]] = {}
@@ -24,7 +24,7 @@ class UndecidedRows:
         return len(self._rows)
 
     def add(self, row: RowKey, ballot: Ballot, now: float) -> None:
-        """The row was accepted at this ballot, or found in the index without the chosen flag."""
+        """Queues a row that was accepted at `ballot`, or was found in the index without the chosen flag."""
         self._rows.pop(row, None)
         if len(self._rows) < UNDECIDED_ROWS_KEPT:
             self._rows[row] = now, ballot
@@ -32,14 +32,14 @@ class UndecidedRows:
             self.left_out += 1
 
     def drop(self, row: RowKey) -> None:
-        """The row is known to be chosen, or was deleted."""
+        """Removes a row that is now known to be chosen or was deleted."""
         self._rows.pop(row, None)
 
     def __contains__(self, row: RowKey) -> bool:
         return row in self._rows
 
     def due(self, request: ListMissing, limit: int, now: float) -> list[MissingRow]:
-        """The rows that have waited long enough. They wait as long again before they are listed once more."""
+        """Returns rows that have waited for UNDECIDED_SECONDS, and requeues them to wait that long again."""
         found: list[tuple[RowKey, Ballot]] = []
         for row, (since, ballot) in self._rows.items():
             if len(found) == limit or now < since + UNDECIDED_SECONDS:
