@@ -86,7 +86,7 @@ class RunningCalls:
 
 
 class PretendedFault(enum.Enum):
-    """What `storectl chaos drive` can do to a drive of a running node."""
+    """A disk fault that `storectl chaos drive` can inject into a running node."""
 
     NONE = "none"
     HANG = "hang"  # no call returns
@@ -96,7 +96,7 @@ class PretendedFault(enum.Enum):
 
 
 def apply_pretended_fault(brake: Brake, fault: PretendedFault) -> None:
-    """Set the delay and the errors of a drive's calls."""
+    """Configures the delay and the errors that are injected into a drive's system calls."""
     delays = {PretendedFault.HANG: math.inf, PretendedFault.SLOW: _SLOW_SECONDS}
     brake.fails_writes = fault is PretendedFault.ERRORS
     brake.set(delays.get(fault, 0.0))

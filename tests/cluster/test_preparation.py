@@ -123,7 +123,7 @@ def test_a_state_folder_of_another_cluster_is_refused(machine):
     machine.use_state("state2")
     machine.start()
     machine.use_state("state")
-    assert "name the state folder of these by --state" in machine.refused()
+    assert "pass the state directory of these drives with --state" in machine.refused()
 
 
 def test_a_record_that_cannot_be_read_forms_nothing(machine):

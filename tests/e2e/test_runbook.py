@@ -293,7 +293,7 @@ def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path)
             lose_folder(node.drive(1))
             (node.root / "snapshot").rename(node.drive(1))
             node.start()
-            node.wait_logged("commits were forgotten")
+            node.wait_logged("commits were lost")
         first = cluster.nodes[0]
         first.kill()
         first.start()  # it has no drive but the one that was rolled back

@@ -60,7 +60,7 @@ def test_a_foreign_folder_is_never_formatted(tmp_path):
     (node.drive(4) / "letter.txt").write_text("dear")
     status, log = refused(node)
     assert status == exits.CONFIG
-    assert "only formats empty folders" in log
+    assert "only formats empty directories" in log
     assert not any(node.drive(1).iterdir())
 
 

@@ -111,10 +111,10 @@ class FaultyDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         await self.reading()
-        return await self.inner.read_blocks(header, first, lengths, room)
+        return await self.inner.read_blocks(header, first, lengths, buffer)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         await self.reading()

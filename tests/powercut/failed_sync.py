@@ -59,7 +59,7 @@ async def fail_and_return(root, form, log, fault):
     failed = next(Path(io.path) for io in log.entries if io.kind == "failed-sync")
     if failed.suffix == ".0" and failed.exists():
         found = verify_unknown_shard(root, form.cluster, failed, files)
-        assert found is None or found.flaw, "a shard that the disk lacks counts as whole"
+        assert found is None or found.corruption, "a shard that the disk lacks counts as whole"
     async with open_drive(acknowledged=drive.watermark.durable, check_index=True) as drive:
         if drive.state not in ANSWERING:
             return False

@@ -113,9 +113,9 @@ class LocalFace:
         self._check()
         return LocalStage(self, self._drive.open_stage(header, size_hint, **options))
 
-    async def read_blocks(self, header, first, lengths, room=None):
+    async def read_blocks(self, header, first, lengths, buffer=None):
         self._check()
-        return await self._drive.read_blocks(header, first, lengths, room)
+        return await self._drive.read_blocks(header, first, lengths, buffer)
 
     async def read_digests(self, header, stripes):
         self._check()

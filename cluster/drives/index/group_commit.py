@@ -46,8 +46,8 @@ def describe_rollback(*, acknowledged: int, found: int) -> str:
     if found >= acknowledged:
         return ""
     return (
-        f"{acknowledged - found} commits were forgotten that had been called durable: "
-        "the disk does not keep what it has synced, or an old copy was put back"
+        f"{acknowledged - found} commits were lost that had been reported as durable: "
+        "the disk does not honor fsync, or an old copy of the drive was restored"
     )
 
 
@@ -233,19 +233,19 @@ class GroupCommit:
 
 
 class KnownEmpty:
-    """Remembers that one of a drive's work queues is empty, so that background work need not read it again."""
+    """Tracks whether a work queue is known to be empty, so that background work can skip polling it."""
 
     def __init__(self, commits: GroupCommit) -> None:
         self._commits = commits
-        self._seen = -1  # the last batch that a read has seen which found the table empty
+        self._seen = -1  # the last batch as of which a read found the table empty
 
     @property
     def is_known(self) -> bool:
-        """Whether a read would find nothing."""
+        """Whether the queue is known to be empty."""
         return self._seen >= self._commits.last_with_work and not self._commits.failed
 
     def begin_read(self) -> Callable[[bool], None]:
-        """Call it before a read, and its result afterwards: with whether the table was empty."""
+        """Marks the start of a read. Call the returned function afterwards with whether the table was empty."""
         durable = self._commits.durable
 
         def end(is_empty: bool) -> None:

@@ -31,7 +31,7 @@ _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
-NO_ROOM = "there is no room even for deletions: make some on its file system"
+NO_ROOM = "there is no space left even for deletions: free some space on its file system"
 
 
 class DriveFolder:

@@ -58,7 +58,7 @@ def _start_thread(work: Callable[[Path], _T], folder: Path, lock: threading.Lock
             lock.release()
 
     try:
-        threading.Thread(target=call, name="storectl-folder", daemon=True).start()
+        threading.Thread(target=call, name="storectl-directory", daemon=True).start()
     except BaseException:
         lock.release()
         raise

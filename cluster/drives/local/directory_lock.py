@@ -60,7 +60,7 @@ class FolderGuard:
         if (stat.st_dev, stat.st_ino) != self._identity:
             return (
                 DriveState.MISSING,
-                f"{self._root} is another folder than before: was the drive unmounted?",
+                f"{self._root} is no longer the same directory: was the drive unmounted?",
             )
         found = inspect_folder(self._root)
         if found.has_io_error:
@@ -71,7 +71,7 @@ class FolderGuard:
                 f"{self._root} has lost its format.json: put the drive back",
             )
         if found.format.drive != self._drive:
-            return DriveState.WRONG, f"{self._root} carries another drive's identity"
+            return DriveState.WRONG, f"{self._root} holds a different drive"
         # The next open recreates the shard directories and determines what happened to the index.
         if not (self._root / INDEX_FILE).exists() or find_missing_folders(self._root):
             return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"

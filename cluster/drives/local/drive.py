@@ -169,7 +169,9 @@ class LocalDrive:
             call(*arguments)
         except Exception as error:  # noqa: BLE001 - a bug, whatever it is
             self._report_bug(error)
-            self.health.take_out(DriveState.MISSING, "it met a bug, and is opened again")
+            self.health.take_out(
+                DriveState.MISSING, "an internal error occurred; reopening the drive"
+            )
 
     def _end_commit(self, on_committed: OnCommitted, batch: Batch, error: str) -> None:
         self.write_error = self.write_error or error
@@ -185,7 +187,7 @@ class LocalDrive:
         if self.folder.is_out_of_space:
             self.health.take_out(DriveState.EXHAUSTED, f"{NO_ROOM}: {reason}")
         elif self.folder.may_retry:
-            self.health.take_out(DriveState.MISSING, f"{reason}: it is opened again")
+            self.health.take_out(DriveState.MISSING, f"{reason}; reopening the drive")
         else:
             self.health.fail(reason)
 

@@ -21,7 +21,7 @@ _T = TypeVar("_T")
 THREADS = 8  # per drive; enough queue depth for a disk to reorder requests
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())  # see ioprio_set(2)
 _THIS_THREAD = (1, 0)
-_LOWEST = 2 << 13 | 7  # of the best-effort class: the idle class could starve on a busy disk
+_LOWEST = 2 << 13 | 7  # best-effort class, since the idle class could starve on a busy disk
 _USUAL = 0
 _libc = ctypes.CDLL(None)
 
@@ -74,7 +74,7 @@ class FileThreads:
                 )
             except (RuntimeError, MemoryError) as error:
                 if lacks_thread_or_memory(error):
-                    raise DriveError(f"the drive cannot be asked now: {error!r}") from error
+                    raise DriveError(f"no thread is available for the drive: {error!r}") from error
                 raise
             finally:
                 self._waiting.discard(scope)
@@ -101,7 +101,7 @@ class FileThreads:
 
 @contextmanager
 def low_priority() -> Iterator[None]:
-    """Let the disk serve other threads first. Has no effect where the kernel's I/O scheduler knows no priorities."""
+    """Lowers this thread's I/O priority within the block. It has no effect if the I/O scheduler ignores priorities."""
     if _IOPRIO_SET is None:
         yield
         return

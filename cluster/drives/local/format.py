@@ -160,7 +160,7 @@ def inspect_folder(path: Path) -> FoundFolder:
     except (FileNotFoundError, NotADirectoryError):
         return FoundFolder(path=path, content=FolderContent.ABSENT, detail="does not exist")
     if not stat.S_ISDIR(mode):
-        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail="is not a folder")
+        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail="is not a directory")
     copies = [path / name for name in COPIES]
     problems, io_errors = [], []
     for copy in copies:

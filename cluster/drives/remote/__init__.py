@@ -1,1 +1,1 @@
-"""Drives of other nodes: the calls, both ends of them, and whether a node answers."""
+"""Access to the drives of other nodes: the RPC messages, their client and their server."""

@@ -1,4 +1,4 @@
-"""A drive of another node: each method of the drive interface is a call to that node."""
+"""A proxy for a drive of another node, which turns each method of the drive interface into an RPC."""
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -29,18 +29,18 @@ from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.rpc.calls import Call
 
 _STAGE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
-_FAILURE_SECONDS = 1.0  # to receive why the peer ended a stage
+_FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
 _ReplyT = TypeVar("_ReplyT", rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)
 
 
 class RemoteDrive:
-    """See cluster.drives.drive.Drive."""
+    """The Drive implementation for a drive of another node."""
 
     def __init__(
         self, node: RemoteNode, drive_id: DriveId, *, set_id: int = 0, position: int = 0
     ) -> None:
         self._node, self._drive_id = node, drive_id
-        self._place = set_id, position
+        self._set_and_position = set_id, position
 
     @property
     def drive_id(self) -> DriveId:
@@ -49,7 +49,7 @@ class RemoteDrive:
 
     @property
     def state(self) -> DriveState:
-        """The drive's state by the last reply; MISSING while its node does not answer."""
+        """The state given in the latest reply, or MISSING while the node is down."""
         return self._node.state(self._drive_id)
 
     @property
@@ -64,7 +64,7 @@ class RemoteDrive:
     def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
         """See Drive."""
         if self.state in FULL:
-            raise DriveFullError("the drive takes no shards")
+            raise DriveFullError("the drive is full")
         if self.state not in STAGING:
             raise DriveError(self._node.reason or f"the drive is {self.state.value}")
         return _RemoteStage(self._node, self._drive_id, header, size_hint)
@@ -74,7 +74,7 @@ class RemoteDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         node = self._node
@@ -84,9 +84,9 @@ class RemoteDrive:
                 async with node.open_call(request, seconds=node.settings.call_seconds) as call:
                     reply = _check_reply(node, self._drive_id, await node.receive(call), rpc.Blocks)
                     if reply.lengths != request.lengths:
-                        raise DriveError("other blocks than were asked for")
+                        raise DriveError("the reply does not match the requested blocks")
                     size = sum(lengths)
-                    body = memoryview(bytearray(size)) if room is None else room[:size]
+                    body = memoryview(bytearray(size)) if buffer is None else buffer[:size]
                     await call.receive_body(body)
             except CALL_ERRORS as error:
                 raise DriveError(str(error)) from error
@@ -112,7 +112,7 @@ class RemoteDrive:
         await self._ask(rpc.CheckReferences(self._drive_id, tuple(checks)), rpc.Stored)
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
-        """See Drive. If the node cannot be reached, the report is lost: the drive's scrub will find the shard."""
+        """See Drive. If the node is unreachable, the report is lost and the shard is left to the drive's scrubber."""
         request = rpc.ReportBadShard(self._drive_id, rpc.pack_shard(header), reason[:1024])
 
         async def send() -> None:
@@ -122,7 +122,7 @@ class RemoteDrive:
         self._node.spawn(send)
 
     async def status(self) -> DriveStatus:
-        """See Drive. Nobody waits for a node that does not answer."""
+        """See Drive. If the node is down, this reports the drive as MISSING without waiting."""
         try:
             with self._node.while_up():
                 reply = await self._ask(rpc.AskStatus(self._drive_id), rpc.Status)
@@ -131,7 +131,7 @@ class RemoteDrive:
             reason = str(error)
         except DriveError as error:
             reason = f"node {self._node.name}: {error}"
-        set_id, position = self._place
+        set_id, position = self._set_and_position
         return DriveStatus(
             drive=self._drive_id, path=f"node {self._node.name}", set_id=set_id, position=position,
             state=DriveState.MISSING, reason=reason, usage=None, heal_debt=None,
@@ -148,12 +148,12 @@ class RemoteDrive:
 def _check_reply(
     node: RemoteNode, drive: DriveId, reply: rpc.NodeReply, kind: type[_ReplyT]
 ) -> _ReplyT:
-    """Check that a reply is of the expected kind, and store the drive's state that it tells. Raises DriveError."""
+    """Returns the reply if it has the expected type, or raises DriveError. Also records the drive's state."""
     if isinstance(reply, rpc.DriveFailure):
         node.set_state(drive, reply.state)
         raise rpc.ERRORS[reply.kind](reply.reason)
     if not isinstance(reply, kind):
-        raise DriveError(f"{type(reply).__name__} is no answer to this call")
+        raise DriveError(f"{type(reply).__name__} is not a valid reply to this RPC")
     node.set_state(drive, reply.state)
     return reply
 
@@ -168,7 +168,7 @@ def _check_blocks(
 
 
 class _RemoteStage:
-    """See cluster.drives.drive.Stage. The call begins with the first block."""
+    """The Stage implementation of a RemoteDrive. Its RPC starts with the first block."""
 
     def __init__(
         self, node: RemoteNode, drive: DriveId, header: ShardHeader, size_hint: int
@@ -183,8 +183,8 @@ class _RemoteStage:
     async def write(self, blocks: Sequence[Blob]) -> None:
         """See Stage.
 
-        If these are the first blocks and more will follow, it waits until the drive has admitted the shard: the caller
-        can still code the body for other drives.
+        If these are the first blocks and more will follow, this waits until the drive has admitted the shard, so that
+        the caller can still encode the body for other drives if it is refused.
         """
         confirm = self._call is None and sum(map(len, blocks)) + 1 < self._size_hint
         async with self._use_call(confirm=confirm) as call:
@@ -216,18 +216,18 @@ class _RemoteStage:
             return
         self._is_over = True
         call = self._call
-        # A method that is still running is being cancelled: it resets the stream itself.
+        # A method that is still running is being cancelled, and resets the stream itself.
         if call is not None and not self._is_busy:
             self._node.spawn(partial(call.cancel, "aborted"))
 
     @asynccontextmanager
     async def _use_call(self, *, confirm: bool = False) -> AsyncIterator[Call]:
-        """Give the call to one method of the stage, and begin it if necessary.
+        """Yields the stage's RPC, starting it if necessary.
 
-        Any error ends the stage. Raises DriveError.
+        Any error in the block ends the stage. RPC errors are raised as DriveError.
         """
         if self._is_over:
-            raise DriveError("the stage is over")
+            raise DriveError("the stage has already ended")
         self._is_busy = True
         try:
             if self._call is None:
@@ -237,7 +237,8 @@ class _RemoteStage:
                     request, seconds=_STAGE_SECONDS, last=False
                 )
             try:
-                # Writes are not answered before the close: without pings, a dead peer would go unnoticed until then.
+                # Writes are not acknowledged before the close, so only the failure detector can notice a dead peer
+                # here.
                 with self._node.while_up():
                     yield self._call
             except StreamBrokenError:
@@ -257,7 +258,7 @@ class _RemoteStage:
             await self._call.abandon()
 
     async def _raise_failure(self, call: Call) -> NoReturn:
-        """Raise the DriveError with which the peer has ended the stage, if its reply arrives in time."""
+        """Raises the error with which the peer ended the stage, or a generic one if its reply is late."""
         with trio.move_on_after(_FAILURE_SECONDS):
             reply = await self._node.receive(call)
             _check_reply(self._node, self._drive, reply, rpc.Stored)
@@ -265,7 +266,7 @@ class _RemoteStage:
 
 
 def _split_runs(blocks: Sequence[Blob]) -> Iterator[Sequence[Blob]]:
-    """Split blocks into runs that one message may announce."""
+    """Splits blocks into runs that are small enough for one StageBlocks message."""
     run: list[Blob] = []
     size = 0
     for block in blocks:

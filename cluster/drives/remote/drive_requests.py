@@ -1,4 +1,4 @@
-"""Carries out one call of another node on this node's drives."""
+"""Executes RPCs from other nodes on this node's drives."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -18,21 +18,21 @@ from cluster.transport.rpc.framing import MAX_MESSAGE, Message
 
 
 class Caller(msgspec.Struct, frozen=True):
-    """The caller, to whom replies go. `header` makes a new header for every message."""
+    """The reply channel of one RPC. `header` creates a fresh header for each message."""
 
     call: Call
     header: Callable[[], Header]
 
     def encode(self, reply: rpc.NodeReply) -> bytes:
-        """Make the message of a reply."""
+        """Encodes a reply with its header."""
         return rpc.REPLIES.encode(rpc.ReplyMessage(self.header(), reply))
 
     async def reply(self, reply: rpc.NodeReply, *, last: bool = False) -> None:
-        """Send one reply."""
+        """Sends one reply."""
         await self.call.send_message(self.encode(reply), last=last)
 
     async def answer(self, answers: Sequence[rpc.Answer]) -> None:
-        """Send answers of register operations, in several messages if they are too large for one."""
+        """Sends the answers to register operations, split into several messages if they do not fit into one."""
         message = self.encode(rpc.Answers(tuple(answers)))
         if len(message) <= MAX_MESSAGE:
             if not self.call.send_message_now(message):
@@ -48,7 +48,7 @@ class Caller(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswers:
-    """The answers to the register operations of one call. `run` must be running."""
+    """Collects and sends the answers to the register operations of one RPC. `run` must be running."""
 
     def __init__(self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
         self._caller, self._drives = caller, drives
@@ -76,12 +76,12 @@ class RegisterAnswers:
                     drive.submit(request, partial(self._add, number, drive))
 
     def refuse(self, refused: CallRefused) -> None:
-        """Ends the call with a refusal."""
+        """Ends the RPC with a refusal."""
         self._refused = refused
         self._answered.wake()
 
     async def run(self) -> None:
-        """Sends the answers as the drives answer, those of one tick together. Raises TransportError."""
+        """Sends answers as they become available, batching those of one tick. Raises TransportError."""
         while self._refused is None:
             if not self._answers:
                 await self._answered.sleep()
@@ -100,15 +100,15 @@ class RegisterAnswers:
 
 
 # Requests with one small reply.
-_Question = (
+_SimpleRequest = (
     rpc.ReadDigests | rpc.StatShard | rpc.ReportBadShard | rpc.AskStatus | rpc.CheckReferences
 )
 
 
 async def serve_drive_request(
-    caller: Caller, drive: Drive, request: rpc.OpenStage | rpc.ReadBlocks | _Question
+    caller: Caller, drive: Drive, request: rpc.OpenStage | rpc.ReadBlocks | _SimpleRequest
 ) -> None:
-    """Carry out a request to one drive, and reply. Raises WireError, FramingError, TransportError."""
+    """Executes a request on one drive and sends the reply. Raises WireError, FramingError or TransportError."""
     try:
         if isinstance(request, rpc.OpenStage):
             await _write_shard(caller, drive, request)
@@ -116,25 +116,25 @@ async def serve_drive_request(
             await _read_blocks(caller, drive, request)
         else:
             async with caller.call.while_wanted():
-                reply = await _answer_question(drive, request)
+                reply = await _answer_simple(drive, request)
             await caller.reply(reply, last=True)
     except DriveError as error:
         await caller.reply(rpc.pack_error(error, drive.state), last=True)
 
 
-async def _answer_question(drive: Drive, question: _Question) -> rpc.NodeReply:
-    match question:
+async def _answer_simple(drive: Drive, request: _SimpleRequest) -> rpc.NodeReply:
+    match request:
         case rpc.ReadDigests():
-            digests = await drive.read_digests(question.shard.header, question.stripes)
+            digests = await drive.read_digests(request.shard.header, request.stripes)
             return rpc.Digests(drive.state, digests)
         case rpc.StatShard():
-            size = await drive.stat_shard(DataId(question.data_id), question.position)
+            size = await drive.stat_shard(DataId(request.data_id), request.position)
             return rpc.Size(drive.state, size)
         case rpc.ReportBadShard():
-            drive.report_bad_shard(question.shard.header, question.reason)
+            drive.report_bad_shard(request.shard.header, request.reason)
             return rpc.Stored(drive.state)
         case rpc.CheckReferences():
-            await drive.check_references(question.checks)
+            await drive.check_references(request.checks)
             return rpc.Stored(drive.state)
         case rpc.AskStatus():
             return rpc.pack_status(await drive.status())
@@ -161,7 +161,7 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
         while True:
             event = await caller.call.receive()
             if not isinstance(event, Message):
-                return  # the caller has ended without StageClose: the shard is dropped
+                return  # the stream ended without StageClose, so the shard is discarded
             message = rpc.STAGES.decode(event.payload)
             if isinstance(message, rpc.StageClose):
                 async with caller.call.while_wanted():
@@ -178,9 +178,9 @@ async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> 
 async def _receive_blocks(
     call: Call, header: ShardHeader, first: int, announced: rpc.StageBlocks
 ) -> list[memoryview]:
-    """Receive the blocks that a message has announced.
+    """Receives the blocks that a message has announced.
 
-    The sender gets new credit after they are written, not before.
+    No flow-control credit is granted here, because the sender must get it only after the blocks are written.
     """
     size = sum(announced.lengths)
     if size > rpc.MAX_RUN or len(announced.crcs) != len(announced.lengths):

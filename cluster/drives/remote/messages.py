@@ -1,7 +1,7 @@
-"""Defines the messages between nodes: requests to their drives, and the replies (docs/formats/rpc.md). Pure.
+"""The RPC messages between nodes, as specified in docs/formats/rpc.md.
 
-Every message is [header, request or reply]. A call begins with one request. A stage continues with blocks and the
-close. Register operations are answered as the drives answer, in any number of replies.
+Every message is a pair of a header and a request or reply. An RPC starts with one request. OpenStage is followed by
+blocks and a StageClose. Register operations are answered as the drives complete them, in any number of replies.
 """
 
 import enum
@@ -42,12 +42,12 @@ from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.rpc.framing import MAX_MESSAGE
 
 MAX_BLOCK = 256 << 10  # bytes of one block
-MAX_RUN = 512 << 10  # bytes of blocks in one announcement: the stream's credit holds two runs
+MAX_RUN = 512 << 10  # bytes per StageBlocks; the flow-control window holds two runs
 MAX_READ = 16 << 20
 MAX_BLOCKS = 4096
-MAX_OPERATIONS = 1024  # register operations of one call
-MAX_NAMES = 256  # document names of one call
-MAX_BATCH = 2 << 20  # bytes, roughly, of the operations or pages in one message
+MAX_OPERATIONS = 1024  # register operations per message
+MAX_NAMES = 256  # document names per message
+MAX_BATCH = 2 << 20  # approximate bytes of operations or pages per message
 
 Watermarks = dict[Bytes16, CommitWatermark]  # by drive
 _Count = Annotated[int, msgspec.Meta(ge=1, le=32)]
@@ -64,7 +64,7 @@ _Bytes = Annotated[bytes, msgspec.Meta(max_length=1 << 20)]
 
 
 class ShardName(Wire, frozen=True):
-    """A ShardHeader as it is sent."""
+    """The wire form of a ShardHeader."""
 
     data_id: Bytes16
     owner: Annotated[bytes, msgspec.Meta(max_length=MAX_ROW)]
@@ -77,7 +77,7 @@ class ShardName(Wire, frozen=True):
 
     @property
     def header(self) -> ShardHeader:
-        """The ShardHeader. Raises WireError for a position that the code does not have."""
+        """The equivalent ShardHeader. Raises WireError if the position is outside the erasure code."""
         if self.position >= self.k + self.m:
             raise WireError(f"position {self.position} of {self.k}+{self.m}")
         return ShardHeader(
@@ -87,7 +87,7 @@ class ShardName(Wire, frozen=True):
 
 
 def block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob]) -> tuple[bytes, ...]:
-    """The CRCs of a run of blocks that begins at block `first`. They are sent before the blocks."""
+    """Returns the CRCs of consecutive blocks, starting at block number `first`."""
     return tuple(
         block_crc(header.data_id, header.position, number, block)
         for number, block in enumerate(blocks, first)
@@ -97,19 +97,19 @@ def block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob]) -> tuple
 def cut_blocks(
     header: ShardHeader, first: int, lengths: Sequence[int], crcs: Sequence[bytes], body: memoryview
 ) -> list[memoryview]:
-    """Cut a received run into its blocks, and check their CRCs. Raises DriveError for a damaged block."""
+    """Splits received bytes into blocks and verifies their CRCs. Raises DriveError on a mismatch."""
     blocks, at = [], 0
     for number, (length, crc) in enumerate(zip(lengths, crcs, strict=False), first):
         block = body[at : at + length]
         if block_crc(header.data_id, header.position, number, block) != crc:
-            raise DriveError(f"block {number} was damaged on its way")
+            raise DriveError(f"block {number} was corrupted in transit")
         blocks.append(block)
         at += length
     return blocks
 
 
 def pack_shard(header: ShardHeader) -> ShardName:
-    """Pack a ShardHeader for a message."""
+    """Converts a ShardHeader to its wire form."""
     return ShardName(
         header.data_id, header.owner, header.position, header.k, header.m, header.block, header.codec,
         header.home,
@@ -120,7 +120,7 @@ def pack_shard(header: ShardHeader) -> ShardName:
 
 
 class RegisterCall(Wire, frozen=True):
-    """One register message for some of the node's drives, with the number of each answer; None: nobody waits."""
+    """One register message for several drives, each with a number for its answer, or None if none is wanted."""
 
     drives: Annotated[
         tuple[tuple[Bytes16, Uint63 | None], ...], msgspec.Meta(min_length=1, max_length=256)
@@ -129,7 +129,7 @@ class RegisterCall(Wire, frozen=True):
 
 
 class Submit(Wire, frozen=True, tag=1):
-    """Register operations. Answered by Answers, as the drives answer. The call goes on with the next Submit."""
+    """A batch of register operations, answered by one or more Answers. Further batches follow on the same stream."""
 
     operations: Annotated[
         tuple[RegisterCall, ...], msgspec.Meta(min_length=1, max_length=MAX_OPERATIONS)
@@ -137,16 +137,16 @@ class Submit(Wire, frozen=True, tag=1):
 
 
 class OpenStage(Wire, frozen=True, tag=2):
-    """Begin a shard. StageBlocks and StageClose follow. The last answer is Stored or DriveFailure."""
+    """A request to write a shard, followed by StageBlocks and StageClose. It ends with Stored or DriveFailure."""
 
     drive: Bytes16
     shard: ShardName
     size_hint: Uint63
-    confirm: bool = False  # a first Stored says at once that the drive has space for the shard
+    confirm: bool = False  # requests an early Stored once the drive has reserved space
 
 
 class ReadBlocks(Wire, frozen=True, tag=3):
-    """Read blocks of a shard. Answered by Blocks and their bytes."""
+    """A request for blocks of a shard. It is answered by Blocks, followed by their bytes."""
 
     drive: Bytes16
     shard: ShardName
@@ -155,7 +155,7 @@ class ReadBlocks(Wire, frozen=True, tag=3):
 
 
 class ReadDigests(Wire, frozen=True, tag=4):
-    """Read the stripe digests of a shard. Answered by Digests."""
+    """A request for the stripe digests of a shard. It is answered by Digests."""
 
     drive: Bytes16
     shard: ShardName
@@ -163,7 +163,7 @@ class ReadDigests(Wire, frozen=True, tag=4):
 
 
 class StatShard(Wire, frozen=True, tag=5):
-    """Ask for the size of a shard. Answered by Size."""
+    """A request for the size of a shard. It is answered by Size."""
 
     drive: Bytes16
     data_id: Bytes16
@@ -171,7 +171,7 @@ class StatShard(Wire, frozen=True, tag=5):
 
 
 class ReportBadShard(Wire, frozen=True, tag=6):
-    """Report that the content of a shard is wrong. Answered by Stored."""
+    """A report that a shard's content is wrong. It is answered by Stored."""
 
     drive: Bytes16
     shard: ShardName
@@ -179,54 +179,49 @@ class ReportBadShard(Wire, frozen=True, tag=6):
 
 
 class AskStatus(Wire, frozen=True, tag=7):
-    """Ask for the status of a drive. Answered by Status."""
+    """A request for the status of a drive. It is answered by Status."""
 
     drive: Bytes16
 
 
 class Ping(Wire, frozen=True, tag=8):
-    """Check that the node answers, and send it the highest watermarks that its drives have told. Answered by Pong."""
+    """A liveness probe that carries the highest watermarks seen for the receiver's drives. It is answered by Pong."""
 
     watermarks: Watermarks
-    is_from_gateway: bool = (
-        False  # then it does not show that the storage process of its node is up
-    )
+    is_from_gateway: bool = False  # a gateway's ping does not prove that its storage process is up
 
 
 class InvalidateDocuments(Wire, frozen=True, tag=9):
-    """Tell that these system documents have changed: the node drops its cached copies. Answered by Invalidated."""
+    """A request to drop the cached copies of system documents that have changed. It is answered by Invalidated."""
 
     names: Annotated[tuple[_Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NAMES)]
 
 
 class CheckReferences(Wire, frozen=True, tag=11):
-    """Store bodies whose registers have to be asked whether they refer to them.
-
-    Answered by Stored once that is durable.
-    """
+    """A request to store reference checks on a drive. It is answered by Stored once they are durable."""
 
     drive: Bytes16
     checks: Annotated[tuple[ReferenceCheck, ...], msgspec.Meta(min_length=1, max_length=256)]
 
 
 class StopIntent(enum.Enum):
-    """What the sender of AnnounceStop wants."""
+    """The purpose of an AnnounceStop message."""
 
-    ASK = "ask"  # nothing but the answer
-    PREPARE = "prepare"  # the nodes are about to stop: new uploads should do without their drives
-    MAINTAIN = "maintain"  # the same, and they are in maintenance
+    ASK = "ask"  # only a query
+    PREPARE = "prepare"  # the nodes are about to stop; new uploads should avoid their drives
+    MAINTAIN = "maintain"  # like PREPARE, and the nodes are in maintenance
     WITHDRAW = "withdraw"  # the sender's last announcement no longer holds
 
 
 class AnnounceStop(Wire, frozen=True, tag=12):
-    """Ask about a stop of these nodes, or announce it. Answered by StopOutlook."""
+    """A query about, or an announcement of, a planned stop of these nodes (ADR 23). It is answered by StopOutlook."""
 
     nodes: Annotated[tuple[Uint32, ...], msgspec.Meta(max_length=1024)]
     intent: StopIntent
 
 
 class Forward(Wire, frozen=True, tag=20):
-    """Execute an admin operation for a caller whom the sender has authorized. Answered by Forwarded."""
+    """A request to run an admin operation that the sender has already authorized. It is answered by Forwarded."""
 
     route: Text
     body: _Bytes  # the request, as JSON
@@ -236,31 +231,34 @@ class Forward(Wire, frozen=True, tag=20):
 
 
 class StageBlocks(Wire, frozen=True, tag=1):
-    """Announce the next blocks of a stage; their bytes follow. A CRC also covers data id, position and block number."""
+    """The lengths and CRCs of the next blocks of a stage, whose bytes follow.
+
+    Each CRC also covers the data id, the position and the block number.
+    """
 
     lengths: _Lengths
     crcs: _Crcs
 
 
 class StageClose(Wire, frozen=True, tag=2):
-    """Make the shard durable."""
+    """The last message of a stage, which makes the shard durable."""
 
     digests: _Bytes
 
 
-# -- replies; each tells the drive's state, which saves the caller a request
+# -- replies; those from a drive include its state, which saves the caller a request
 
 
 class Answer(Wire, frozen=True):
     """A drive's answer to one operation."""
 
-    number: Uint63  # see RegisterCall
+    number: Uint63  # the number given in RegisterCall
     state: DriveState | None  # None: the node has no such drive
     reply: ReplyTwin
 
 
 class Answers(Wire, frozen=True, tag=1):
-    """Answers to operations of this call, in any order. Each comes once."""
+    """Answers to the register operations of this RPC, in any order. Each is sent once."""
 
     answers: tuple[Answer, ...]
 
@@ -272,7 +270,7 @@ class Stored(Wire, frozen=True, tag=2):
 
 
 class Blocks(Wire, frozen=True, tag=3):
-    """The requested blocks; their bytes follow."""
+    """The lengths and CRCs of the requested blocks, whose bytes follow."""
 
     state: DriveState
     lengths: _Lengths
@@ -287,21 +285,21 @@ class Digests(Wire, frozen=True, tag=4):
 
 
 class Size(Wire, frozen=True, tag=5):
-    """Payload bytes of a shard; None: the drive does not hold it."""
+    """The payload size of a shard in bytes, or None if the drive does not hold it."""
 
     state: DriveState
     size: Uint63 | None
 
 
 class Status(Wire, frozen=True, tag=6):
-    """A DriveStatus as it is sent."""
+    """The wire form of a DriveStatus."""
 
     state: DriveState
     path: Text
     set_id: Uint32
     position: Uint16
     reason: Text
-    usage: tuple[Uint63, Uint63, Uint63] | None  # total, free, room
+    usage: tuple[Uint63, Uint63, Uint63] | None  # total, free, and available for shards
     heal_debt: Uint63 | None
     holds_hints: bool
     scrub: ScrubStatus | None
@@ -309,7 +307,7 @@ class Status(Wire, frozen=True, tag=6):
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
-    """The DriveStatus of a drive from a reply."""
+    """Converts a Status reply to a DriveStatus."""
     usage = None
     if status.usage is not None:
         total, free, room = status.usage
@@ -322,7 +320,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
 
 
 def pack_status(status: DriveStatus) -> Status:
-    """Pack a DriveStatus for a reply."""
+    """Converts a DriveStatus to its wire form."""
     usage = status.usage
     return Status(
         status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
@@ -342,7 +340,7 @@ class Pong(Wire, frozen=True, tag=7):
 
 
 class FailureKind(enum.Enum):
-    """The errors of the drive interface, see ERRORS."""
+    """The wire form of the DriveError classes. See ERRORS."""
 
     FULL = "full"
     MISSING = "missing"
@@ -354,7 +352,7 @@ ERRORS: dict[FailureKind, type[DriveError]] = {
     FailureKind.FULL: DriveFullError,
     FailureKind.MISSING: ShardMissingError,
     FailureKind.CORRUPT: ShardCorruptError,
-    FailureKind.FAILED: DriveError,  # the base class: last, because pack_error takes the first match
+    FailureKind.FAILED: DriveError,  # must be last, since pack_error takes the first match
 }
 
 
@@ -367,7 +365,7 @@ class DriveFailure(Wire, frozen=True, tag=8):
 
 
 def pack_error(error: DriveError, state: DriveState) -> DriveFailure:
-    """Pack an error of a drive for a reply."""
+    """Converts a DriveError to its wire form."""
     kind = next(kind for kind, known in ERRORS.items() if isinstance(error, known))
     return DriveFailure(kind, str(error)[:1024], state)
 
@@ -377,12 +375,12 @@ class Invalidated(Wire, frozen=True, tag=9):
 
 
 class StopOutlook(Wire, frozen=True, tag=12):
-    """What the node knows that bears on a stop of other nodes."""
+    """A node's view of whether other nodes can stop safely."""
 
     leaving: tuple[Uint32, ...]  # nodes for which it holds an announcement
     down: tuple[Bytes16, ...]  # drives of the layout that it cannot use
     uploads: Uint32  # its uploads in flight that began before the sender's announcement
-    settle_ms: Uint32  # until the drives know of all shards that its uploads have left out
+    settle_ms: Uint32  # until all shards that its uploads skipped are queued for repair
     has_checks: bool  # for ASK: its reference checks may yet show that a shard is missing
 
 
@@ -394,10 +392,10 @@ class Forwarded(Wire, frozen=True, tag=20):
     epoch: Uint63  # of the node's layout after the operation
 
 
-# Requests with large bodies, in either direction: they use the connection for shards.
+# Requests with large payloads in either direction, which use the connection for shard traffic.
 BULK = (OpenStage, ReadBlocks)
 
-# Requests that have a call of their own.
+# Requests that each use a stream of their own.
 SingleRequest = (
     OpenStage
     | ReadBlocks
@@ -430,14 +428,14 @@ NodeReply = (
 
 
 class RequestMessage(Wire, frozen=True):
-    """The first message of a call."""
+    """A request with its header."""
 
     header: Header
     request: NodeRequest
 
 
 class ReplyMessage(Wire, frozen=True):
-    """Every message of the node that answers."""
+    """A reply with its header."""
 
     header: Header
     reply: NodeReply

@@ -1,4 +1,4 @@
-"""Calls another node for its drives: sends the register operations of a tick in one message, and pings the node."""
+"""The RPC client for one peer. It batches register operations, and pings the peer to track its state."""
 
 import math
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
@@ -38,7 +38,7 @@ from cluster.transport.rpc.framing import MAX_MESSAGE, FramingError
 
 
 class RefusedError(TransportError):
-    """The peer refused the call, and did nothing."""
+    """The peer refused the RPC without executing it."""
 
     def __init__(self, refused: CallRefused) -> None:
         super().__init__(f"{refused.kind.value}: {refused.detail}")
@@ -46,38 +46,38 @@ class RefusedError(TransportError):
 
 
 class TooLargeError(WireError):
-    """The request is larger than a message may be."""
+    """The request exceeds the maximum message size."""
 
 
-# So long an operation waits for others to go with, if nobody waits for its answer.
-_PATIENCE_SECONDS = 0.005
+# How long an operation that needs no answer may be delayed, so that it can share a message with others.
+_LINGER_SECONDS = 0.005
 CALL_ERRORS = (TransportError, FramingError, WireError)
 
 
 class CallerIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """The node that calls, and the layout that it uses."""
+    """The identity of the calling process, and the callbacks through which it learns from replies."""
 
     cluster: ClusterId
     node: NodeId
     epoch: Callable[[], int]
     start: int  # random per process start, 63 bits
-    is_gateway: bool = False  # False: the node's storage process
+    is_gateway: bool = False  # false in the node's storage process
     on_newer: Callable[[NodeId], None] = lambda _: None  # a peer uses a newer layout
     on_rumors: Callable[[NodeId, Rumors], None] = lambda _node, _rumors: None
     on_excluded: Callable[[], None] = lambda: None  # a peer has refused this node with EXCLUDED
-    name_of: Callable[[NodeId], str] = str  # what messages call a node
+    name_of: Callable[[NodeId], str] = str  # a node's display name
 
 
 @attrs.frozen(kw_only=True)
 class PeerSettings(DetectorSettings):
-    """Periods and limits of the calls to one peer."""
+    """The timeouts and limits for RPCs to one peer."""
 
     call_seconds: float = 30.0
     max_waiting: int = 4096  # register operations that are queued or unanswered
 
 
 class RemoteNode:
-    """The client of one peer and its drives. `run` must be running. The peer counts as down until its first answer."""
+    """The client for one peer and its drives. `run` must be running. The peer counts as down until it replies."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class RemoteNode:
         numbers: "count[int]",
         settings: PeerSettings | None = None,
     ) -> None:
-        """`numbers`: of the calls of this process, to all peers together."""
+        """`numbers` generates the RPC numbers, and must be shared by all clients in this process."""
         self._transport, self.peer, self._me = transport, peer, me
         self._clock, self._runtime, self._numbers = clock, runtime, numbers
         self.settings = settings if settings is not None else PeerSettings()
@@ -99,20 +99,20 @@ class RemoteNode:
         self._exchanging = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
         self._states: dict[DriveId, DriveState] = {}
-        self.dropped: set[DriveId] = set()  # drives that we asked for, and the peer has let go
+        self.dropped: set[DriveId] = set()  # requested drives that the peer no longer has
         self._watermarks: rpc.Watermarks = {}
         self.monitor = PeerMonitor(lambda: self.name, self.settings, runtime.emit)
         self.wait_up, self.while_up = self.monitor.wait_up, self.monitor.while_up
-        self.wall_clock: ClockReading | None = None  # None: the last ping has not told it
+        self.wall_clock: ClockReading | None = None  # None if the last ping failed
         self._clock_read_at = -math.inf
         self._latency = SmoothedLatency()
 
     @property
     def name(self) -> str:
-        """What messages call the peer."""
+        """The peer's display name."""
         return self._me.name_of(self.peer)
 
-    # -- the peer's condition
+    # -- the peer's state
 
     @property
     def is_up(self) -> bool:
@@ -125,23 +125,23 @@ class RemoteNode:
         return self.monitor.detector.reason
 
     def state(self, drive: DriveId) -> DriveState:
-        """What the drive can do, by the last reply."""
+        """Returns the drive's state as of the latest reply, or MISSING if it is unknown or the peer is down."""
         if not self.is_up:
             return DriveState.MISSING
         return self._states.get(drive, DriveState.MISSING)
 
     @property
     def drives(self) -> Collection[DriveId]:
-        """The peer's drives, with or without a place in the layout; empty while the peer does not answer."""
+        """The peer's drives, whether or not they are in the layout. It is empty while the peer is down."""
         return self._states.keys() if self.is_up else ()
 
     @property
     def cost(self) -> float:
-        """Average seconds of a round trip; inf while the peer does not answer."""
+        """The average round-trip time in seconds, or infinity while the peer is down."""
         return self._latency.seconds if self.is_up else math.inf
 
     def set_state(self, drive: DriveId, state: DriveState | None) -> None:
-        """Store the state of a drive that a reply has told; None: the peer has no such drive."""
+        """Records the drive state from a reply. None means that the peer has no such drive."""
         if state is not None:
             self._states[drive] = state
         else:
@@ -149,9 +149,9 @@ class RemoteNode:
             self.dropped.add(drive)
 
     def _merge_watermarks(self, pong: rpc.Pong) -> None:
-        """Keep the highest commit number of each drive, from all its incarnations, to detect any rollback.
+        """Keeps each drive's highest commit number across all its incarnations, so that any rollback is detected.
 
-        The peer has compared its drives with the old watermarks before it answered.
+        The peer has already compared its drives with the old watermarks before replying.
         """
         known = self._watermarks
         self._watermarks = {
@@ -170,11 +170,11 @@ class RemoteNode:
     def _note_clock(self, reading: ClockReading) -> None:
         self.wall_clock, self._clock_read_at = reading, trio.current_time()
 
-    # -- calls
+    # -- RPCs
 
     @asynccontextmanager
     async def open_call(self, request: rpc.NodeRequest, *, seconds: float) -> AsyncIterator[Call]:
-        """Send a request that has no body. The block receives the replies. Raises CALL_ERRORS."""
+        """Sends a request without a payload, and yields the RPC for receiving replies. Raises CALL_ERRORS."""
         call = await self.begin_call(request, seconds=seconds, last=True)
         try:
             yield call
@@ -182,7 +182,7 @@ class RemoteNode:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
     async def begin_call(self, request: rpc.NodeRequest, *, seconds: float, last: bool) -> Call:
-        """Send a request. The caller has to end the call. Raises CALL_ERRORS."""
+        """Sends a request and returns the open RPC, which the caller must end. Raises CALL_ERRORS."""
         message = self._encode(request, seconds)
         call = await self._open(Traffic.SHARDS if isinstance(request, rpc.BULK) else Traffic.CALLS)
         try:
@@ -209,25 +209,25 @@ class RemoteNode:
             raise
 
     async def ask(self, request: rpc.NodeRequest) -> rpc.NodeReply:
-        """Send a request and receive its one reply. Raises CALL_ERRORS."""
+        """Sends a request and returns its single reply. Raises CALL_ERRORS."""
         with trio.move_on_after(self.settings.call_seconds):
             async with self.open_call(request, seconds=self.settings.call_seconds) as call:
                 return await self.receive(call)
         raise TransportError(f"node {self.name} did not answer in time")
 
     async def refresh_drives(self) -> None:
-        """Learn the peer's drives now instead of at the next ping. Without an answer, the last ones stay."""
+        """Refreshes the peer's drive states without waiting for the next ping. Errors leave them unchanged."""
         with suppress(*CALL_ERRORS), self.while_up():
             reply = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
             if isinstance(reply, rpc.Pong):
                 self._states = {DriveId(drive): state for drive, state in reply.states.items()}
 
     async def invalidate_documents(self, names: Sequence[bytes]) -> None:
-        """Tell the peer that these system documents have changed: it reads them again. Raises CALL_ERRORS."""
+        """Makes the peer drop its cached copies of these system documents. Raises CALL_ERRORS."""
         await self.ask(rpc.InvalidateDocuments(tuple(names)))
 
     async def receive(self, call: Call) -> rpc.NodeReply:
-        """Receive the next reply. Raises CALL_ERRORS; of these, RefusedError for a call that the peer refused."""
+        """Returns the next reply. Raises CALL_ERRORS, which include RefusedError if the peer refused the RPC."""
         return self._decode(await call.receive_message())
 
     def _decode(self, data_untrusted: bytes) -> rpc.NodeReply:
@@ -252,7 +252,7 @@ class RemoteNode:
         )  # fmt: skip
 
     def spawn(self, work: Callable[[], object]) -> None:
-        """Run an async function in the background; once `run` has ended, do nothing."""
+        """Runs an async function in the background, or does nothing if `run` is not running."""
         if self._nursery is not None and not self._nursery.cancel_scope.cancel_called:
             self._nursery.start_soon(work)  # type: ignore[arg-type]
 
@@ -272,23 +272,23 @@ class RemoteNode:
             self._submitted.wake()
 
     async def run(self) -> None:
-        """Send submitted operations, and ping the peer, until cancelled."""
+        """Sends submitted operations and pings the peer, until cancelled."""
         try:
             async with trio.open_nursery() as self._nursery:
                 self._nursery.start_soon(self.monitor.run, self._ping, self._after_ping)
                 while True:
                     if not self._operations.has_unsent:
                         await self._submitted.sleep()
-                    try:  # an idle call is cancelled; what came since goes with the next one
+                    try:  # an idle RPC is cancelled; later operations start a new one
                         with trio.CancelScope() as self._exchanging:
                             await self._exchange()
                     except CALL_ERRORS as error:
-                        self._operations.fail(str(error))  # a proposer counts that as no answer
+                        self._operations.fail(str(error))  # proposers treat this as no answer
         finally:
             self._nursery = None
 
     async def _exchange(self) -> None:
-        """Send operations and receive their answers over one call, until it breaks. Raises CALL_ERRORS."""
+        """Sends operations and receives their answers on one stream, until it breaks. Raises CALL_ERRORS."""
         call = await self._open(Traffic.CALLS)
         try:
             await run_together(partial(self._send, call), partial(call.deliver, self._take_answers))
@@ -298,10 +298,11 @@ class RemoteNode:
     async def _send(self, call: Call) -> None:
         while True:
             if not self._operations.is_urgent:
-                with trio.move_on_after(_PATIENCE_SECONDS):
+                with trio.move_on_after(_LINGER_SECONDS):
                     while not self._operations.is_urgent:
                         await self._submitted.sleep()
-            await trio.lowlevel.checkpoint_if_cancelled()  # a call that ends takes nothing along
+            # a cancelled RPC must not dequeue operations
+            await trio.lowlevel.checkpoint_if_cancelled()
             operations = self._operations.take()
             for start in range(0, len(operations), rpc.MAX_OPERATIONS):
                 await self._send_some(call, operations[start : start + rpc.MAX_OPERATIONS])
@@ -309,7 +310,7 @@ class RemoteNode:
                 await self._submitted.sleep()
 
     async def _send_some(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
-        """Send operations in one message, or in several where they do not fit."""
+        """Sends operations in one message, or in several if they do not fit."""
         try:
             message = self._encode(rpc.Submit(tuple(operations)), self.settings.call_seconds)
         except TooLargeError as error:
@@ -326,7 +327,7 @@ class RemoteNode:
     def _take_answers(self, message: bytes) -> None:
         reply = self._decode(message)
         if not isinstance(reply, rpc.Answers):
-            raise WireError(f"{type(reply).__name__} is no answer to operations")
+            raise WireError(f"{type(reply).__name__} is not a valid reply to register operations")
         for answer in reply.answers:
             self._operations.answer(answer)
 
@@ -337,14 +338,14 @@ class RemoteNode:
         try:
             pong = await self.ask(rpc.Ping(self._watermarks, self._me.is_gateway))
             if not isinstance(pong, rpc.Pong):
-                raise WireError(f"{type(pong).__name__} is no answer to a ping")
+                raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
         except PeerDownError:
             return  # `_open` has marked the peer down
         except CALL_ERRORS as error:
             self._mark_down(f"node {self.name} does not answer: {error}")
             return
         self._latency.add(trio.current_time() - asked_at)
-        # The peer has read its clock about half way between.
+        # Assume that the peer read its clock halfway through the round trip.
         offset_ms = pong.wall_ms - (asked_ms + self._runtime.steady_ms()) // 2
         self._note_clock(ClockReading(offset_ms, pong.jumped_ms))
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
@@ -358,5 +359,5 @@ class RemoteNode:
         if self._clock_read_at < sent_at:
             self.wall_clock = None
         self._operations.forget(trio.current_time() - self.settings.call_seconds)
-        if self._operations.is_idle():  # its connection may not be needed any more
+        if self._operations.is_idle():  # lets an unused connection close
             self._exchanging.cancel()

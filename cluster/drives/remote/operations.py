@@ -1,4 +1,4 @@
-"""Keeps the register operations that the drives of a peer have not answered. Pure; RemoteNode sends and receives."""
+"""The pure bookkeeping of unanswered register operations for one peer. RemoteNode does the I/O."""
 
 from collections.abc import Callable, Iterator, Sequence
 
@@ -21,50 +21,50 @@ class _Operation:
 
 
 class OpenOperations:
-    """The operations by number, in the order in which they were submitted. Each gets one reply, or is forgotten."""
+    """The outstanding operations, numbered in order of submission. Each gets one reply or expires."""
 
     def __init__(self, set_state: Callable[[DriveId, DriveState | None], None]) -> None:
-        """`set_state` gets what each answer tells of its drive."""
+        """`set_state` is called with the drive state that each answer carries."""
         self._set_state = set_state
         self._open: dict[int, _Operation] = {}
-        self._told: list[tuple[DriveId, Request]] = []  # nobody waits for the answers
-        self._next = self._unsent = 0  # numbers; those from `_unsent` on were not taken yet
-        self._seen = 0  # the next number when `is_idle` was last asked
+        self._one_way: list[tuple[DriveId, Request]] = []  # operations that need no answer
+        self._next = self._unsent = 0  # numbers from `_unsent` on are not yet taken
+        self._seen = 0  # `_next` at the last call of `is_idle`
 
     def __len__(self) -> int:
-        """How many operations wait."""
-        return len(self._open) + len(self._told)
+        """Returns the number of queued and unanswered operations."""
+        return len(self._open) + len(self._one_way)
 
     def add(self, drive: DriveId, request: Request, reply: ReplyTo, now: float) -> None:
-        """Adds an operation of a drive."""
+        """Queues an operation whose answer is passed to `reply`."""
         self._open[self._next] = _Operation(drive, request, reply, now)
         self._next += 1
 
     def tell(self, drive: DriveId, request: Request) -> None:
-        """Adds an operation whose answer nobody waits for. It may wait for others to go with."""
-        self._told.append((drive, request))
+        """Queues an operation that needs no answer, and may therefore be delayed for batching."""
+        self._one_way.append((drive, request))
 
     def is_idle(self) -> bool:
-        """Whether nothing waits, and nothing was added since this was last asked."""
+        """Returns whether no operation is outstanding and none was added since the previous call."""
         seen, self._seen = self._seen, self._next
         return seen == self._next and not len(self)
 
     @property
     def has_unsent(self) -> bool:
-        """Whether there is anything to take."""
-        return self.is_urgent or bool(self._told)
+        """Whether any operation has yet to be sent."""
+        return self.is_urgent or bool(self._one_way)
 
     @property
     def is_urgent(self) -> bool:
-        """Whether somebody waits for what there is to take."""
+        """Whether an operation that needs an answer has yet to be sent."""
         return self._unsent < self._next
 
     def take(self) -> list[rpc.RegisterCall]:
         """Returns the operations added since the last call. A request for several drives is listed once."""
         # A proposer submits the same message object to all drives.
         groups: dict[int, tuple[Request, list[tuple[bytes, int | None]]]] = {}
-        told, self._told = self._told, []
-        for drive, request in told:
+        one_way, self._one_way = self._one_way, []
+        for drive, request in one_way:
             groups.setdefault(id(request), (request, []))[1].append((drive, None))
         for number in range(self._unsent, self._next):
             operation = self._open.get(number)
@@ -79,24 +79,24 @@ class OpenOperations:
         ]
 
     def answer(self, answer: rpc.Answer) -> None:
-        """Hands an answer to who waits for it. Raises WireError."""
+        """Passes an answer to its operation's callback. Raises WireError if it is invalid or unsolicited."""
         operation = self._open.get(answer.number)
         if operation is not None:
             reply = unpack_reply(answer.reply)
             del self._open[answer.number]
             self._set_state(operation.drive, answer.state)
             operation.reply(reply)
-        elif answer.number >= self._unsent:  # others were forgotten
-            raise WireError("an answer to no operation")
+        elif answer.number >= self._unsent:  # a lower number belongs to an expired operation
+            raise WireError("an answer to an unknown operation")
 
     def fail(self, reason: str, calls: Sequence[rpc.RegisterCall] | None = None) -> None:
-        """Answers these operations with Failed; None: all, those included that were not taken yet.
+        """Answers the given operations with Failed or, if `calls` is None, all operations including unsent ones.
 
-        They may have taken effect.
+        The operations may nevertheless have taken effect.
         """
         if calls is None:
             self._unsent = self._next
-            self._told.clear()
+            self._one_way.clear()
         numbers = list(self._open) if calls is None else list(_numbers(calls))
         for number in numbers:
             operation = self._open.pop(number, None)
@@ -104,7 +104,7 @@ class OpenOperations:
                 operation.reply(Failed(reason))
 
     def forget(self, before: float) -> None:
-        """Forgets the operations that were submitted before a time: nobody waits for them any more."""
+        """Expires the operations submitted before the given time, without replying, since their callers gave up."""
         while self._open:
             number = next(iter(self._open))
             if self._open[number].since >= before:

@@ -1,4 +1,4 @@
-"""Keeps a client for each other node of the layout, and ends it when the layout no longer names the node."""
+"""Runs an RPC client for each other node in the layout, and stops it when the node leaves the layout."""
 
 from collections.abc import Awaitable, Callable, Collection
 
@@ -10,7 +10,7 @@ from cluster.layout.document import Layout
 
 
 class Peers:
-    """The clients of all peers. `run` must be running. `make` makes the client of one node."""
+    """The clients for all peers. `make` creates the client for one node, and `run` must be running."""
 
     def __init__(
         self,
@@ -18,46 +18,43 @@ class Peers:
         layout: Callable[[], Layout],
         make: Callable[[NodeId], RemoteNode],
     ) -> None:
-        """`me`: the node that needs no client; None in a gateway, which calls its own node, too."""
+        """`me` is the node that needs no client. It is None in a gateway, which also sends RPCs to its own node."""
         self._me, self._layout, self._make = me, layout, make
         self._nodes: dict[NodeId, RemoteNode] = {}
         self._scopes: dict[NodeId, trio.CancelScope] = {}
 
     def node(self, node: NodeId) -> RemoteNode:
-        """The client of a peer, even if the peer does not answer.
-
-        A node that the layout does not name counts as down.
-        """
+        """Returns the client for a peer, even one that is down. A node outside the layout counts as down."""
         known = self._nodes.get(node)
         if known is None:
             known = self._nodes[node] = self._make(node)
         return known
 
     def known(self) -> Collection[RemoteNode]:
-        """The clients of all peers that the layout names now."""
+        """Returns the clients for all peers in the current layout."""
         return [self._nodes[node] for node in self._scopes]
 
     def ping_now(self, node: NodeId) -> None:
-        """Ping a peer at once. Does nothing for this node, and for one that has no client yet."""
+        """Pings a peer at once. It does nothing for this node or for a node without a client."""
         if node in self._nodes:
             self._nodes[node].monitor.ping_now()
 
     def is_routable(self, node: NodeId) -> bool:
-        """Whether background work may be left to a node: it is this one, or a member that is not offline."""
+        """Returns whether a node can be assigned background work: it is this node, or a member that is not offline."""
         if node == self._me:
             return True
         is_member = node in self._layout().members
         return is_member and not self.node(node).monitor.detector.is_offline(trio.current_time())
 
     async def refresh_drives(self) -> None:
-        """Ask all peers that are up for their drives, to see those that were added since the last ping."""
+        """Asks all live peers for their drives, in order to see those added since the last ping."""
         async with trio.open_nursery() as nursery:
             for node in self.known():
                 if node.is_up:
                     nursery.start_soon(node.refresh_drives)
 
     async def run(self, wait_changed: Callable[[], Awaitable[None]]) -> None:
-        """Start and end clients as the layout changes; `wait_changed` waits for its next change."""
+        """Starts and stops clients as the layout changes. `wait_changed` must wait for the next change."""
         self._scopes.clear()
         async with trio.open_nursery() as nursery:
             while True:

@@ -1,7 +1,8 @@
-"""Encodes register messages: each class of register.messages has a number and a strict positional twin class. Pure.
+"""The wire encoding and validation of register messages.
 
-The twins are made from the fields of the classes, so that no field can be left out. A test pins the bytes of one
-message of each class: a change of the format fails it, and needs a new frame version.
+Each message class has a numeric tag and a "twin", which is a strictly typed, positional struct that is sent in its
+place. The twins are generated from the fields of the classes, so no field can be left out. A test pins the encoding of
+one message of each class, because any change to the format requires a new frame version.
 """
 
 from collections.abc import Mapping, Sequence
@@ -58,18 +59,18 @@ from cluster.register.remote_bodies import ReferenceCheck
 # The most frequent messages.
 _OF_A_ROW = (Query, Prepare, Accept, Learn, ReadBody)
 _SMALL = (Query, Prepare, Learn, ReadBody, Accepted, Done)
-MAX_ROW = SPILL_ROW_BYTES + 1024  # no register's name has more beside the key
+MAX_ROW = SPILL_ROW_BYTES + 1024  # the longest row prefix plus the longest object key
 MAX_PAGE_ROWS = 10_000
-MAX_PLACES = 32  # drives that take part in a register
-MAX_NAMED_ROWS = 1024  # of one GetBallots, Purge, DropHints or DropUnneeded
-MAX_SYNC_BYTES = 4 << 20  # of one page; a row that is larger alone comes with the bodies that fit
+MAX_POSITIONS = 32  # drives that take part in a register
+MAX_NAMED_ROWS = 1024  # rows per GetBallots, Purge, DropHints or DropUnneeded
+MAX_SYNC_BYTES = 4 << 20  # bytes per page; an oversized row is sent with the bodies that fit
 _ID_BYTES = 16
 _PART_ROW_BYTES = 16 + 1 + 16 + 2
 _Row = Annotated[bytes, msgspec.Meta(max_length=MAX_ROW)]
 _Short = Annotated[bytes, msgspec.Meta(max_length=1024)]
 _Bodies = dict[Bytes16, bytes]
 
-# Numbers are never changed or used again.
+# Tags must never be changed or reused.
 _REQUESTS: dict[int, type] = {
     1: messages.Prepare,
     2: messages.Accept,
@@ -139,7 +140,7 @@ _FIELDS: dict[Any, Any] = {
     DataId | None: Bytes16 | None,
     Mapping[BodyId, bytes]: _Bodies,
 }
-# These are NamedTuples and array-like structs: msgspec checks them strictly, so they need no twins.
+# msgspec already validates these NamedTuples and array-like structs strictly, so they need no twins.
 for _item in (ScanRow, SyncRow, BucketFence, MissingRow, ShardDebt, ReferenceCheck):
     _FIELDS[Sequence[_item]] = tuple[_item, ...]  # type: ignore[valid-type]
 _FIELDS[Sequence[RowAt]] = Annotated[tuple[RowAt, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
@@ -157,7 +158,7 @@ _reply_twins: _Twins = {
 
 
 class _Fields:
-    """How the fields of a class are read and checked. Worked out once: messages are many."""
+    """The field metadata of one message class, precomputed because encoding is on the hot path."""
 
     def __init__(self, kind: type, twin: Any) -> None:
         fields: dict[str, object] = kind.__annotations__
@@ -180,26 +181,26 @@ ReplyTwin: Any = reduce(or_, _reply_twins.values())
 
 
 def pack_request(request: Request) -> Any:
-    """The twin of a request."""
+    """Converts a request to its twin."""
     return _pack(request)
 
 
 def pack_reply(reply: Reply) -> Any:
-    """The twin of a reply."""
+    """Converts a reply to its twin."""
     return _pack(reply)
 
 
 def unpack_request(twin: Any) -> Request:
-    """The request of a decoded twin. Raises WireError for an impossible ballot, row name or page size."""
+    """Converts a decoded twin to a request. Raises WireError for an invalid ballot, row key or page size."""
     request: Request = _unpack(twin)
     for ballot in _ballots(request):
         _check_ballot(ballot)
     if isinstance(request, _OF_A_ROW):
         _check_row(request.row)
         return request
-    if isinstance(request, ListHints | DropHints) and not 0 <= request.position < MAX_PLACES:
-        raise WireError(f"no position {request.position}")
-    if isinstance(request, DropHints) and not 0 < request.places <= MAX_PLACES:
+    if isinstance(request, ListHints | DropHints) and not 0 <= request.position < MAX_POSITIONS:
+        raise WireError(f"invalid position {request.position}")
+    if isinstance(request, DropHints) and not 0 < request.places <= MAX_POSITIONS:
         raise WireError(f"a set of {request.places} drives")
     if isinstance(request, GetBallots | Purge | DropHints | DropUnneeded):
         for named in request.rows:
@@ -213,12 +214,12 @@ def unpack_request(twin: Any) -> Request:
     if isinstance(request, Sync) and not 0 < request.max_bytes <= MAX_SYNC_BYTES:
         raise WireError(f"a page of {request.max_bytes} bytes")
     if isinstance(request, ListRows) and not 0 <= request.before_ms <= MAX_HLC:
-        raise WireError(f"no hybrid time: {request.before_ms}")
+        raise WireError(f"invalid hybrid time: {request.before_ms}")
     return request
 
 
 def unpack_reply(twin: Any) -> Reply:
-    """The reply of a decoded twin. Raises WireError."""
+    """Converts a decoded twin to a reply. Raises WireError if it is invalid."""
     reply: Reply = _unpack(twin)
     for ballot in _ballots(reply):
         _check_ballot(ballot)
@@ -233,7 +234,7 @@ def unpack_reply(twin: Any) -> Reply:
         for debt in reply.debts:
             _check_row(debt.owner)
             if len(debt.data_id) != _ID_BYTES:
-                raise WireError("no data id")
+                raise WireError("invalid data id")
     return reply
 
 
@@ -246,7 +247,7 @@ def _pack(message: Any) -> Any:
 
 
 def _unpack(twin: Any) -> Any:
-    """Makes the message of a twin. Tuples become lists again, so that a decoded message equals the original."""
+    """Converts a twin to its message. Tuples become lists again, so that the result equals the original."""
     fields = _fields[type(twin)]
     values = {name: getattr(twin, name) for name in fields.names}
     for name in fields.lists:
@@ -255,9 +256,9 @@ def _unpack(twin: Any) -> Any:
 
 
 def _ballots(message: Request | Reply) -> list[Ballot]:
-    """Every ballot of a message.
+    """Returns every ballot in a message.
 
-    Each must be checked: packing one that is out of range raises an error in the drive.
+    All must be validated, because packing an out-of-range ballot would raise an error inside the drive.
     """
     found: list[Ballot] = []
     for name in _fields[type(message)].ballots:
@@ -294,16 +295,13 @@ def _state_ballots(state: KeyState) -> list[Ballot]:
 
 
 def _check_row(row: RowKey) -> None:
-    """Check the name of a register: it has a kind, and those of parts and spills have all that comes before the key.
-
-    Raises WireError.
-    """
+    """Raises WireError unless the row key has a known kind and, for a part or spill row, a complete prefix."""
     if (
         row[16:17] not in KINDS
         or (is_part(row) and len(row) < _PART_ROW_BYTES)
         or (is_spill(row) and len(row) < SPILL_ROW_BYTES)
     ):
-        raise WireError("no register's name")
+        raise WireError("invalid row key")
 
 
 def _check_ballot(ballot: Ballot) -> None:
@@ -312,26 +310,26 @@ def _check_ballot(ballot: Ballot) -> None:
         and 0 <= ballot.logical <= MAX_LOGICAL
         and 0 <= ballot.proposer <= MAX_PROPOSER
     ):
-        raise WireError(f"no ballot: {ballot}")
+        raise WireError(f"invalid ballot: {ballot}")
 
 
 def _check_rows(rows: Sequence[ScanRow | SyncRow]) -> None:
     for row in rows:
         if len(row.row) > MAX_ROW or len(row.ballot or bytes(BALLOT_BYTES)) != BALLOT_BYTES:
-            raise WireError("no row of a page")
+            raise WireError("invalid row in a page")
 
 
 def _check_sync(page: SyncPage) -> None:
     for row in page.rows:
         _check_row(row.row)
         if any(len(body) != _ID_BYTES for body in row.bodies):
-            raise WireError("no body of a row")
+            raise WireError("invalid body id")
     if any(len(fence.bucket) != _ID_BYTES for fence in page.fences):
-        raise WireError("no bucket")
+        raise WireError("invalid bucket id")
 
 
 def fit_page(page: Page, max_bytes: int) -> Page:
-    """Cut a page to `max_bytes`, but keep at least one row. `next` is then the first row that was left out."""
+    """Truncates a page to `max_bytes`, keeping at least one row. `next` is then the first row omitted."""
     size = 0
     for index, row in enumerate(page.rows):
         size += len(row.row) + len(row.encoded) + 64

@@ -1,6 +1,6 @@
-"""Serves the calls of other nodes, most of them to this node's drives.
+"""The server for RPCs from other nodes, most of which address this node's drives.
 
-Each call has its own stream, and is served at most once.
+Each RPC has its own stream and is executed at most once.
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -38,14 +38,14 @@ OnForward = Callable[[NodeId, rpc.Forward], Awaitable[rpc.Forwarded]]
 
 
 class CallMalformed(msgspec.Struct, frozen=True):
-    """Event: a peer sent what the protocol does not allow."""
+    """Event: a peer has violated the protocol."""
 
     peer: NodeId
     reason: str
 
 
 class _RefusedError(Exception):
-    """Ends the call of a peer's register operations."""
+    """Ends a peer's stream of register operations with a refusal."""
 
     def __init__(self, refused: CallRefused) -> None:
         super().__init__(refused.detail)
@@ -54,10 +54,10 @@ class _RefusedError(Exception):
 
 @attrs.frozen(kw_only=True)
 class ServingSettings:
-    """Limits for the calls of all peers."""
+    """The limits on incoming RPCs."""
 
-    max_calls: int = 1024  # under way at once, from all peers
-    max_operations: int = 8192  # of one peer's registers, without an answer
+    max_calls: int = 1024  # concurrent RPCs from all peers together
+    max_operations: int = 8192  # unanswered register operations per stream
     first_message_seconds: float = 10.0
 
 
@@ -66,7 +66,7 @@ async def _refuse_forward(_peer: NodeId, _request: rpc.Forward) -> rpc.Forwarded
 
 
 class DriveServer:
-    """Serves calls. Give `handle` to Transport.serve."""
+    """The RPC server of a node. Pass its `handle` method to Transport.serve."""
 
     def __init__(
         self,
@@ -87,10 +87,14 @@ class DriveServer:
         settings: ServingSettings | None = None,
         invalidate: Callable[[Sequence[bytes]], Awaitable[None]] | None = None,
     ) -> None:
-        """`on_newer` gets each peer that has a newer layout, `on_ping` each one that pings this node.
+        """Creates the server.
 
-        `invalidate` gets the names of changed system documents. `jumped_ms`: see ClockReading.
-        `rumors_for`: see Gossip.
+        Args:
+            on_newer: Called with each peer that has a newer layout.
+            on_ping: Called with each peer whose storage process pings this node.
+            jumped_ms: See ClockReading.
+            rumors_for: See Gossip.
+            invalidate: Called with the names of system documents that have changed.
         """
         self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
@@ -101,10 +105,10 @@ class DriveServer:
         self._drives, self._clock, self._runtime = drives, clock, runtime
         self._settings = settings if settings is not None else ServingSettings()
         self._guards: dict[NodeId, ReplayGuard] = {}
-        self._under_way = 0
+        self._active_calls = 0
 
     async def handle(self, peer: NodeId, stream: CallStream) -> None:
-        """Serve the call of one stream. Nothing that a peer sends makes it raise an error."""
+        """Serves the RPC on one stream. No input from a peer can make it raise."""
         call = Call(stream)
         try:
             message = None
@@ -115,7 +119,7 @@ class DriveServer:
         except (FramingError, WireError) as error:
             self._runtime.emit(CallMalformed(peer, str(error)))
         except TransportError:
-            pass  # the caller has gone: nobody waits for a reply
+            pass  # the caller is gone, so no reply is needed
         finally:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
@@ -132,19 +136,20 @@ class DriveServer:
             return
         is_counted = (
             peer != self._node
-        )  # the limit of client connections bounds the calls of this node's gateways
-        self._under_way += is_counted
+            # RPCs from this node's own gateways are already bounded by the limit on client connections.
+        )
+        self._active_calls += is_counted
         try:
             with trio.move_on_after(message.header.timeout_ms / 1000) as scope:
                 await self._serve(peer, caller, request, message.header.epoch)
                 await call.close()
         finally:
-            self._under_way -= is_counted
+            self._active_calls -= is_counted
         if scope.cancelled_caught:
             await call.cancel("the caller's deadline has passed")
 
     async def _serve_registers(self, peer: NodeId, caller: Caller, submit: rpc.Submit) -> None:
-        """Serve the register operations of a peer, message after message, until it breaks the call off."""
+        """Serves a peer's register operations, one batch after another, until the peer ends the stream."""
         answers = RegisterAnswers(caller, self._drives)
 
         def take(data_untrusted: bytes) -> None:
@@ -169,7 +174,7 @@ class DriveServer:
         await caller.call.close()
 
     def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
-        """Why a call is not served; None: it is."""
+        """Returns the reason for refusing an RPC, or None if it may be served."""
         # Membership comes first, so that neither the clock nor the layout of a former member has any effect.
         if self._is_excluded(peer):
             return CallRefused(Refusal.STRANGER, EXCLUDED)
@@ -184,10 +189,10 @@ class DriveServer:
         if header.source != peer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
         if not self._guards.setdefault(peer, ReplayGuard()).is_new(header.start, header.number):
-            return CallRefused(Refusal.REPEATED, "this call came before")
+            return CallRefused(Refusal.REPEATED, "duplicate RPC")
         is_limited = peer != self._node and not isinstance(message.request, (rpc.Submit, rpc.Ping))
-        if is_limited and self._under_way >= self._settings.max_calls:
-            return CallRefused(Refusal.OVERLOADED, f"{self._under_way} calls are under way")
+        if is_limited and self._active_calls >= self._settings.max_calls:
+            return CallRefused(Refusal.OVERLOADED, f"{self._active_calls} calls are under way")
         if header.epoch > self._epoch():
             self._on_newer(peer)
         return None
@@ -207,7 +212,7 @@ class DriveServer:
                 self._on_ping(peer)
         elif isinstance(request, rpc.AnnounceStop):
             if self._on_stop is None:
-                raise WireError("this node takes no announcements")
+                raise WireError("this node does not accept stop announcements")
             await caller.reply(await self._on_stop(peer, request), last=True)
         elif isinstance(request, rpc.Forward):
             await caller.reply(await self.on_forward(peer, request), last=True)
@@ -226,7 +231,7 @@ class DriveServer:
                 await serve_drive_request(caller, drive, request)
 
     def _answer_ping(self, ping: rpc.Ping, epoch: int) -> rpc.Pong:
-        """Check this node's drives against the watermarks that the peer has stored, then tell their states."""
+        """Checks this node's drives against the peer's watermarks, and then reports their states."""
         drives = self._drives()
         for drive_id, watermark in ping.watermarks.items():
             drive = drives.get(DriveId(drive_id))

@@ -47,7 +47,7 @@ class LayoutCopy:
         seq = commits.seq
         commits.schedule()
         if not await commits.committed(seq):
-            raise DriveError(f"the layout could not be kept: {commits.failed}")
+            raise DriveError(f"the layout could not be stored: {commits.failed}")
         if epoch >= control.epoch:
             control.epoch, control.layout = epoch, data
             self._on_kept(data)

@@ -40,7 +40,7 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
         inside, outside = path.is_relative_to(slot.path), slot.path.is_relative_to(path)
         if path != slot.path and (inside or outside):
             raise ConfigError(
-                f"{path} and the drive {slot.path} lie in each other: name a folder apart"
+                f"{path} and the drive {slot.path} are nested: choose a separate directory"
             )
     (found,) = inspect_folders([path])
     form = found.format
@@ -60,14 +60,16 @@ def _describe_use(plan: Plan, found: FoundFolder) -> str:
     form = found.format
     if form is None:
         if found.content is FolderContent.ABSENT:
-            return "does not exist: mount the new disk there, or make the folder"
-        return f"{found.detail}: only an empty folder becomes a drive. Empty it, or name another"
+            return "does not exist: mount the new disk there, or create the directory"
+        return f"{found.detail}: only an empty directory can become a drive. Empty it, or choose another"
     if (form.cluster, form.node) != (plan.cluster, plan.node):
         whose = "another store" if form.cluster != plan.cluster else "another node"
-        return f"holds a drive of {whose}: only an empty folder becomes a drive"
+        return f"holds a drive of {whose}: only an empty directory can become a drive"
     if form.drive in {slot.member.drive for slot in plan.slots}:
         return f"holds drive {form.drive.hex()[:8]} of this node already"
-    return "holds a drive that has left this node: empty the folder if nothing of it is needed"
+    return (
+        "holds a drive that has left this node: empty the directory if its data is no longer needed"
+    )
 
 
 def take_in_folder(

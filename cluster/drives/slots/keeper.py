@@ -197,7 +197,7 @@ class SlotKeeper:
                 self._slot = replace(self._slot, state=DriveState.WRONG, reason=str(error))
             else:
                 self._emit(TaskFailed(task=f"the drive {self._slot.path}", error=error))
-                reason = f"a bug: {error!r}"
+                reason = f"internal error: {error!r}"
                 self._slot = replace(self._slot, state=DriveState.MISSING, reason=reason)
 
     async def _serve(self) -> None:
@@ -385,7 +385,9 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
         return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_ROOM}: {reason}")
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
         return replace(
-            slot, state=DriveState.WRONG, reason=f"{reason}: let storectl read and write there"
+            slot,
+            state=DriveState.WRONG,
+            reason=f"{reason}: give storectl read and write access to it",
         )
     state = DriveState.MISSING if classify_error(error) is ErrorClass.PASSING else DriveState.FAULTY
     return replace(slot, state=state, reason=reason)

@@ -139,7 +139,7 @@ def plan_known_drives(
     reference = max(formats, key=lambda form: (not form.forming, form.revision))
     if code is not None and code != reference.code:
         raise ConfigError(
-            f"these drives are formatted as {reference.code}, not {code}: leave --erasure out, or name other folders"
+            f"these drives are formatted as {reference.code}, not {code}: omit --erasure, or use other directories"
         )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
     members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
@@ -191,11 +191,11 @@ def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
     listed = ", ".join(f"{f.path} ({f.format.cluster.hex()[:8]})" for f in founds if f.format)
     if owner is None:
         raise ConfigError(
-            f"these folders belong to different clusters: {listed}. Name the folders of one."
+            f"these directories belong to different clusters: {listed}. Use the directories of only one."
         )
     raise ConfigError(
-        f"the state folder belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
-        "Mount that cluster's drives, or name the state folder of these by --state."
+        f"the state directory belongs to cluster {owner[0].hex()[:8]}, and these drives do not: {listed}. "
+        "Mount that cluster's drives, or pass the state directory of these drives with --state."
     )
 
 
@@ -267,7 +267,7 @@ def _reject_former_drive(found: FoundFolder, members: Sequence[NodeDrive]) -> Fo
 def _explain_unused(found: FoundFolder) -> FoundFolder:
     if found.content is not FolderContent.EMPTY:
         return found
-    return replace(found, detail="is empty, and no drive yet: `storectl drive add` takes it in")
+    return replace(found, detail="is empty and not a drive yet: add it with `storectl drive add`")
 
 
 def _assign_folders(
@@ -302,7 +302,7 @@ def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
     for found in founds:
         if found.content is FolderContent.FOREIGN:
             raise ConfigError(
-                f"{found.path} {found.detail}: storectl only formats empty folders. Empty it or name another."
+                f"{found.path} {found.detail}: storectl only formats empty directories. Empty it or choose another."
             )
         if found.content is FolderContent.DAMAGED:
             raise ConfigError(
@@ -355,19 +355,19 @@ def _make_slot(
     if forming and found.content in {FolderContent.EMPTY, FolderContent.ABSENT}:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
     if found.detail == NO_ANSWER:
-        return unusable(DriveState.HUNG, f"{found.path} {NO_ANSWER}: it returns when it does")
+        return unusable(
+            DriveState.HUNG, f"{found.path} {NO_ANSWER}: the drive returns when the disk responds"
+        )
     if found.has_io_error:
         return unusable(DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again")
     if found.content in {FolderContent.FOREIGN, FolderContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
         return unusable(DriveState.WRONG, reason)
     if found.format is not None:
-        reason = (
-            f"{found.path} holds another drive of this node, and none holds this one: put it back"
-        )
+        reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
         return unusable(DriveState.MISSING, reason)
     if found.content is FolderContent.UNNAMED:
-        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: name it by --drives")
+        return unusable(DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives")
     what = "is empty" if found.content is FolderContent.EMPTY else found.detail
     return unusable(DriveState.MISSING, f"{found.path} {what}: mount the drive")
 
@@ -384,7 +384,7 @@ def find_drive(slot: Slot, plan: Plan) -> Slot:
 
 
 def format_drives(plan: Plan, files: FileOps) -> None:
-    """Format the new drives. They say `forming` until mark_formed: the next start continues an interrupted one."""
+    """Formats the new drives. They stay marked `forming` until `mark_formed`, so an interrupted start can resume."""
     members = tuple(slot.member for slot in plan.slots)
     for slot in plan.slots:
         if not slot.format_it:

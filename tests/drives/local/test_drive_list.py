@@ -109,11 +109,11 @@ def test_a_folder_with_a_use_is_refused_with_its_reason(formed, ids, empty, tmp_
     cases = {
         tmp_path / "absent": "does not exist",
         tmp_path / "letters": "holds 'dear'",
-        tmp_path / "file": "is not a folder",
+        tmp_path / "file": "is not a directory",
         tmp_path / "other": "another store",
         formed[1]: "of this node already",
-        tmp_path: "lie in each other",
-        formed[1] / "shards": "lie in each other",
+        tmp_path: "are nested",
+        formed[1] / "shards": "are nested",
     }
     for path, reason in cases.items():
         with pytest.raises(ConfigError, match=reason):

@@ -68,7 +68,7 @@ async def test_a_drive_that_has_lost_commits_is_out(tmp_path):
         with trio.fail_after(60):
             await drive.health.out_of_service.wait()
         assert drive.state is DriveState.FAULTY
-        assert "forgotten" in drive.reason
+        assert "were lost" in drive.reason
         assert await ask(drive, query()) == Failed(drive.reason)
         reason = drive.reason
     async with bench.open() as drive:  # whoever has witnessed it may be gone
@@ -121,7 +121,7 @@ async def test_a_peer_remembers_what_every_drive_has_committed(pair):
     assert [drive.state for drive in pair.drives] == [DriveState.ACTIVE] * 2
     await restart(forgetful=early)
     assert [drive.state for drive in pair.drives] == [DriveState.FAULTY, DriveState.ACTIVE]
-    assert "forgotten" in forgetful.reason
+    assert "were lost" in forgetful.reason
 
 
 @between_two_nodes()

@@ -130,7 +130,7 @@ async def test_a_drive_without_room_for_its_index_comes_back_when_there_is_some(
         slots.drives[1].submit(Fence(bucket=BucketId(bytes(16)), bucket_epoch=2), replies.append)
         await until(slots, "active", "exhausted", "active")
         assert isinstance(replies[0], Failed)
-        assert "no room even for deletions" in (await slots.drives[1].status()).reason
+        assert "no space left even for deletions" in (await slots.drives[1].status()).reason
         await trio.sleep(0.1)
         await until(slots, "active", "exhausted", "active")
         is_full = False
@@ -293,4 +293,4 @@ async def test_a_snapshot_that_is_put_back_while_the_node_is_stopped_does_not_vo
     (machine.root / "snapshot").rename(machine.folder(1))
     async with machine.open() as slots:
         await until(slots, "active", "faulty", "active")
-        assert "commits were forgotten" in slots.drives[1].reason
+        assert "commits were lost" in slots.drives[1].reason

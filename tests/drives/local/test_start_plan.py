@@ -49,7 +49,7 @@ def test_a_folder_that_is_gone_or_emptied_is_missing_and_untouched(formed, ids, 
 def test_a_folder_with_foreign_content_is_never_formatted(tmp_path, ids):
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "letter").touch()
-    with pytest.raises(ConfigError, match="only formats empty folders"):
+    with pytest.raises(ConfigError, match="only formats empty directories"):
         plan_for([tmp_path / "a"], ids)
 
 
@@ -142,7 +142,7 @@ def test_more_folders_than_drives_are_left_out(formed, ids, tmp_path):
     assert [found.path for found in plan.left_out] == [tmp_path / "copy", tmp_path / "letters"]
     (tmp_path / "empty").mkdir()
     (left,) = plan_for([*formed, tmp_path / "empty"], ids).left_out
-    assert "`storectl drive add` takes it in" in left.detail
+    assert "add it with `storectl drive add`" in left.detail
 
 
 def test_an_empty_folder_among_drives_that_were_all_moved_is_a_missing_drive(formed, ids, tmp_path):

@@ -337,7 +337,7 @@ class MemoryDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        room: memoryview | None = None,
+        buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         shard = await self._find(header)

@@ -114,7 +114,7 @@ async def fuzz(bench, seed):
                 calls.start_soon(call_at_random, network, drive.drive_id, number, rng, heard)
                 if number % 20 == 0:
                     await trio.sleep(0.01)
-        assert server._under_way == 0
+        assert server._active_calls == 0
         assert (await drive.status()).heal_debt >= 0
         # Some calls were sound enough to reach the drive.
         assert heard >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}

@@ -123,7 +123,7 @@ async def test_an_aborted_stage_leaves_nothing_on_either_side(pair):
             await writing.write([b"x"])
         await trio.sleep(3)
     assert aborted == ["abort", "cancel", "cut"]
-    assert pair.server._under_way == 0
+    assert pair.server._active_calls == 0
     with pytest.raises(ShardMissingError):
         await pair.drives[0].read_blocks(header(), 0, [10])
 
