@@ -179,6 +179,7 @@ class Drive(Protocol):
         """Starts writing a shard, without performing any I/O.
 
         Args:
+            header: Identifies the shard.
             size_hint: The expected size in bytes, for which space is reserved.
             is_owed: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve for
                 repairs, because a full store could otherwise never be repaired.
@@ -200,6 +201,7 @@ class Drive(Protocol):
         """Reads consecutive blocks of a shard and verifies their CRCs.
 
         Args:
+            header: Identifies the shard.
             first: The number of the first block.
             lengths: The length of each block in bytes.
             buffer: An optional buffer of at least `sum(lengths)` bytes, which the drive may use instead of allocating.

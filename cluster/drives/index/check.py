@@ -46,9 +46,8 @@ class IndexCheck(Index):
     def check_heads(self, start: RowKey, limit: int, set_id: int, old_ms: int) -> CheckedHeads:
         """Verifies up to `limit` registers and their body rows, and finds referenced shards that the drive lacks.
 
-        Args:
-            set_id: The drive's erasure set. Data in other sets is ignored.
-            old_ms: Shards are checked only for ballots up to this hybrid time, because newer ones may still arrive.
+        Only shards in the erasure set `set_id` are expected here, and only for ballots up to the hybrid time `old_ms`,
+        because newer shards may still arrive.
         """
         page = CheckedHeads()
         owners: dict[DataId, RowKey] = {}

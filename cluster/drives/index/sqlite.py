@@ -128,7 +128,8 @@ class Index:
         """Makes each commit that leaves more than `size` bytes in the log run a checkpoint. 0 means no limit.
 
         This is a backstop for small file systems, which the log could fill between two calls of `checkpoint`. SQLite
-        ignores an error of such a checkpoint. The pages then stay in the log, and the next checkpoint writes them again.
+        ignores errors from such a checkpoint. The pages then stay in the log, and the next checkpoint writes them
+        again.
         """
         self._db.execute(
             f"PRAGMA wal_autocheckpoint={min(size // PAGE_BYTES, _MAX_INT)}", can_cache=False
@@ -204,7 +205,7 @@ class Index:
         """See IndexReads."""
         found: dict[RowKey, HeadRow | None] = {}
         for placeholders, some in _in_lists(rows):
-            found |= read_heads(self._db, f"row IN {marks}", some)
+            found |= read_heads(self._db, f"row IN {placeholders}", some)
         return found
 
     def _among(self, sql: str, keys: Sequence[Any]) -> list[Any]:
@@ -212,7 +213,7 @@ class Index:
         return [
             row
             for placeholders, some in _in_lists(keys)
-            for row in self._db.execute(f"{sql} {marks}", some)
+            for row in self._db.execute(f"{sql} {placeholders}", some)
         ]
 
     def neighbours(self, row: RowKey) -> tuple[RowKey | None, RowKey | None]:

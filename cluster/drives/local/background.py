@@ -92,7 +92,7 @@ class DriveTasks:
                         else describe_index_error(error, "checked")
                     )
 
-        name = f"{chore.__qualname__} of {self._folder.root}"
+        name = f"{job.__qualname__} of {self._folder.root}"
         await run_isolated(work, task=name, emit=self._runtime.emit)
 
     async def _find_hung_calls(self) -> None:

@@ -40,11 +40,8 @@ class FileThreads:
     async def run(self, work: Callable[[], _T], *, may_take_long: bool = False) -> _T:
         """Runs `work` in a thread, and returns its result or raises its error.
 
-        Args:
-            may_take_long: Exempts the work from hang detection, for work that makes many system calls.
-
-        Raises:
-            DriveError: The drive has failed or is closed, or no thread could be started.
+        `may_take_long` exempts work that makes many system calls from hang detection. Raises DriveError if the drive
+        has failed or is closed, or if no thread could be started.
         """
 
         def watched() -> _T:

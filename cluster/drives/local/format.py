@@ -182,9 +182,7 @@ def inspect_folder(path: Path) -> FoundFolder:
         return FoundFolder(path=path, content=FolderContent.DAMAGED, detail="; ".join(problems))
     foreign = sorted(entry.name for entry in path.iterdir() if entry.name not in _IGNORED)
     if foreign:
-        return FoundFolder(
-            path=path, content=FolderContent.FOREIGN, detail=f"holds {strangers[0]!r}"
-        )
+        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail=f"holds {foreign[0]!r}")
     return FoundFolder(path=path, content=FolderContent.EMPTY)
 
 

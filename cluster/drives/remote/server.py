@@ -89,12 +89,9 @@ class DriveServer:
     ) -> None:
         """Creates the server.
 
-        Args:
-            on_newer: Called with each peer that has a newer layout.
-            on_ping: Called with each peer whose storage process pings this node.
-            jumped_ms: See ClockReading.
-            rumors_for: See Gossip.
-            invalidate: Called with the names of system documents that have changed.
+        `on_newer` is called with each peer that has a newer layout, `on_ping` with each peer that pings this node, and
+        `invalidate` with the names of system documents that have changed. See ClockReading for `jumped_ms` and Gossip
+        for `rumors_for`.
         """
         self._is_member, self._on_newer, self._rumors_for = is_member, on_newer, rumors_for
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop

@@ -87,9 +87,8 @@ class RegisterRows:
     ) -> None:
         """Calls `then` with the row, immediately if no read is needed. If the read fails, `reply` receives the error.
 
-        Args:
-            with_body: Whether to prefetch the row's inline body in the same read.
-            keep: If false, a row that was not already cached is evicted after use, unless it was modified.
+        `with_body` prefetches the row's inline body in the same read. If `keep` is false, a row that was not already
+        cached is evicted after use, unless it was modified.
         """
         row = self.cache.get(key)
         if row is not None:

@@ -82,10 +82,9 @@ def take_in_folder(
 ) -> Plan:
     """Formats a directory as a new drive, and returns the node's plan with that drive as the last slot.
 
-    Args:
-        others: The directories of the node's open drives, which receive the new list.
-        damaged: The faulty drives that are being replaced, with their faults. If the directory holds one of them, the
-            new drive keeps its shard files and starts with an empty index.
+    `others` are the directories of the node's open drives, which receive the new list. `damaged` maps the drives that
+    are being replaced to their faults. If the directory holds one of them, the new drive keeps its shard files and
+    starts with an empty index.
 
     Raises:
         ConfigError: The directory is unsuitable, or the format or the list could not be written.

@@ -104,6 +104,7 @@ def plan_drives(
     """Decides what to do with each directory.
 
     Args:
+        founds: The result of `inspect_folders` for the configured directories.
         code: The erasure code that the operator requested, if any.
         arrange: Given a number of new drives, returns their erasure code and the (set, position) of each.
         new_id: Returns 16 random bytes.

@@ -141,11 +141,11 @@ async def test_a_block_that_is_damaged_on_its_way_is_never_stored_nor_served(pai
         send(pipe, data)
 
     link.send = damage
-    with pytest.raises(DriveError, match="damaged"):
+    with pytest.raises(DriveError, match="corrupted in transit"):
         await stage(pair.drives[0], header(2), blocks)
     assert len(pair.bare[0].disk.shards) == 1
     link.send, back = send, pair.network.link(THERE, HERE)
     send = back.send
     back.send = damage
-    with pytest.raises(DriveError, match="damaged"):
+    with pytest.raises(DriveError, match="corrupted in transit"):
         await pair.drives[0].read_blocks(header(1), 0, [65536, 65536])
