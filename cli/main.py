@@ -1,5 +1,6 @@
 """The storectl command line."""
 
+import functools
 import importlib
 from collections.abc import Iterator, Mapping
 
@@ -40,19 +41,31 @@ _NODE_COMMANDS = {
 class _Commands(Mapping[str, click.Command]):
     """Imports a command only when it is used, so that it starts quickly."""
 
-    def __init__(self, locations: Mapping[str, tuple[str, str]]) -> None:
-        self._locations = locations
+    def __init__(
+        self, locations: Mapping[str, tuple[str, str]], entry_point_group: str = ""
+    ) -> None:
+        """Installed packages may add commands by entry points in `entry_point_group`."""
+        self._built_in, self._group = locations, entry_point_group
+
+    @functools.cached_property
+    def _all(self) -> Mapping[str, tuple[str, str]]:
+        from importlib.metadata import entry_points  # noqa: PLC0415 - built-in commands need not wait for it
+
+        added = {
+            point.name: (point.module, point.attr) for point in entry_points(group=self._group)
+        }
+        return {**added, **self._built_in}
 
     def __getitem__(self, word: str) -> click.Command:
-        module, name = self._locations[word]
+        module, name = self._built_in.get(word) or self._all[word]
         command: click.Command = getattr(importlib.import_module(module), name)
         return command
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._locations)
+        return iter(self._all)
 
     def __len__(self) -> int:
-        return len(self._locations)
+        return len(self._all)
 
 
 @click.group(commands=_Commands(_NODE_COMMANDS))
@@ -60,7 +73,10 @@ def node() -> None:
     """Start, list, retire and remove nodes."""
 
 
-@click.group(commands=_Commands(_GROUPS), context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    commands=_Commands(_GROUPS, "storectl.commands"),
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.version_option(package_name="storectl")
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.

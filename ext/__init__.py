@@ -1,1 +1,1 @@
-"""Optional parts, each behind a thin extension; nothing imports them but the command line."""
+"""Extensions: optional parts of a node, found by Python entry points and loaded only when they are enabled."""

@@ -119,6 +119,10 @@ def config_check(config_file: Path | None) -> None:
             expand_drives(config.drives)
         if config.erasure:
             parse_profile(config.erasure)
+        if config.extensions or config.extension_settings:
+            from ext.loading import load_extensions  # noqa: PLC0415 - it imports the whole server
+
+            load_extensions(config.extensions, config.extension_settings)
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     print("the configuration is valid")

@@ -41,9 +41,12 @@ _MAX_BODY_BYTES = 128 * 1024  # enough for a policy document inside a JSON strin
 
 
 def node_operations(extra: Iterable[AdminOperation[Any]] = ()) -> OperationTable:
-    """Returns the operations of a node, with those of extensions. Raises ValueError if two of them collide."""
+    """Returns the operations of a node, with those of extensions. Raises ConfigError if two of them collide."""
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, _validate_policy))
-    return OperationTable([*built_in, *FAULT_OPERATIONS, *extra])
+    try:
+        return OperationTable([*built_in, *FAULT_OPERATIONS, *extra])
+    except ValueError as error:
+        raise ConfigError(f"node.extensions: {error}") from error
 
 
 def _validate_policy(name: str, document: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 import functools
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from cli.serve.log import Log
@@ -15,6 +15,7 @@ from cli.serve.shared_state import SharedState
 from cluster.access.resolve import Holder
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
+from ext.api import Extension
 from s3.errors import S3Error
 from s3.gateway import Gateway, GatewaySettings
 from s3.http.health import Health
@@ -40,6 +41,7 @@ class FrontEnd:
         machine: Machine,
         log: Log,
         shared: SharedState,
+        extensions: Iterable[Extension],
         number: int = 0,
     ) -> None:
         """`refusal` tells why all requests get 503, if they do. `number`: of this process, see SharedState."""
@@ -61,6 +63,7 @@ class FrontEnd:
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,
+            operations=[operation for one in extensions for operation in one.s3_operations],
         )
         self._server = HttpServer(
             self._gateway, self._server_settings(config), emit=machine.emit, certificate=certificate,

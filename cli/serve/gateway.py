@@ -2,7 +2,7 @@
 
 import signal
 import socket
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 
 import msgspec
@@ -32,6 +32,7 @@ from cluster.state.config import Config
 from cluster.transport.base import TransportError
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
+from ext.api import Extension, connect_consumers
 
 _PEERS_SECONDS = 1.0  # for the other nodes to answer before the first client is accepted
 _LAST_MESSAGES_SECONDS = 0.05  # for messages that nobody waits for to leave, such as LEARN
@@ -42,13 +43,18 @@ _CONFIG = msgspec.msgpack.Decoder(Config)
 
 
 def run_gateway(
-    config: Config, shared: SharedState, number: int, sockets: list[socket.socket]
+    config: Config,
+    shared: SharedState,
+    extensions: Mapping[str, Extension],
+    number: int,
+    sockets: list[socket.socket],
 ) -> None:
     """Runs a gateway until its node stops, its storage process lets it go, or it gets SIGTERM.
 
     Args:
         config: The settings from the start of the node. The storage process sends those that are in force.
         shared: What the processes of the node share.
+        extensions: The enabled extensions, by name.
         number: Of this gateway, from 1.
         sockets: Those of the GatewayChannel, and then the listeners of the S3 port.
 
@@ -59,16 +65,22 @@ def run_gateway(
     with open_log(
         as_json=config.log_format == "json", requests=config.log_requests, gateway=number
     ) as log:
-        trio.run(lambda: _Gateway(shared, number, sockets, log).run())
+        trio.run(lambda: _Gateway(shared, extensions, number, sockets, log).run())
 
 
 class _Gateway:
     """The running gateway."""
 
     def __init__(
-        self, shared: SharedState, number: int, sockets: Sequence[socket.socket], log: Log
+        self,
+        shared: SharedState,
+        extensions: Mapping[str, Extension],
+        number: int,
+        sockets: Sequence[socket.socket],
+        log: Log,
     ) -> None:
         self._shared, self._number, self._log = shared, number, log
+        self._extensions, self._events = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
         self._channel = GatewayChannel(sockets[:SOCKETS_PER_GATEWAY], is_gateway=True)
         self._listeners = [
@@ -134,7 +146,7 @@ class _Gateway:
             self._front_end = FrontEnd(
                 config, core, health=_NodeHealthAtStorage(self._ask, core), refusal=lambda: self._update.process.refusal,
                 certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
-                shared=shared, number=self._number,
+                shared=shared, extensions=self._extensions.values(), number=self._number,
             )  # fmt: skip
             calm_collector()
             await core.wait_for_peers(_PEERS_SECONDS)
@@ -185,7 +197,7 @@ class _Gateway:
 
     def _emit(self, event: object) -> None:
         if not isinstance(event, PeerChanged):  # the storage process logs these for the whole node
-            self._log(event)
+            self._events(event)
 
 
 def _peer_credentials(

@@ -5,7 +5,7 @@ import json
 import os
 import random
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -36,6 +36,7 @@ from cluster.node.join.server import JoinServer
 from cluster.node.running import Node, find_state_folder, open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
+from ext.api import Extension, connect_consumers
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
@@ -50,6 +51,7 @@ async def serve(
     settings: LiveConfig,
     options: StartOptions,
     shared: SharedState,
+    extensions: Mapping[str, Extension],
     supervisor: SupervisorClient | None = None,
 ) -> None:
     """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
@@ -66,7 +68,7 @@ async def serve(
             ExitStack() as stopping,
         ):
             async with trio.open_nursery() as nursery:
-                running = _Running(config, log, stopping, shared, supervisor)
+                running = _Running(config, log, stopping, shared, extensions, supervisor)
                 nursery.start_soon(running.stop_at, signals)
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "reloads": functools.partial(running.reload_at, sighups, settings),
@@ -86,12 +88,16 @@ class _Running:
         log: Log,
         stopping: ExitStack,
         shared: SharedState,
+        extensions: Mapping[str, Extension],
         supervisor: SupervisorClient | None,
     ) -> None:
         self._config, self._log, self._stopping = config, log, stopping
         self._shared, self._supervisor = shared, supervisor
-        self._machine = Machine(log, shared.boot_ns)
-        self._operations = admin_socket.node_operations()
+        self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
+        self._machine = Machine(self._emit, shared.boot_ns)
+        self._operations = admin_socket.node_operations(
+            operation for one in extensions.values() for operation in one.admin_operations
+        )
         self._state = find_state_folder(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
         self._node: Node | None = None  # once it serves clients
@@ -118,7 +124,7 @@ class _Running:
             self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
             for server in self._s3_servers:
                 await server.configure(config)
-            self._log(outcome)
+            self._emit(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
         """Stops the node at the first signal, after it has answered the requests in flight."""
@@ -139,8 +145,7 @@ class _Running:
 
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
-        config, machine, log = self._config, self._machine, self._log
-        shared = self._shared
+        config, machine, emit, shared = self._config, self._machine, self._emit, self._shared
         # Read first, so that a mistake shows before any drive is formatted.
         self._certificate = load_certificate(config, machine)
         with self._starting:
@@ -149,15 +154,20 @@ class _Running:
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
                 services: dict[str, Callable[[], Awaitable[None]]] = {
-                    "expiry": _expirer(config, node, machine, log).run,
-                    "damaged indexes": IndexRenewal(node, log).run,
+                    "expiry": _expirer(config, node, machine).run,
+                    "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
                         free_memory_when_idle,
                         node.core.drop_caches,
                         lambda: len(node.core.layout.nodes) - 1 + shared.gateways,
                     ),
                 }
-                background.start_soon(keep_all_running, services, log)
+                for name, extension in self._extensions.items():
+                    if extension.task is not None:
+                        services[f"extension {name}"] = functools.partial(
+                            extension.task, node, emit
+                        )
+                background.start_soon(keep_all_running, services, emit)
                 await self._serve(node)
                 background.cancel_scope.cancel()
         for name in (ENDPOINT_FILE, SOCKET):
@@ -166,7 +176,7 @@ class _Running:
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         listeners = await _open_port(self._config.address)
-        admin = self._admin_server(admin_socket.open_admin(node, self._operations, self._log))
+        admin = self._admin_server(admin_socket.open_admin(node, self._operations, self._emit))
         self._s3_servers = self._make_s3_servers(node)
         async with trio.open_nursery() as nursery:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
@@ -194,6 +204,7 @@ class _Running:
             servers.append(FrontEnd(
                 config, node.core, health=health, refusal=node.describe_refusal,
                 certificate=self._certificate, machine=machine, log=self._log, shared=shared,
+                extensions=self._extensions.values(),
             ))  # fmt: skip
         return servers
 
@@ -211,7 +222,7 @@ class _Running:
     async def _open_bootstrap_admin(self, join_server: JoinServer) -> AsyncIterator[None]:
         """Serves operators while the first nodes of a cluster gather, because these need join tokens."""
         server = self._admin_server(
-            admin_socket.open_bootstrap_admin(join_server, self._operations, self._log)
+            admin_socket.open_bootstrap_admin(join_server, self._operations, self._emit)
         )
         async with trio.open_nursery() as nursery:
             await nursery.start(server.serve, [await admin_socket.listen(self._state)])
@@ -222,7 +233,7 @@ class _Running:
             nursery.cancel_scope.cancel()
 
     def _admin_server(self, handler: Handler) -> HttpServer:
-        return HttpServer(handler, ServerSettings(max_connections=_OPERATORS), emit=self._log)
+        return HttpServer(handler, ServerSettings(max_connections=_OPERATORS), emit=self._emit)
 
 
 async def _open_port(address: tuple[str, int]) -> Sequence[trio.SocketListener]:
@@ -246,7 +257,7 @@ def _scheme(config: Config) -> str:
     return "https" if config.tls_certificate else "http"
 
 
-def _expirer(config: Config, node: Node, machine: Machine, log: Log) -> Expirer:
+def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
     return Expirer(
         objects=node.store,
         settings=ExpirySettings(
@@ -257,7 +268,7 @@ def _expirer(config: Config, node: Node, machine: Machine, log: Log) -> Expirer:
         hybrid_ms=lambda: node.core.clock.tick().hlc,
         is_mine=lambda bucket: node.looks_after(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.wait_until_expiry_runs,
-        emit=log,
+        emit=machine.emit,
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets
     )
 

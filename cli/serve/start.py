@@ -29,11 +29,15 @@ from cli.serve.supervisor import SupervisorClient, describe_exit, supervise
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
 from cluster.node.join.admission import JoinOptions, StartOptions
+from cluster.node.join.client import check_seeds
+from cluster.node.join.rejoining import prepare_rejoin
 from cluster.node.preparation import open_state_folder, refuse_worker_store
 from cluster.node.running import NodeWaits, find_state_folder
 from cluster.state.config import Config, expand_drives, load_config
 from cluster.state.directory import StateFolder
 from cluster.state.secrets import root_key_files
+from ext.api import Extension
+from ext.loading import load_extensions
 
 
 def start_node(
@@ -52,6 +56,7 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
+        extensions = load_extensions(config.extensions, config.extension_settings)
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
         state = find_state_folder(config, drives)
@@ -66,21 +71,26 @@ def start_node(
         wake_threads_gently()
         allow_many_files()
         if shared.gateways:
-            _run_with_gateways(settings, options, shared)
+            _run_with_gateways(settings, options, shared, extensions)
         else:
-            trio.run(serve, settings, options, shared)
+            trio.run(serve, settings, options, shared, extensions)
 
 
-def _run_with_gateways(settings: LiveConfig, options: StartOptions, shared: SharedState) -> None:
+def _run_with_gateways(
+    settings: LiveConfig,
+    options: StartOptions,
+    shared: SharedState,
+    extensions: Mapping[str, Extension],
+) -> None:
     """Runs the storage process and the gateways as children, and ends with the status of the storage process."""
 
     def storage(supervisor: SupervisorClient) -> None:
         with exit_on_error():
-            trio.run(serve, settings, options, shared, supervisor)
+            trio.run(serve, settings, options, shared, extensions, supervisor)
 
     def gateway(number: int, sockets: list[socket.socket]) -> None:
         with exit_on_error():
-            run_gateway(settings.current, shared, number, sockets)
+            run_gateway(settings.current, shared, extensions, number, sockets)
 
     gc.freeze()  # so that the children keep sharing the pages of the program
     status = supervise(storage, gateway)
@@ -99,8 +109,6 @@ def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | Non
 
 def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
     """Lets a member with new disks start as a new node. Raises ConfigError."""
-    from cluster.node.join.rejoining import prepare_rejoin  # noqa: PLC0415 - see cluster.node.join.optional
-
     now_ms = system_ms()
     rejoins = prepare_rejoin(config, StateFolder(state), join.token, now_ms)
     if rejoins is None:
@@ -131,8 +139,6 @@ def _options(
         return StartOptions(bootstrap=bootstrap or 0)
     if bootstrap:
         raise ConfigError("a node forms a cluster (--bootstrap) or joins one (--seed), not both")
-    from cluster.node.join.client import check_seeds  # noqa: PLC0415 - see cluster.node.join.optional
-
     check_seeds(seeds)
     token = os.environ.get("STORECTL_JOIN_TOKEN", "")
     if token_file is not None and token_file.exists():  # a restart needs no token

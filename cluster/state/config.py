@@ -17,6 +17,7 @@ import msgspec
 from cluster.base.errors import ConfigError
 
 ENVIRONMENT_PREFIX = "STORECTL_"
+_EXTENSION_TABLES = "ext"
 BUFFERS_MIB = 64  # of each process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
 # The beginnings of the names of the settings that a running node takes over at SIGHUP.
@@ -196,6 +197,12 @@ class Config:
         least=0.01,
         most=365,
     )
+    extensions: tuple[str, ...] = _setting(
+        "node.extensions", (), "the installed extensions that this node loads"
+    )
+    extension_settings: Mapping[str, Mapping[str, Any]] = _setting(
+        _EXTENSION_TABLES, {}, "a table [ext.NAME] with the settings of each extension that has any"
+    )
     log_format: Literal["human", "json"] = _setting("log.format", "human", "human or json")
     log_requests: Literal["none", "errors", "all"] = _setting(
         "log.requests", "errors", "which requests are logged: none, errors or all"
@@ -281,7 +288,7 @@ def _read(path: Path) -> dict[str, Any]:
 def _flatten(tables: Mapping[str, Any]) -> dict[str, Any]:
     flat = {}
     for section, content in tables.items():
-        if isinstance(content, dict):
+        if isinstance(content, dict) and section != _EXTENSION_TABLES:
             flat.update({f"{section}.{key}": value for key, value in content.items()})
         else:
             flat[section] = content
@@ -315,6 +322,8 @@ def accepted_values(field: "attrs.Attribute[Any]") -> str:
         return f"{number} from {field.metadata['least']:,.10g} to {field.metadata['most']:,.10g}"
     if kind is bool:
         return "true or false"
+    if get_origin(kind) is Mapping:
+        return "tables in the configuration file"
     return "a string" if kind is str else "a list of strings"
 
 

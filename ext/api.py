@@ -1,0 +1,44 @@
+"""What an extension can add to a node. docs/extending.md has an example."""
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any
+
+import attrs
+
+from cluster.admin.service import AdminOperation
+from cluster.base.events import EventBus
+from cluster.base.supervision import Emit
+from cluster.node.running import Node
+from s3.operations import S3Operation
+
+
+@attrs.frozen(kw_only=True)
+class Extension:
+    """The parts of one extension, as returned by the function that its entry point names.
+
+    A node is one storage process and any number of gateways. That function is called once, before they are
+    forked, so each of them has its own copy of the extension's variables.
+
+    Attributes:
+        s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
+        admin_operations: Served by the storage process.
+        consumers: For a class of events, the function that is called with each such event of the process. It must not
+            block. See cluster.base.events.
+        task: Runs in the storage process for as long as the node serves, and is restarted if it raises. It gets the
+            node, and a function that publishes an event.
+    """
+
+    s3_operations: Sequence[S3Operation[Any]] = ()
+    admin_operations: Sequence[AdminOperation[Any]] = ()
+    consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
+    task: Callable[[Node, Emit], Awaitable[None]] | None = None
+
+
+def connect_consumers(log: Emit, extensions: Iterable[Extension]) -> EventBus:
+    """Returns the event bus of a process, with the log and the consumers of all extensions subscribed."""
+    events = EventBus()
+    events.subscribe(object, log)
+    for extension in extensions:
+        for kind, consumer in extension.consumers.items():
+            events.subscribe(kind, consumer)
+    return events
