@@ -36,7 +36,7 @@ _KINDS = {
 }
 
 
-_PASSING = (apsw.BusyError, apsw.LockedError, apsw.NoMemError, apsw.CantOpenError)
+_TRANSIENT_ERRORS = (apsw.BusyError, apsw.LockedError, apsw.NoMemError, apsw.CantOpenError)
 
 
 def classify_error(error: Exception) -> ErrorClass:
@@ -49,7 +49,7 @@ def classify_error(error: Exception) -> ErrorClass:
         return _KINDS.get(error.errno, ErrorClass.BROKEN)
     if isinstance(error, apsw.FullError):
         return ErrorClass.FULL
-    if isinstance(error, apsw.Error) and not isinstance(error, _PASSING):
+    if isinstance(error, apsw.Error) and not isinstance(error, _TRANSIENT_ERRORS):
         out_of_memory = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_NOMEM
         return ErrorClass.PASSING if out_of_memory else ErrorClass.BROKEN
     return ErrorClass.PASSING
