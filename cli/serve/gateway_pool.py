@@ -11,7 +11,7 @@ import trio
 
 from cli.serve.machine import Machine
 from cli.serve.shared_state import SharedState
-from cli.serve.supervisor import SupervisorClient
+from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
 from cluster.base.errors import UnavailableError
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
@@ -36,10 +36,42 @@ _REPORTS = msgspec.msgpack.Decoder(GatewayReport)
 
 
 class GatewayReplaced(msgspec.Struct, frozen=True):
-    """Event: a gateway has ended or hangs, and a new one is started. Its clients have to connect again."""
+    """Event: a gateway has ended, and a new one is started. Its clients have to connect again."""
 
     gateway: int
     reason: str
+
+
+class GatewayHangs(msgspec.Struct, frozen=True):
+    """Event: a gateway does not answer its storage process, and is killed."""
+
+    gateway: int
+
+
+class SupervisorClient:
+    """The connection of the storage process to its parent."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._sock, self._sending = sock, trio.Lock()
+
+    async def start_gateway(
+        self, number: int, sockets: Sequence[socket.socket | trio.socket.SocketType]
+    ) -> None:
+        """Has a gateway forked that gets copies of these sockets. A former one of this number is killed.
+
+        Raises OSError.
+        """
+        async with self._sending:
+            await trio.lowlevel.wait_writable(self._sock)
+            socket.send_fds(
+                self._sock, [START_GATEWAY.pack(number)], [sock.fileno() for sock in sockets]
+            )
+
+    async def wait_for_exit(self) -> tuple[int, str]:
+        """Waits until a gateway has ended. Returns its number, and how it ended."""
+        await trio.lowlevel.wait_readable(self._sock)
+        number, status = GATEWAY_EXIT.unpack(self._sock.recv(GATEWAY_EXIT.size))
+        return number, describe_exit(status)
 
 
 class GatewayPool:
@@ -131,7 +163,7 @@ class GatewayPool:
 
         async def watch() -> None:
             await core.gateways.follow(send)
-            self._machine.emit(GatewayReplaced(number, "it does not answer"))
+            self._machine.emit(GatewayHangs(number))
             nursery.cancel_scope.cancel()
 
         async with trio.open_nursery() as nursery:

@@ -14,7 +14,7 @@ import trio
 
 from cli.serve import admin_socket
 from cli.serve.front_end import FrontEnd, load_certificate
-from cli.serve.gateway_pool import GatewayPool
+from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.machine import (
@@ -25,7 +25,6 @@ from cli.serve.machine import (
 )
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
-from cli.serve.supervisor import SupervisorClient
 from cli.serve.systemd import ServiceManager
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.base.listening import bound_port, open_listeners

@@ -13,6 +13,7 @@ import trio
 
 from cli.exits import exit_on_error
 from cli.serve.gateway import run_gateway
+from cli.serve.gateway_pool import SupervisorClient
 from cli.serve.log import open_log
 from cli.serve.machine import (
     allow_many_files,
@@ -25,7 +26,7 @@ from cli.serve.node import serve
 from cli.serve.permissions import check_user, protect_secrets
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
-from cli.serve.supervisor import SupervisorClient, describe_exit, supervise
+from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
 from cluster.node.join.admission import JoinOptions, StartOptions
@@ -84,9 +85,9 @@ def _run_with_gateways(
 ) -> None:
     """Runs the storage process and the gateways as children, and ends with the status of the storage process."""
 
-    def storage(supervisor: SupervisorClient) -> None:
+    def storage(parent: socket.socket) -> None:
         with exit_on_error():
-            trio.run(serve, settings, options, shared, extensions, supervisor)
+            trio.run(serve, settings, options, shared, extensions, SupervisorClient(parent))
 
     def gateway(number: int, sockets: list[socket.socket]) -> None:
         with exit_on_error():

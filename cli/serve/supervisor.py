@@ -13,14 +13,10 @@ import signal
 import socket
 import struct
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-
-import trio
-
-from cli.serve.reloading import defer_sighup
 
 STORAGE_NAME, GATEWAY_NAME = (
     "storectl-store",
@@ -29,32 +25,10 @@ STORAGE_NAME, GATEWAY_NAME = (
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
 _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
 _MAX_SOCKETS = 253  # in one message: SCM_MAX_FD of Linux
-_START = struct.Struct("H")  # the number of a gateway; its sockets come along
-_EXIT = struct.Struct("Hh")  # the number of a gateway, and its exit status or its negated signal
-
-
-class SupervisorClient:
-    """The connection of the storage process to its parent."""
-
-    def __init__(self, sock: socket.socket) -> None:
-        self._sock, self._sending = sock, trio.Lock()
-
-    async def start_gateway(
-        self, number: int, sockets: Sequence[socket.socket | trio.socket.SocketType]
-    ) -> None:
-        """Has a gateway forked that gets copies of these sockets. A former one of this number is killed.
-
-        Raises OSError.
-        """
-        async with self._sending:
-            await trio.lowlevel.wait_writable(self._sock)
-            socket.send_fds(self._sock, [_START.pack(number)], [sock.fileno() for sock in sockets])
-
-    async def wait_for_exit(self) -> tuple[int, str]:
-        """Waits until a gateway ends by itself or is killed by a third party. Returns its number, and how it ended."""
-        await trio.lowlevel.wait_readable(self._sock)
-        number, status = _EXIT.unpack(self._sock.recv(_EXIT.size))
-        return number, describe_exit(status)
+START_GATEWAY = struct.Struct("H")  # the number of a gateway; its sockets come along
+GATEWAY_EXIT = struct.Struct(
+    "Hh"
+)  # the number of a gateway, and its exit status or its negated signal
 
 
 def find_children(node: int) -> dict[str, int]:
@@ -72,13 +46,13 @@ def describe_exit(status: int) -> str:
 
 
 def supervise(
-    run_storage: Callable[[SupervisorClient], None],
+    run_storage: Callable[[socket.socket], None],
     run_gateway: Callable[[int, list[socket.socket]], None],
 ) -> int:
     """Runs a node until its storage process and all its gateways have ended.
 
     Args:
-        run_storage: Runs in the storage process.
+        run_storage: Runs in the storage process, with the socket for START_GATEWAY and GATEWAY_EXIT messages.
         run_gateway: Runs in each gateway, with its number and the sockets that the storage process has sent.
 
     Returns:
@@ -86,8 +60,8 @@ def supervise(
     """
     signals, (ours, theirs) = _catch_signals(), socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
-        storage = _fork(STORAGE_NAME, partial(run_storage, SupervisorClient(theirs)))
-    gateways: dict[int, int] = {}  # process ids, by number
+        storage = _fork(STORAGE_NAME, partial(run_storage, theirs))
+    gateways: dict[int, int] = {}  # the number of each, by process id
     with selectors.PollSelector() as selector:
         for source in (signals, ours):
             selector.register(source, selectors.EVENT_READ)
@@ -99,7 +73,7 @@ def supervise(
                 elif (number := os.read(signals, 1)[0]) != signal.SIGCHLD:
                     os.kill(storage, number)
                 elif (status := _reap(storage, gateways, ours)) is not None:
-                    for pid in gateways.values():
+                    for pid in gateways:
                         os.kill(pid, signal.SIGKILL)
                         os.waitpid(pid, 0)
                     return status
@@ -112,18 +86,18 @@ def _start_gateway(
 ) -> bool:
     """Serves one request of the storage process. False: it has closed the connection."""
     try:
-        message, fds, _, _ = socket.recv_fds(requests, _START.size, _MAX_SOCKETS)
+        message, fds, _, _ = socket.recv_fds(requests, START_GATEWAY.size, _MAX_SOCKETS)
     except ConnectionError:
         return False
     if not message:
         return False
-    (number,), sockets = _START.unpack(message), [socket.socket(fileno=fd) for fd in fds]
-    if number in gateways:
-        os.kill(gateways.pop(number), signal.SIGKILL)
-    with suppress(
-        OSError
-    ):  # out of memory or processes: the storage process sees the sockets close, and asks again
-        gateways[number] = _fork(f"{GATEWAY_NAME}{number}", partial(run, number, sockets))
+    (number,), sockets = START_GATEWAY.unpack(message), [socket.socket(fileno=fd) for fd in fds]
+    for pid, former in gateways.items():
+        if former == number:
+            os.kill(pid, signal.SIGKILL)
+    # Without memory or processes, the storage process sees the sockets close, and asks again.
+    with suppress(OSError):
+        gateways[_fork(f"{GATEWAY_NAME}{number}", partial(run, number, sockets))] = number
     for sock in sockets:
         sock.close()
     return True
@@ -135,10 +109,9 @@ def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int
         pid, status = ended[0], os.waitstatus_to_exitcode(ended[1])
         if pid == storage:
             return status
-        for number in [number for number, known in gateways.items() if known == pid]:
-            del gateways[number]
+        if pid in gateways:
             with suppress(OSError):  # only the log would have shown it
-                reports.send(_EXIT.pack(number, status), socket.MSG_DONTWAIT)
+                reports.send(GATEWAY_EXIT.pack(gateways.pop(pid), status), socket.MSG_DONTWAIT)
     return None
 
 
@@ -175,9 +148,10 @@ def _run_child(name: str, work: Callable[[], None], parent: int) -> int:
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         libc.prctl(_PR_SET_NAME, name.encode())
         signal.set_wakeup_fd(-1)
-        for number in _SIGNALS:
+        for number in _SIGNALS - {
+            signal.SIGHUP
+        }:  # that one stays pending until the child asks for it
             signal.signal(number, signal.SIG_DFL)
-        defer_sighup()
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS - {signal.SIGHUP})
         if os.getppid() == parent:
             work()

@@ -12,6 +12,7 @@ from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.service import AdminChange, AdminOperation, AdminService
 from cluster.base.errors import OutcomeUnknownError, QuorumError
+from cluster.node.gateways.group import GatewayGroup
 from s3.protocol.messages import BodyError, Headers, RequestHead
 from tests.access.world import over_drives
 from tests.s3.client import Raw
@@ -31,6 +32,7 @@ class Untouchable:
 
 class Node:
     core = Untouchable()
+    core.gateways = GatewayGroup(Untouchable())
 
     def __init__(self, directory, store=None):
         self.directory, self.store = directory, store
