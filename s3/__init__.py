@@ -1,1 +1,1 @@
-"""The S3 front end: from HTTP requests to calls of the object store."""
+"""The S3 front end, which translates HTTP requests to calls of the object store."""

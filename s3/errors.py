@@ -1,8 +1,8 @@
-"""The error codes of S3 with their status and text, and the exception that carries one."""
+"""S3's error codes with their HTTP status and default message, and the exception that carries one."""
 
 from collections.abc import Mapping
 
-# code -> (status, default message); AWS, "Error responses", API reference.
+# Maps each code to its status and default message ("Error responses", S3 API Reference).
 CODES: Mapping[str, tuple[int, str]] = {
     "AccessControlListNotSupported": (400, "The bucket does not allow ACLs."),
     "AccessDenied": (403, "Access Denied."),
@@ -17,7 +17,7 @@ CODES: Mapping[str, tuple[int, str]] = {
     "ConditionalRequestConflict": (409, "A conflicting operation occurred during the execution of this request."),
     "EntityTooLarge": (400, "Your proposed upload exceeds the maximum allowed object size."),
     "EntityTooSmall": (400, "Your proposed upload is smaller than the minimum allowed object size."),
-    "IllegalVersioningConfigurationException": (400, "The versioning configuration does not say what it is to be: the Status is missing."),
+    "IllegalVersioningConfigurationException": (400, "The versioning configuration must have a Status."),
     "IncompleteBody": (400, "You did not provide the number of bytes specified by the Content-Length HTTP header."),
     "InternalError": (500, "An internal error occurred. Try again."),
     "InvalidAccessKeyId": (403, "The access key ID that you provided does not exist in our records."),
@@ -80,22 +80,22 @@ CODES: Mapping[str, tuple[int, str]] = {
     "ServiceUnavailable": (503, "Service is unable to handle the request. Try again."),
     "SignatureDoesNotMatch": (403, "The request signature that we calculated does not match the signature that you provided."),
     "SlowDown": (503, "Please reduce your request rate."),
-    "StorageFull": (507, "The drives have no room for this object."),
+    "StorageFull": (507, "The drives do not have enough free space for this object."),
     "UnexpectedContent": (400, "This request contains unsupported content."),
     "UnresolvableGrantByEmailAddress": (400, "The email address you provided does not match any account on record."),
     "XAmzContentSHA256Mismatch": (400, "The provided 'x-amz-content-sha256' header does not match what was computed."),
 }  # fmt: skip
 
-MAX_ECHO_CHARACTERS = (
-    2048  # of a message or field; an object key and an ordinary canonical request fit
-)
+# The limit for an error's message and for each field. An object key and an ordinary canonical request fit.
+MAX_ECHO_CHARACTERS = 2048
 
 
 class S3Error(Exception):
-    """An S3 error response. `fields` become members of the error body; `headers` go onto the response.
+    """An S3 error response.
 
-    `reason` is for the log alone, and may name nodes and paths. Every 503 and 507 has one. The message and the
-    fields often repeat parts of the request, so each is cut off after MAX_ECHO_CHARACTERS.
+    `fields` become elements of the error body, and `headers` are added to the response. `reason` appears only in the
+    log, so it may name nodes and paths; every 503 and 507 has one. The message and the fields often echo parts of the
+    request, so each is truncated to MAX_ECHO_CHARACTERS.
     """
 
     def __init__(
@@ -117,6 +117,11 @@ class S3Error(Exception):
         }
         self.reason = reason
         super().__init__(f"{code}: {self.message}")
+
+
+def invalid_argument(name: str, value: object, message: str | None = None) -> S3Error:
+    """Returns the InvalidArgument error for the value of a header, a query parameter or an XML element."""
+    return S3Error("InvalidArgument", message, ArgumentName=name, ArgumentValue=value)
 
 
 def _shorten(text: str) -> str:

@@ -1,6 +1,8 @@
-"""Answers every request in fixed steps: request id, health, route, authenticate, parse, authorize, run, log.
+"""The entry point of the S3 API, which takes every request through the same steps.
 
-A request whose signature is wrong reaches no storage. An unsigned one is authorized like any other.
+A request gets an id, and is then routed, authenticated, parsed, authorized, run and logged. Health checks are answered
+before routing. A request with a wrong signature never reaches storage. An unsigned request is authorized like any
+other.
 """
 
 from collections.abc import Callable, Sequence
@@ -17,7 +19,7 @@ from cluster.base.listening import address_group
 from s3.authorization.access import RequestAccess
 from s3.authorization.facts import RequestFacts
 from s3.authorization.held_bodies import ReauthorizedBody
-from s3.browsers.cross_origin import Browsers
+from s3.browsers.cross_origin import CorsHandler
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
@@ -57,7 +59,7 @@ _SECONDS_FOR_CORS = 5
 
 
 class Answered(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a request was answered. Becomes a line of the access log; never holds a secret."""
+    """Event: a request was answered. It becomes a line of the access log, and never contains a secret."""
 
     request_id: str
     remote: str
@@ -69,11 +71,11 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True):
     status: int
     code: str | None
     seconds: float
-    reason: str | None = None  # of every status from 500 on
+    reason: str | None = None  # set for every 5xx status
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a bug ended a request. `error` has the traceback."""
+    """Event: a request failed with an unexpected exception. `error` carries the traceback."""
 
     request_id: str
     error: BaseException
@@ -83,14 +85,14 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
 class GatewaySettings:
     """The operator's settings for S3."""
 
-    region: str = ""  # for which requests must be signed; empty: any
+    region: str = ""  # for which requests must be signed; if empty, any region is accepted
     signature_v2: bool = True
-    base_domains: tuple[str, ...] = ()  # whose subdomains name buckets (virtual-host style)
+    base_domains: tuple[str, ...] = ()  # their subdomains are buckets (virtual-hosted style)
     limits: RateLimits = attrs.field(factory=RateLimits)
 
 
 class Gateway:
-    """Implements s3.protocol.messages.Handler: answers every request, also after a bug.
+    """The Handler that implements the S3 API. It answers every request, even after an unexpected exception.
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
     operation replaces it.
@@ -109,7 +111,7 @@ class Gateway:
     ) -> None:
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
-        self._browsers = Browsers(self._bucket_lookup, context.objects)
+        self._cors = CorsHandler(self._bucket_lookup, context.objects)
         self._settings = settings
         self._credentials = credentials
         self._health = health
@@ -127,17 +129,17 @@ class Gateway:
         """See s3.protocol.messages.Handler."""
         began = self._context.now()
         request_id = self._new_id()
-        trail = _Trail(head.headers)
+        trace = _Trace(head.headers)
         code: str | None = None
         try:
-            response = await self._answer(head, body, request_id, trail)
+            response = await self._answer(head, body, request_id, trace)
         except S3Error as error:
-            trail.reason = error.reason or error.message
+            trace.reason = error.reason or error.message
             code, response = error.code, _error_response(head, error, request_id)
         except ClusterError as error:
-            shown = translate(error, subject_of(trail.route, trail.headers))
-            trail.reason = shown.reason
-            code, response = shown.code, _error_response(head, shown, request_id)
+            translated = translate(error, subject_of(trace.route, trace.headers))
+            trace.reason = translated.reason
+            code, response = translated.code, _error_response(head, translated, request_id)
         except BodyError:
             # The connection cannot be used again. The client may still read the answer.
             code = "IncompleteBody"
@@ -145,19 +147,19 @@ class Gateway:
             response.close = True
         except Exception as error:  # noqa: BLE001 - a bug in one request must not end the connection's task
             self._emit(Failure(request_id=request_id, error=error))
-            trail.reason = "a bug: its traceback is logged with this request id"
+            trace.reason = "internal error; the traceback is logged with this request id"
             code, response = (
                 "InternalError",
                 _error_response(head, S3Error("InternalError"), request_id),
             )
         if b"origin" in head.headers:
-            # Also a request that is cancelled now returns its response, because the body has to be closed.
+            # Even a cancelled request must return its response, so that the caller can close the body.
             with trio.move_on_after(_SECONDS_FOR_CORS, shield=True):
-                response.headers += await self._browsers.headers_for(head, trail.route.bucket)
-        elif trail.identity is not None:
-            response.headers += self._browsers.vary_for(trail.route.bucket)
+                response.headers += await self._cors.headers_for(head, trace.route.bucket)
+        elif trace.identity is not None:
+            response.headers += self._cors.vary_for(trace.route.bucket)
         return self._finish(
-            response, request_id, began, trail, code, remote=head.remote, method=head.method
+            response, request_id, began, trace, code, remote=head.remote, method=head.method
         )
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
@@ -167,17 +169,17 @@ class Gateway:
         response = Response(
             status=status, headers=[XML_TYPE], body=_error_body(code, message, "", request_id)
         )
-        trail = _Trail(Headers(()), reason=message)
-        return self._finish(response, request_id, began, trail, code, remote=remote, method="-")
+        trace = _Trace(Headers(()), reason=message)
+        return self._finish(response, request_id, began, trace, code, remote=remote, method="-")
 
     def _new_id(self) -> str:
         return f"{self._rng.getrandbits(64):016X}"
 
     def _finish(
-        self, response: Response, request_id: str, began: float, trail: "_Trail", code: str | None,
+        self, response: Response, request_id: str, began: float, trace: "_Trace", code: str | None,
         *, remote: str, method: str,
     ) -> Response:  # fmt: skip
-        """Adds the headers that every answer has, and emits the event for the log."""
+        """Adds the headers that every response has, and emits the event for the access log."""
         now = self._context.now()
         response.headers += _common_headers(request_id, now)
         self._emit(
@@ -185,55 +187,55 @@ class Gateway:
                 request_id=request_id,
                 remote=remote,
                 method=method,
-                operation=trail.route.operation,
-                bucket=trail.route.bucket,
-                key=None if trail.route.key is None else trail.route.key.decode(),
-                access_key=(trail.identity and trail.identity.access_key) or None,
+                operation=trace.route.operation,
+                bucket=trace.route.bucket,
+                key=None if trace.route.key is None else trace.route.key.decode(),
+                access_key=(trace.identity and trace.identity.access_key) or None,
                 status=response.status,
                 code=code,
                 seconds=now - began,
-                reason=self._explain(code, trail) if response.status >= 500 else None,
+                reason=self._explain(code, trace) if response.status >= 500 else None,
             )
         )
         return response
 
-    def _explain(self, code: str | None, trail: "_Trail") -> str:
-        """Says why a request has failed. An error such as a lost quorum does not know why drives are out."""
+    def _explain(self, code: str | None, trace: "_Trace") -> str:
+        """Returns the reason to log for a failure. A lost quorum is explained with the node's known faults."""
         faults = self._health.describe_faults() if code == "ServiceUnavailable" else ""
-        return f"{trail.reason} ({faults})" if faults else trail.reason
+        return f"{trace.reason} ({faults})" if faults else trace.reason
 
     async def _answer(
-        self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
+        self, head: RequestHead, body: RequestBody, request_id: str, trace: "_Trace"
     ) -> Response:
         domains = self._settings.base_domains
         if head.path.startswith(HEALTH_PREFIX) and host_bucket(head, domains) is None:
-            trail.route = HEALTH
+            trace.route = HEALTH
             response = await answer_health(self._health, head)
             assert isinstance(response.body, bytes)
-            trail.reason = response.body.decode().strip()
+            trace.reason = response.body.decode().strip()
             return response
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
         sent, head = head, with_headers_of_query(head)
-        trail.headers = head.headers
+        trace.headers = head.headers
         found = self._router.route(head, domains)
-        trail.route = found
+        trace.route = found
         if found.operation == PREFLIGHT:
-            return await self._browsers.answer_preflight(head, found.bucket)
+            return await self._cors.answer_preflight(head, found.bucket)
         if found.operation == POST_OBJECT:
-            return await self._take_form(head, body, request_id, trail)
+            return await self._post_object(head, body, request_id, trace)
         verified, credential = await self._authenticate(sent, head)
         return await self._run(
-            head, found, body, verified, credential, request_id=request_id, trail=trail
+            head, found, body, verified, credential, request_id=request_id, trace=trace
         )
 
     async def _run(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
-        *, request_id: str, trail: "_Trail",
+        *, request_id: str, trace: "_Trace",
     ) -> Response:  # fmt: skip
         """Authorizes an authenticated request, and runs its operation."""
         context, limits, now = self._context, self._settings.limits, self._context.now()
         identity = ANONYMOUS if credential is None else credential.identity
-        trail.route, trail.headers, trail.identity = route, head.headers, identity
+        trace.route, trace.headers, trace.identity = route, head.headers, identity
         if identity.access_key:
             limits.access_key.check(identity.access_key, trio.current_time())
         if route.operation == NOT_IMPLEMENTED:
@@ -255,7 +257,7 @@ class Gateway:
         )  # fmt: skip
         try:
             handler = await operation.authorize(context, request, access)
-            # Only what is allowed counts, or strangers could use up the limit of a private bucket.
+            # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
             if route.bucket is not None and access.has_granted:
                 limits.bucket.check(route.bucket, trio.current_time())
             return await handler()
@@ -270,7 +272,7 @@ class Gateway:
     ) -> None:  # fmt: skip
         """See S3Request.keep_client_waiting."""
         if isinstance(body, CanStartEarly):
-            known = [XML_TYPE, *headers, *await self._browsers.headers_for(head, bucket)]
+            known = [XML_TYPE, *headers, *await self._cors.headers_for(head, bucket)]
             body.allow_early_start(
                 EarlyStart(
                     after_seconds=after_seconds,
@@ -279,36 +281,38 @@ class Gateway:
                 )
             )
 
-    async def _take_form(
-        self, head: RequestHead, body: RequestBody, request_id: str, trail: "_Trail"
+    async def _post_object(
+        self, head: RequestHead, body: RequestBody, request_id: str, trace: "_Trace"
     ) -> Response:
-        """Stores the file that a browser uploads by a form, as PutObject does."""
+        """Handles POST Object, the upload of an HTML form, by running it as a PutObject."""
         settings = self._settings
         form = await read_form_upload(
-            head, body, trail.route, self._credentials,
+            head, body, trace.route, self._credentials,
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
         )  # fmt: skip
         stored = await self._run(
-            form.head, form.route, form.body, form.verified, form.credential, request_id=request_id, trail=trail
+            form.head, form.route, form.body, form.verified, form.credential, request_id=request_id, trace=trace
         )  # fmt: skip
         return form.answer(stored)
 
     async def _authenticate(
         self, sent: RequestHead, head: RequestHead
     ) -> tuple[Verified, Credential | None]:
-        """Verifies the signature and finds its credential, which is None for an unsigned request.
+        """Verifies the signature, and returns it with its credential, which is None for an unsigned request.
 
-        Only `head` has the headers that the URL carries, `sent` does not. Raises S3Error for a signature that is wrong.
+        `sent` is the request as it was received, and `head` also includes the headers that a presigned URL carries.
+        Raises S3Error if the signature is invalid.
         """
         settings, now = self._settings, self._context.now()
         signed = sigv2.parse_v2(head) or sigv4.parse(sent)
         if signed is None:
             payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
-            nobody = Verified(access_key="", payload=payload, presigned=False, signature="")
-            return nobody, None
+            anonymous = Verified(access_key="", payload=payload, presigned=False, signature="")
+            return anonymous, None
         if isinstance(signed, sigv2.SignedV2) and not settings.signature_v2:
             raise S3Error(
-                "InvalidRequest", "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256."
+                "InvalidRequest",
+                "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256.",
             )
         known = await self._credentials.find(signed.access_key)
         secret = None if known is None else known.secret
@@ -324,17 +328,17 @@ class Gateway:
 
 
 def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:
-    """Refuses a sub-resource that Version 2 does not sign, which the holder of a URL could add. Raises S3Error."""
+    """Raises S3Error for a sub-resource that Version 2 does not sign, since the holder of a URL could have added it."""
     for name, _ in head.parameters:
         if name in unsigned:
             raise S3Error("AccessDenied", f"{name} needs a request that is signed with Version 4.")
 
 
 @attrs.define
-class _Trail:
-    """The facts known of a request so far, for errors and the log."""
+class _Trace:
+    """What is known about a request so far, for error responses and the access log."""
 
-    headers: Headers  # including those in its URL
+    headers: Headers  # including those that a presigned URL carries
     route: Route = NOWHERE
     identity: Identity | None = None
     reason: str = ""  # why the request has failed

@@ -1,7 +1,7 @@
-"""The table of S3 operations: one record says how each is addressed, what permits it, and what runs it.
+"""The table of S3 operations, with the address, the required permission and the handler of each.
 
-Only operations in this table, or given to the gateway by an extension, can run. The actions are those of "Actions,
-resources, and condition keys for Amazon S3" (Service Authorization Reference).
+Only operations in this table, or those that an extension adds, can run. The actions are those of "Actions, resources,
+and condition keys for Amazon S3" (Service Authorization Reference).
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -37,12 +37,12 @@ from s3.protocol.unsupported import (
     NEW_OBJECT,
     UPLOAD_ATTRIBUTES,
 )
-from s3.protocol.version_ids import asked_version
+from s3.protocol.version_ids import requested_version
 from s3.request import Context, Need, Parsed, S3Request
 
 SERVICE, BUCKET, OBJECT = ResourceType.SERVICE, ResourceType.BUCKET, ResourceType.OBJECT
 _ParsedT = TypeVar("_ParsedT", bound=Parsed)
-# Their conditions may ask for the tags of the version (s3:ExistingObjectTag), and its ACL may grant them.
+# These actions depend on the stored version: on its tags (s3:ExistingObjectTag), and on its ACL.
 _ABOUT_EXISTING = frozenset({
     "s3:GetObject", "s3:GetObjectAcl", "s3:GetObjectAttributes", "s3:GetObjectTagging", "s3:PutObjectAcl",
     "s3:PutObjectTagging", "s3:DeleteObjectTagging",
@@ -88,8 +88,8 @@ class S3Operation(Generic[_ParsedT]):
     run: Callable[..., Awaitable[Response]] = attrs.field(kw_only=True)
 
     def target_of(self, route: Route) -> Need:
-        """Returns the permission that this record names for a request. Raises S3Error for a malformed version id."""
-        version_id = asked_version(route.query) if self.version_action else None
+        """Returns the main permission that a request needs. Raises S3Error for a malformed version id."""
+        version_id = requested_version(route.query) if self.version_action else None
         action = self.action if version_id is None else self.version_action
         return Need(
             action, route.bucket or "", route.key, version_id, self.action in _ABOUT_EXISTING
@@ -98,7 +98,7 @@ class S3Operation(Generic[_ParsedT]):
     async def authorize(
         self, context: Context, request: S3Request, access: RequestAccess
     ) -> Callable[[], Awaitable[Response]]:
-        """Parses and authorizes a request, and returns the call of its handler. Raises S3Error, ClusterError."""
+        """Parses and authorizes a request, and returns its bound handler. Raises S3Error or ClusterError."""
         target = request.target
         if self.admits:
             await access.require_possible(
@@ -136,7 +136,7 @@ _DELETE_OBJECT = (
     | ETAG_CONDITIONS
     | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size"}
 )
-# A caller who may upload can send bodies anyway. As in AWS, it is told for each key that it may not delete it.
+# A caller who may upload can send large bodies anyway, so it is admitted. As in AWS, it gets an error for each key.
 _MAY_SEND_KEYS = ("s3:DeleteObject", "s3:DeleteObjectVersion", "s3:PutObject")
 
 S3_OPERATIONS: Sequence[S3Operation[Any]] = (

@@ -1,7 +1,7 @@
-"""Limits how many requests a second come from one address, with one access key or for one bucket. Pure.
+"""Limits the request rate for each client address, access key and bucket.
 
-Each node counts for itself. A caller may use a second's worth at once, and then as many as flow in (the generic cell
-rate algorithm, ITU-T I.371).
+Each node counts separately. The limits use the generic cell rate algorithm (ITU-T I.371), with a burst of one second's
+worth of requests.
 """
 
 import mmap
@@ -36,17 +36,17 @@ class RateTable:
 
 
 class RateLimit:
-    """Lets each caller send `rate` requests a second; 0: any number."""
+    """A limit of `rate` requests per second for each caller. A rate of 0 means no limit."""
 
     def __init__(
         self, rate: float, table: RateTable | None = None, clock_offset: float = 0.0
     ) -> None:
-        """`clock_offset`: seconds that turn this process's times into those of all processes that share `table`."""
+        """`clock_offset` is the seconds to add to this process's clock to get the one that `table` uses."""
         self._step = 1 / rate if rate else 0.0
         self._table, self._clock_offset = table or RateTable(), clock_offset
 
     def check(self, caller: str, now: float) -> None:
-        """Counts a request. Raises S3Error SlowDown if it comes too early; then it does not count."""
+        """Counts a request, or raises S3Error (SlowDown) without counting it if the caller is over the limit."""
         if not self._step:
             return
         now += self._clock_offset

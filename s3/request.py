@@ -1,4 +1,4 @@
-"""The arguments of every operation: the request, authenticated and routed, and the context of the server."""
+"""The two arguments of every S3 operation: the authenticated request, and the server's shared context."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
@@ -12,7 +12,7 @@ from cluster.base.errors import ClusterError
 from cluster.base.ids import DEFAULT_ACCOUNT
 from cluster.objects.model import Bucket, Object, Objects
 from s3.bodies.decoding import SignedBody
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.policies.language import NO_GRANTS, Grants
 from s3.protocol.messages import Headers, RequestBody, RequestHead
 from s3.protocol.router import QueryString, Route
@@ -25,13 +25,13 @@ _LONG_BYTES = 64 * 1024
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
-    """The author of a request: whoever a verified signature proves, or ANONYMOUS."""
+    """The caller of a request, as proved by a verified signature, or ANONYMOUS."""
 
-    access_key: str  # "": the request is not signed
+    access_key: str  # empty if the request is not signed
     owner: str  # the account that owns what this identity creates
     grants: Grants
-    user: str = ""  # "": the account itself
-    # Grants are bound to ids, because a name can be used again. Without an id, the name is the id.
+    user: str = ""  # empty for the account's root user
+    # Permissions are granted to ids, because a name can be reused. An id defaults to the name.
     owner_id: str = ""
     user_id: str = ""
 
@@ -55,12 +55,12 @@ class Credentials(Protocol):
     """Looks up access keys."""
 
     async def find(self, access_key: str) -> Credential | None:
-        """Finds an access key; None: it is unknown, or must not be used. Raises UnavailableError."""
+        """Returns the credential of an access key, or None if it is unknown or unusable. Raises UnavailableError."""
         ...
 
 
 class Offload(Protocol):
-    """Runs CPU-bound work in a thread. Raises what it raises, and OverloadedError."""
+    """A function that runs CPU-bound work in a thread. It raises the work's exception, or OverloadedError."""
 
     def __call__(self, work: Callable[[], _T], /) -> Awaitable[_T]:
         """Returns what `work` returns."""
@@ -68,29 +68,29 @@ class Offload(Protocol):
 
 
 class KeySource(Protocol):
-    """The cluster's keys, with which the keys of objects are encrypted."""
+    """The cluster's key-encryption keys, which wrap the keys of individual objects."""
 
     async def current(self, name: str = "") -> tuple[bytes, bytes]:
-        """The id and the secret for new objects of a key: the cluster's own, or a named one.
+        """Returns the id and the secret with which to wrap new object keys. An empty name selects the default key.
 
-        Raises NotFoundError, DisabledError, UnavailableError.
+        Raises NotFoundError, DisabledError or UnavailableError.
         """
         ...
 
     async def find(self, secret_id: bytes, name: str = "") -> bytes:
-        """The secret of that id. Raises like `current`."""
+        """Returns the secret with this id. Raises the same errors as `current`."""
         ...
 
     async def default_secrets(self) -> Sequence[bytes]:
-        """All secrets of the cluster's own key, the newest first. Raises like `current`."""
+        """Returns all secrets of the default key, newest first. Raises the same errors as `current`."""
         ...
 
     def draw(self, count: int) -> bytes:
-        """Random bytes for keys."""
+        """Returns `count` random bytes that are suitable for keys."""
         ...
 
 
-FIRST_REGION = "us-east-1"  # S3's region where none is named
+DEFAULT_S3_REGION = "us-east-1"  # S3's default region
 EXPECTED_OWNER = b"x-amz-expected-bucket-owner"
 EXPECTED_SOURCE_OWNER = b"x-amz-source-expected-bucket-owner"
 LARGE_COPIES, SMALL_COPIES = 4, 16
@@ -106,22 +106,23 @@ def _slots(count: int) -> Callable[[], trio.CapacityLimiter]:
 
 @attrs.frozen(kw_only=True)
 class Context:
-    """The store and the settings that all operations share.
+    """The object store and the settings that all operations share.
 
-    A copy holds one buffer of the store for reading while it waits for another to write into. The limits on copies keep
-    them from holding all buffers while each waits for one more.
+    A copy holds one of the store's buffers for reading while it waits for another to write into. The limits on
+    concurrent copies prevent the deadlock in which copies hold all buffers and each waits for one more.
     """
 
     objects: Objects
-    region: str  # of all buckets; empty: the one that each client signs for
+    region: str  # of all buckets; if empty, the region that each client signs for
     now: Callable[[], float]  # seconds since 1970
     offload: Offload
-    clock_doubt: Callable[[], str] = str  # why `now` must not end a retention period; empty: it may
-    data_keys: KeySource | None = None  # None: nothing can be encrypted
-    # Returns the id of an account's user ("": of the account), or None if there is none. Raises UnavailableError.
+    # Returns why `now` cannot be trusted to end a retention period, or "" if it can.
+    clock_doubt: Callable[[], str] = str
+    data_keys: KeySource | None = None  # None disables encryption
+    # Maps (account, user) to an id, or to None if unknown. User "" is the account itself. Raises UnavailableError.
     find_id: Callable[[str, str], Awaitable[str | None]] = _name_as_id
     large_copies: trio.CapacityLimiter = attrs.field(factory=_slots(LARGE_COPIES))
-    # Parsing holds the GIL, so a second thread would gain nothing, and would be missed by the coding of uploads.
+    # Parsing holds the GIL, so a second thread would gain nothing and would be taken away from erasure coding.
     long_parses: trio.CapacityLimiter = attrs.field(factory=_slots(1))
     small_copies: trio.CapacityLimiter = attrs.field(factory=_slots(SMALL_COPIES))
 
@@ -150,13 +151,13 @@ class Need(msgspec.Struct, frozen=True):
         return Need(self.action, self.bucket, self.key, self.version_id, self.existing, arguments)
 
     def reading(self, what: str = "") -> "Need":
-        """Returns the permission to read the same version, or with `what` its "Tagging", for example."""
+        """Returns the permission to read the same version, or a sub-resource of it such as "Tagging"."""
         action = f"s3:GetObject{'' if self.version_id is None else 'Version'}{what}"
         return Need(action, self.bucket, self.key, self.version_id, existing=True)
 
 
 class Access(Protocol):
-    """Decides on the permissions of one request. Its coroutines raise UnavailableError without a quorum."""
+    """The authorizer of one request. Its coroutines raise UnavailableError if there is no quorum."""
 
     async def bucket(self, name: str) -> Bucket:
         """Returns the bucket record on which the decisions are based. Raises NotFoundError("bucket")."""
@@ -167,23 +168,29 @@ class Access(Protocol):
         ...
 
     async def may(self, need: Need) -> bool:
-        """Whether a permission is granted. The version is read if the decision depends on it."""
+        """Returns whether a permission is granted. Reads the version if the decision depends on it."""
         ...
 
     def allows(self, need: Need, attributes: bytes | None = None) -> bool:
-        """Like `may`, for a bucket that was asked about before, and for a version with these attributes (None: any)."""
+        """Like `may`, but without I/O: the bucket must have been looked up before.
+
+        `attributes` are those of the version. Without them, the permission must hold for any version.
+        """
         ...
 
     async def find_version(self, need: Need) -> Object:
-        """Finds the version of a required permission, and checks it. Raises S3Error AccessDenied, NotFoundError."""
+        """Reads the version that a permission refers to, and checks the permission against it.
+
+        Raises S3Error (AccessDenied) or NotFoundError.
+        """
         ...
 
     def check_version(self, need: Need, attributes: bytes) -> None:
-        """Raises S3Error AccessDenied unless the permission holds for the version that the operation has met."""
+        """Raises S3Error (AccessDenied) unless the permission holds for a version with these attributes."""
         ...
 
     def must_conceal(self, error: ClusterError, need: Need) -> bool:
-        """Whether the error would tell a caller who may not list the bucket that a key is missing or deleted."""
+        """Returns whether the error would reveal to a caller who may not list the bucket that a key does not exist."""
         ...
 
 
@@ -212,7 +219,7 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         """Announces work that may take minutes, in an operation whose result is an XML document.
 
         If it lasts, the client gets status 200, these headers, and whitespace until the result or the error follows in
-        the body (S3 API reference, CopyObject). The id of a new version is known only at the end, and then comes too
+        the body (S3 API Reference, CopyObject). The id of a new version is known only at the end, and then comes too
         late for a header. So with `makes_version` the response starts only just before clients would give up.
         """
         if self.start_early is not None:
@@ -232,25 +239,25 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def bucket(self) -> str:
-        """The bucket's name; only for operations on buckets and objects."""
+        """The bucket's name. Only operations on buckets and objects have one."""
         assert self.route.bucket is not None
         return self.route.bucket
 
     @property
     def key(self) -> bytes:
-        """The object key; only for operations on objects."""
+        """The object key. Only operations on objects have one."""
         assert self.route.key is not None
         return self.route.key
 
     def region(self, context: Context) -> str:
-        """Names the region of all buckets: as the operator has set it, else as the client has signed."""
-        return context.region or self.verified.region or FIRST_REGION
+        """Returns the configured region, or else the one in the signature, or else us-east-1."""
+        return context.region or self.verified.region or DEFAULT_S3_REGION
 
     def body(self, *, with_checksum: bool = True) -> SignedBody:
-        """Returns the body to store or parse, after a check of its headers. Raises S3Error.
+        """Validates the headers that describe the body, and returns the body to store or parse. Raises S3Error.
 
-        Without `with_checksum` the x-amz-checksum-* headers are ignored: those of CompleteMultipartUpload are about the
-        object, not about this body.
+        Without `with_checksum`, the x-amz-checksum-* headers are ignored. CompleteMultipartUpload needs that, because
+        its checksum headers describe the object and not the request body.
         """
         if (
             self.raw_body.length == 0
@@ -261,8 +268,8 @@ class S3Request(msgspec.Struct, frozen=True, kw_only=True):
         return SignedBody(self.head, self.raw_body, self.verified, with_checksum=with_checksum)
 
 
-async def parse_long(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
-    """Parses a body that may have thousands of elements: these in a thread, while other requests go on."""
+async def parse_large_body(context: Context, parse: Callable[[bytes], _T], body: bytes) -> _T:
+    """Parses a request body. A large one is parsed in a thread, so that other requests can continue."""
     if len(body) <= _LONG_BYTES:
         return parse(body)
     async with context.long_parses:
@@ -275,9 +282,11 @@ async def find_bucket(
     *,
     expected_owner: bytes = EXPECTED_OWNER,
 ) -> Bucket:
-    """Returns the bucket of that name (None: the request's). Raises NotFoundError("bucket"), S3Error.
+    """Returns the named bucket, by default the request's own.
 
-    A request may name the owner that the bucket must have: it gets AccessDenied for another owner's bucket.
+    Raises:
+        NotFoundError: The bucket does not exist.
+        S3Error: AccessDenied if the header `expected_owner` names an account that does not own the bucket.
     """
     bucket = await request.access.bucket(request.bucket if name is None else name)
     owner = request.headers.get(expected_owner)
@@ -289,10 +298,7 @@ async def find_bucket(
 def parse_count(value: str, name: str) -> int:
     """Parses a number from 0 to 2**31 - 1 in a header or query. Raises S3Error InvalidArgument."""
     if not (value.isascii() and value.isdecimal() and len(value) <= 10 and int(value) < 1 << 31):
-        raise S3Error(
-            "InvalidArgument",
-            f"Provided {name} not an integer or within integer range",
-            ArgumentName=name,
-            ArgumentValue=value,
+        raise invalid_argument(
+            name, value, f"Provided {name} not an integer or within integer range"
         )
     return int(value)

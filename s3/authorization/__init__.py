@@ -1,1 +1,1 @@
-"""Decides whether the caller of a request may do what the request asks for (docs/adr/0026)."""
+"""Authorization of requests: gathers the policies, ACLs and condition keys that apply, and decides (ADR 26)."""

@@ -1,7 +1,7 @@
-"""Answers all questions about the permissions of one request.
+"""Makes all authorization decisions for one request.
 
-Operations get their buckets from here, and no permission is decided without the policy of its bucket. So an operation
-works on the very bucket record that has authorized it, and a secondary check cannot miss the bucket's Deny.
+Operations get their buckets from here, and every decision includes the policy of its bucket. An operation therefore
+works on the same bucket record that authorized it, and a secondary check cannot miss the bucket's Deny.
 """
 
 import math
@@ -25,9 +25,9 @@ from s3.request import Context, Identity, Need
 
 # A body that has arrived within this time is committed without reading the buckets again.
 _FRESH_SECONDS = 0.25
-# Requests for these actions are about the caller's account, so no bucket has a say.
+# These actions concern the caller's account, so no bucket policy applies to them.
 _OF_ACCOUNT = frozenset({"s3:ListAllMyBuckets", "s3:CreateBucket"})
-# The root key pair can take back every bucket policy, even one that denies everything to everybody.
+# The root credentials can always replace a bucket policy, even one that denies everything to everyone.
 _ALWAYS_FOR_ROOT = frozenset({"s3:GetBucketPolicy", "s3:PutBucketPolicy", "s3:DeleteBucketPolicy"})
 # "Mapping of ACL permissions and access policy permissions", S3 User Guide.
 _BY_BUCKET_ACL = {
@@ -47,7 +47,7 @@ _MISSING = b""  # the attributes of a version that does not exist, which has nei
 
 
 class RequestAccess:
-    """Implements s3.request.Access. `target` is the permission that the table of operations names."""
+    """The implementation of s3.request.Access. `target` is the main permission of the request's operation."""
 
     def __init__(
         self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need
@@ -124,7 +124,7 @@ class RequestAccess:
         return False
 
     async def renew(self, identity: Identity) -> None:
-        """Decides everything that was required so far again, after the client has taken its time to send the body.
+        """Re-evaluates all permissions required so far, because they may have changed while the body was being sent.
 
         Raises:
             S3Error: AccessDenied.
@@ -198,7 +198,7 @@ class RequestAccess:
         return S3Error("AccessDenied")
 
     def _may_list(self, need: Need) -> bool:
-        """Whether the caller may list the bucket, and no condition on the prefix excludes this key."""
+        """Returns whether the caller may list the bucket, and no condition on the prefix excludes this key."""
         by_prefix = {"s3:prefix": (need.key or b"").decode()}
         return all(
             self.allows(Need("s3:ListBucket", need.bucket, arguments=a)) for a in ({}, by_prefix)
@@ -212,7 +212,7 @@ class RequestAccess:
         optimistic: bool = False,
         anywhere: bool = False,
     ) -> Decision:
-        """Decides on a permission whose bucket has been looked up. `attributes` is None if the version has not been read."""
+        """Decides on a permission whose bucket has been looked up. `attributes` is None if the version is unread."""
         identity = self._facts.identity
         own = identity.grants
         if own.everything and need.action in _ALWAYS_FOR_ROOT:
@@ -226,7 +226,7 @@ class RequestAccess:
         permission = (_BY_OBJECT_ACL if need.existing else _BY_BUCKET_ACL).get(need.action)
         if not self._of_account and isinstance(bucket := self._buckets[need.bucket], Bucket):
             owner = bucket.owner
-            # The owner of an object decides on what its ACL can grant, and the bucket's account on everything else.
+            # The object's owner controls the actions that its ACL can grant, and the bucket's account all others.
             is_of_object = need.existing and permission is not None
             ownership = ownership_of(bucket, (meta or _UNREAD) if is_of_object else None)
             if settings_of(bucket).policy:

@@ -1,7 +1,7 @@
-"""Spells the parsed arguments of a request as the values of condition keys. Pure.
+"""Converts the parsed arguments of a request to the values of condition keys.
 
-These functions take the values that the operation uses, never headers or parameters. So all spellings of one request
-give the same values. As in AWS, an argument that the client leaves out gives no value, whatever its default is.
+These functions take the values that the operation uses, never raw headers or parameters, so all equivalent forms of a
+request give the same values. As in AWS, an argument that the client omits has no value, whatever its default is.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,14 +16,14 @@ from s3.request import Need
 
 
 def tag_arguments(tags: Mapping[str, str]) -> dict[str, str]:
-    """Spells the tags that an object gets."""
+    """Returns the condition keys for the tags that a request sets."""
     return {REQUEST_TAG + key: value for key, value in tags.items()}
 
 
 def acl_arguments(acl: Acl, canned: str | None, account: str) -> dict[str, str]:
-    """Spells an ACL both as grants and as a canned ACL, whether it came as the one, the other or a document.
+    """Returns the condition keys for an ACL, both as grants and as a canned ACL, in whichever form it was sent.
 
-    `canned` is the name under which it came, if any, and `account` is the caller's.
+    `canned` is the canned ACL that the request named, if any, and `account` is the caller's account.
     """
     arguments = {f"s3:{header}": grantees for header, grantees in grant_headers(acl).items()}
     if name := canned or canned_name(acl, account):
@@ -32,17 +32,17 @@ def acl_arguments(acl: Acl, canned: str | None, account: str) -> dict[str, str]:
 
 
 def retention_arguments(mode: str, until_ms: int) -> dict[str, str]:
-    """Spells a retention. An empty mode means none."""
+    """Returns the condition keys for a retention. An empty mode means that there is no retention."""
     return {"s3:object-lock-mode": mode, RETAIN_UNTIL: date_text(until_ms)} if mode else {}
 
 
 def hold_arguments(*, is_on: bool) -> dict[str, str]:
-    """Spells a legal hold."""
+    """Returns the condition key for a legal hold."""
     return {"s3:object-lock-legal-hold": "ON" if is_on else "OFF"}
 
 
 def encryption_arguments(encryption: Encryption) -> dict[str, str]:
-    """Spells the encryption that a request asks for. A key is given by its name, however the client has written it."""
+    """Returns the condition keys for the requested encryption. A KMS key is always given by its plain name."""
     key = "s3:x-amz-server-side-encryption"
     if encryption.algorithm == CUSTOMER:
         return {f"{key}-customer-algorithm": AES256}
@@ -51,10 +51,10 @@ def encryption_arguments(encryption: Encryption) -> dict[str, str]:
 
 
 def condition_arguments(expect: Sequence[Precondition]) -> dict[str, str]:
-    """Spells the conditions of a write.
+    """Returns the condition keys for the preconditions of a write.
 
-    Only the forms that AWS accepts give a value. Policies written for AWS rely on the others being refused: to them,
-    any If-None-Match means that no object is overwritten.
+    Only the forms that AWS accepts produce a value. Policies written for AWS rely on the other forms being refused:
+    they assume that any If-None-Match prevents an overwrite.
     """
     arguments = {}
     for condition in expect:
@@ -67,15 +67,15 @@ def condition_arguments(expect: Sequence[Precondition]) -> dict[str, str]:
 
 
 def condition_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
-    """Lists the permission to read the target, if the outcome of a conditional write reveals something about it.
+    """Returns the permission to read the target if the outcome of a conditional write reveals something about it.
 
-    As in AWS, `If-None-Match: *` does not need it.
+    As in AWS, `If-None-Match: *` does not require that permission.
     """
     return [] if all(isinstance(one, Absent) for one in expect) else [target.reading()]
 
 
 def deletion_needs(target: Need, expect: Sequence[Precondition]) -> list[Need]:
-    """Lists the permissions for a deletion. Here AWS accepts `If-Match: *`, and requires no permission to read for it."""
+    """Returns the permissions for a deletion. As in AWS, `If-Match: *` does not require the permission to read."""
     others = [one for one in expect if not isinstance(one, Present)]
     arguments = {"s3:if-match": "*"} if len(others) < len(expect) else condition_arguments(expect)
     return [target.given(arguments), *condition_needs(target, others)]

@@ -1,8 +1,8 @@
-"""The values of the condition keys ("Condition keys for Amazon S3", Service Authorization Reference). Pure.
+"""The values of the condition keys ("Condition keys for Amazon S3", Service Authorization Reference).
 
-Keys about the caller and the connection have one value for a whole request. All others belong to one permission: their
-values come from the parsed request (s3.authorization.arguments), and they are absent for an action that does not have
-them in AWS.
+Keys that describe the caller and the connection have one value for the whole request. All others belong to a single
+permission. Their values come from the parsed request (s3.authorization.arguments), and they are absent for an action
+that does not have them in AWS.
 """
 
 import math
@@ -18,7 +18,7 @@ from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
 from s3.protocol.version_ids import version_text
 from s3.request import Identity, Need
-from s3.signatures.sigv4 import Verified
+from s3.signatures.sigv4 import Verified, parse_amz_date
 
 RETAIN_UNTIL = "s3:object-lock-retain-until-date"
 _RETENTION_DAYS, _TAG_KEYS = "s3:object-lock-remaining-retention-days", "s3:requestobjecttagkeys"
@@ -62,7 +62,7 @@ class RequestFacts(msgspec.Struct, frozen=True, kw_only=True):
     identity: Identity
     verified: Verified
     head: RequestHead
-    region: str  # as the operator has set it; empty: the one in the signature
+    region: str  # as configured; if empty, the region in the signature applies
     received: float
     now: float  # later than `received` when a request is authorized again after its body
 
@@ -73,7 +73,7 @@ class PermissionFacts(msgspec.Struct, frozen=True):
     request: RequestFacts
     need: Need
     resource_owner: str  # the account of the bucket
-    existing_tags: Mapping[str, str] | None  # None: the version has not been read
+    existing_tags: Mapping[str, str] | None  # None if the version has not been read
 
     def get(self, key: str) -> Sequence[str] | None:
         """See Facts. Raises UnknownFactError."""
@@ -112,7 +112,7 @@ class PermissionFacts(msgspec.Struct, frozen=True):
             )
         if key == _RETENTION_DAYS and RETAIN_UNTIL in arguments:
             seconds = parse_date(arguments[RETAIN_UNTIL]) - self.request.received
-            return (str(math.ceil(seconds / 86400)),)  # a day that has begun counts
+            return (str(math.ceil(seconds / 86400)),)  # a partial day counts as a day
         return (arguments[key],) if key in arguments else None
 
 
@@ -125,7 +125,7 @@ def _tag(tags: Mapping[str, str] | None, name: str) -> Sequence[str] | None:
 
 
 def _header(facts: RequestFacts, name: bytes) -> str | None:
-    """Returns a header. A very long one has no definite value: DeleteObjects would search it once for each key."""
+    """Returns a header's value. A very long one counts as unknown, since DeleteObjects would match it for each key."""
     value = facts.head.headers.get(name)
     if value is not None and len(value) > _MAX_HEADER_LENGTH:
         raise UnknownFactError(name.decode())
@@ -153,8 +153,7 @@ def _signature_age(facts: RequestFacts) -> str | None:
     """Returns the milliseconds from the signing to the arrival of the request. Only Version 4 has this key."""
     if not facts.verified.amz_date:
         return None
-    made = datetime.strptime(facts.verified.amz_date, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC)
-    return str(max(0, int((facts.received - made.timestamp()) * 1000)))
+    return str(max(0, int((facts.received - parse_amz_date(facts.verified.amz_date)) * 1000)))
 
 
 def _payload(facts: RequestFacts) -> str | None:

@@ -1,7 +1,7 @@
 """Authorizes a request again when its body has ended.
 
-The client decides how long a body takes, and can choose its content until the last moment. No operation commits
-anything before it has seen the end of its body, so this one check covers all of them.
+A client can delay the end of its body until after its access has been revoked, and can choose the content until the
+last moment. No operation commits anything before it has read the end of its body, so this one check covers all of them.
 """
 
 import attrs
@@ -14,7 +14,7 @@ from s3.request import ANONYMOUS, Credential, Credentials
 
 @attrs.frozen
 class ReauthorizedBody:
-    """Implements RequestBody. `credential` is the one that has signed the request, or None."""
+    """A RequestBody that repeats authorization at its end. `credential` signed the request, or is None."""
 
     _body: RequestBody
     _access: RequestAccess
@@ -27,7 +27,7 @@ class ReauthorizedBody:
         return self._body.length
 
     async def readinto(self, buffer: memoryview) -> int:
-        """See RequestBody. In place of the end, raises S3Error if the key or a permission has been revoked."""
+        """See RequestBody. At the end of the body, raises S3Error if the access key or a permission was revoked."""
         count = await self._body.readinto(buffer)
         if count:
             return count

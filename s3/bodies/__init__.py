@@ -1,1 +1,1 @@
-"""The bodies of requests: their framing and their checksums."""
+"""Decoding and verification of request bodies."""

@@ -1,12 +1,13 @@
-"""Checks the aws-chunked coding of a body, without I/O.
+"""Decodes and verifies the aws-chunked content encoding, without I/O.
 
-Source: "Signature calculations: transfer payload in multiple chunks", S3 API reference.
+Each chunk has the following form. A chunk of size 0 ends the data, and is followed by trailers and an empty line.
 
-hex-size[;chunk-signature=<64 hex>] CRLF  data  CRLF      … until size 0, then trailers, then an empty line
+    hex-size[;chunk-signature=<64 hex>] CRLF data CRLF
 
-Signed chunks form a chain: each signature covers the one before it, so none can be dropped, reordered or changed.
-The decoder gets the bytes as they come, and removes the framing. The signatures are checked over the data, where the
-body's other digests are computed.
+Each signature covers the previous one, so no signed chunk can be dropped, reordered or changed. ChunkDecoder removes
+the framing as the bytes arrive. ChunkSignatures verifies the data later, together with the body's other digests.
+
+Source: "Signature calculations: transfer payload in multiple chunks", S3 API Reference.
 """
 
 import enum
@@ -23,7 +24,7 @@ SIGNED_TRAILER = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER"
 UNSIGNED_TRAILER = "STREAMING-UNSIGNED-PAYLOAD-TRAILER"
 FORMS = frozenset({SIGNED, SIGNED_TRAILER, UNSIGNED_TRAILER})
 _MAX_LINE_BYTES = 4096
-# AWS refuses every chunk under 8 KiB but the last. A few are taken here; a body of them would keep the node busy.
+# AWS allows only the last chunk to be under 8 KiB. We accept a limited number, since each one costs CPU time.
 _SMALL_CHUNK_BYTES = 8192
 _MAX_SMALL_CHUNKS = 1024
 _SIGNED_LINE = re.compile(rb"([0-9a-fA-F]{1,16});chunk-signature=([0-9a-f]{64})")
@@ -34,30 +35,29 @@ class _Expected(enum.Enum):
     """The next line of the framing."""
 
     CHUNK = enum.auto()  # the line before the data
-    CHUNK_END = enum.auto()  # the rest of the line behind the data
+    CHUNK_END = enum.auto()  # the line ending after the data
     TRAILER = enum.auto()
-    TRAILER_END = enum.auto()  # the second line end of a trailer
+    TRAILER_END = enum.auto()  # the second line ending after a trailer
     NOTHING = enum.auto()
 
 
 class ChunkSignatures:
-    """Checks each chunk's signature over its data. A digest of the body: `update` may run in a worker thread."""
+    """A digest that verifies the signature of each chunk. `update` may run in a worker thread."""
 
     def __init__(self, verified: Verified) -> None:
         self._verified = verified
-        self._chunks: deque[tuple[int, str]] = (
-            deque()
-        )  # size and signature of those still to be checked
+        # The size and signature of each chunk that has not been verified yet.
+        self._chunks: deque[tuple[int, str]] = deque()
         self._previous = verified.signature
         self._hash = sha256()
-        self._hashed = 0  # bytes of the first chunk
+        self._hashed = 0  # bytes of the first pending chunk
 
     def expect(self, size: int, signature: str) -> None:
-        """Adds a chunk, before its data."""
+        """Registers the next chunk. It must be called before the chunk's data is passed to `update`."""
         self._chunks.append((size, signature))
 
     def update(self, data: bytes | bytearray | memoryview, /) -> None:
-        """Adds the next data of the body. Raises S3Error where a chunk differs from what was signed."""
+        """Hashes the next data of the body. Raises S3Error if a chunk does not match its signature."""
         view = memoryview(data)
         while view:
             size, signature = self._chunks[0]
@@ -85,7 +85,7 @@ class ChunkSignatures:
 
 
 class ChunkDecoder:
-    """Removes the framing of one body, and checks it. `signatures` hears of each signed chunk."""
+    """A decoder that validates and removes the framing of one body. It registers signed chunks with `signatures`."""
 
     def __init__(
         self, form: str, verified: Verified, decoded_length: int, trailer: bytes | None
@@ -98,15 +98,15 @@ class ChunkDecoder:
         self._verified = verified
         self._previous = verified.signature  # of the last chunk
         self._expected = _Expected.CHUNK
-        self._line = b""  # the beginning of a line whose end has yet to come
-        self._trailer = b""  # a trailer of which only the first line end has come
-        self._left = 0  # bytes of data until the chunk ends
-        self._missing = decoded_length  # bytes of data that no chunk has brought yet
+        self._line = b""  # an incomplete line
+        self._trailer = b""  # a trailer that awaits its second line ending
+        self._left = 0  # bytes of data left in the current chunk
+        self._missing = decoded_length  # bytes that no chunk has announced yet
         self._small_chunks = 0
         self.trailers: dict[bytes, bytes] = {}
 
     def decode(self, raw: memoryview) -> int:
-        """Takes the next bytes, moves their data to the front, and returns its length. Raises S3Error."""
+        """Decodes the next bytes in place: moves their data to the front, and returns its length. Raises S3Error."""
         at = size = 0
         while at < len(raw):
             if self._left:
@@ -121,7 +121,7 @@ class ChunkDecoder:
         return size
 
     def finish(self) -> None:
-        """Ends the body. Some clients leave out the empty line behind the trailers. Raises S3Error."""
+        """Raises S3Error unless the body is complete. The final empty line is optional, since some clients omit it."""
         if self._expected is _Expected.TRAILER and not self._line:
             self._check_line(b"\r\n")
         if self._expected is not _Expected.NOTHING:
@@ -130,7 +130,7 @@ class ChunkDecoder:
     def _add_to_line(self, raw: bytes) -> int:
         """Checks the current line if it ends in these bytes. Returns how many of them belong to it."""
         if self._expected is _Expected.NOTHING:
-            raise S3Error("IncompleteBody", "There is data behind the last chunk.")
+            raise S3Error("IncompleteBody", "There is data after the last chunk.")
         count = raw.find(b"\n") + 1 or len(raw)
         line = self._line + raw[:count]
         if len(line) > _MAX_LINE_BYTES:
@@ -143,10 +143,10 @@ class ChunkDecoder:
         return count
 
     def _check_line(self, line: bytes) -> None:
-        """Checks a line with its end. Only that of a trailer may be a newline alone."""
+        """Checks a complete line. Only a trailer may end in a bare newline."""
         text = line.removesuffix(b"\r\n")
         if self._expected is _Expected.TRAILER:
-            # AWS signs a trailer with a newline behind it, and minio-go sends that newline before the line's CRLF.
+            # AWS signs a trailer with a newline appended, and minio-go sends that newline before the line's CRLF.
             if text == line:
                 self._trailer, self._expected = line[:-1], _Expected.TRAILER_END
             else:
@@ -185,7 +185,7 @@ class ChunkDecoder:
         self._expected = _Expected.CHUNK_END if size else _Expected.TRAILER
 
     def _check_trailer(self, line: bytes) -> None:
-        """Checks a line behind the last chunk. An empty one ends the body."""
+        """Checks a line after the last chunk. An empty line ends the body."""
         if not line:
             self._check_trailers()
             self._expected = _Expected.NOTHING
@@ -214,7 +214,7 @@ class ChunkDecoder:
 
 
 def check_signature(verified: Verified, kind: str, text: str, signature: str) -> None:
-    """Checks a signature of the chain that begins with the head's. Raises S3Error."""
+    """Verifies the signature of a chunk ("PAYLOAD") or of the trailers ("TRAILER"). Raises S3Error."""
     signed = f"AWS4-HMAC-SHA256-{kind}\n{verified.amz_date}\n{verified.scope}\n{text}"
     expected = hmac.digest(verified.signing_key, signed.encode(), "sha256").hex()
     if not hmac.compare_digest(expected.encode(), signature.encode("latin-1")):

@@ -1,6 +1,6 @@
-"""Reads the body of a request for the object store: removes the aws-chunked framing, and computes the checksums.
+"""Reads a request body for the object store, removing the aws-chunked framing and computing the checksums.
 
-The store calls `seal` after the last byte and before the commit. It refuses a body that differs from what the client
+`SignedBody.seal` runs after the last byte and before the commit, and rejects a body that differs from what the client
 announced.
 """
 
@@ -18,31 +18,31 @@ from s3.protocol.checksums import (
     Algorithm,
     ExpectedChecksum,
     Hasher,
+    announced_checksum,
     content_md5,
     encode_value,
     named_algorithm,
     parse_value,
-    wanted_checksum,
 )
 from s3.protocol.messages import RequestBody, RequestHead
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
-_MAX_BODY_BYTES = 5 << 30
+MAX_PUT_BYTES = 5 << 30
 _HEX = re.compile(r"[0-9a-f]{64}")
 _SCRATCH_BYTES = 64 * 1024
-_LEAST_READ_BYTES = 8 * 1024  # of an aws-chunked body at a time
+_MIN_READ_BYTES = 8 * 1024  # the smallest read from an aws-chunked body
 
 
 class Sealed(msgspec.Struct, frozen=True):
-    """The size and checksums of a body that arrived as announced."""
+    """The size and checksums of a body that has been verified."""
 
     size: int
     md5: bytes
-    checksum: tuple[Algorithm, bytes] | None  # that the client announced, or the upload needs
+    checksum: tuple[Algorithm, bytes] | None  # announced by the client, or computed here
 
 
 class SignedBody:
-    """The body of a request as a cluster.objects.model.Source. Raises S3Error where it contradicts the headers."""
+    """A request body as a cluster.objects.model.Source. It raises S3Error if the data contradicts the headers."""
 
     def __init__(
         self,
@@ -51,13 +51,15 @@ class SignedBody:
         verified: Verified,
         *,
         with_checksum: bool = True,
-        limit: int = _MAX_BODY_BYTES,
+        limit: int = MAX_PUT_BYTES,
     ) -> None:
         self._raw, self._verified = raw, verified
-        self._wanted = wanted_checksum(head.headers) if with_checksum else None
+        self._wanted = announced_checksum(head.headers) if with_checksum else None
         self._named = named_algorithm(head.headers) if with_checksum else None
         if self._wanted and self._named and self._wanted.algorithm is not self._named:
-            raise S3Error("BadDigest", f"The checksum that you sent is no {self._named.name}.")
+            raise S3Error(
+                "BadDigest", f"The checksum that you sent is not a {self._named.name} checksum."
+            )
         self._content_md5 = content_md5(head.headers)
         self._form = verified.payload
         self._decoder: ChunkDecoder | None = None
@@ -88,24 +90,24 @@ class SignedBody:
         self._checksum: Hasher | None = None
         if self._wanted is not None:
             self._checksum = self._wanted.algorithm.new()
-        self._self_made = False  # the client did not announce the checksum
+        self._is_unannounced = False  # the client did not announce the checksum
         self._decoded = memoryview(b"")  # data that did not fit the caller's buffer
         self._ended = False
 
     def ensure_checksum(self) -> None:
-        """Computes a checksum even if the client sent none: of the algorithm that it named, or of the default one."""
+        """Requests a checksum even if the client sent none, with the algorithm that it named or the default one."""
         if self._wanted is None:
             self.add_checksum(self._named or DEFAULT_ALGORITHM)
 
     def add_checksum(self, algorithm: Algorithm) -> None:
-        """Computes a checksum that the upload needs, also if the client did not announce it.
+        """Requests a checksum with this algorithm, even if the client announced none.
 
-        Raises S3Error for another one.
+        Raises S3Error if the client announced a checksum with a different algorithm.
         """
         if self._wanted is None:
             self._wanted = ExpectedChecksum(algorithm, None)
             self._checksum = algorithm.new()
-            self._self_made = True
+            self._is_unannounced = True
         elif self._wanted.algorithm is not algorithm:
             raise S3Error(
                 "InvalidRequest",
@@ -135,14 +137,14 @@ class SignedBody:
         return count
 
     async def _read_chunked(self, decoder: ChunkDecoder, buffer: memoryview) -> int:
-        """Receives into the caller's buffer, where the decoder moves the data together.
+        """Reads into the caller's buffer and decodes in place.
 
-        A small buffer would get the framing in small pieces: then there is one in between.
+        If that buffer is small, an intermediate one is used, to avoid parsing the framing in tiny pieces.
         """
         while not self._decoded:
             target = buffer
-            if len(buffer) < _LEAST_READ_BYTES:
-                target = memoryview(bytearray(_LEAST_READ_BYTES))
+            if len(buffer) < _MIN_READ_BYTES:
+                target = memoryview(bytearray(_MIN_READ_BYTES))
             count = await self._raw.readinto(target)
             if not count:
                 decoder.finish()
@@ -157,7 +159,7 @@ class SignedBody:
         return count
 
     def seal(self, size: int) -> Sealed:
-        """Checks the body after its last byte. Raises S3Error, and the body must not become visible then."""
+        """Verifies the body after its last byte. If this raises S3Error, the body must not be committed."""
         if self._decoder is None and self.size_hint is not None and size != self.size_hint:
             raise S3Error("IncompleteBody")
         if self._decoder is not None and self._decoder.signatures is not None:
@@ -179,7 +181,7 @@ class SignedBody:
             return Sealed(size, md5, None)
         algorithm, computed = self._wanted.algorithm, self._checksum.digest()
         expected = self._wanted.value
-        if expected is None and not self._self_made:
+        if expected is None and not self._is_unannounced:
             sent = (
                 self._decoder.trailers.get(algorithm.header) if self._decoder is not None else None
             )
@@ -194,7 +196,7 @@ class SignedBody:
         return Sealed(size, md5, (algorithm, computed))
 
     async def read_all(self, limit: int) -> bytes:
-        """Reads and checks a small body (XML). Raises S3Error MaxMessageLengthExceeded, and as `seal` does."""
+        """Reads and verifies a small body, such as XML. Raises S3Error if it is invalid or exceeds `limit` bytes."""
         if self.size_hint is not None and self.size_hint > limit:
             raise S3Error("MaxMessageLengthExceeded", MaxMessageLengthBytes=limit)
         data = bytearray()
@@ -211,7 +213,9 @@ class SignedBody:
     @property
     def is_protected(self) -> bool:
         """Whether the client sent a checksum or MD5 of the body, which DeleteObjects requires."""
-        return self._content_md5 is not None or (self._wanted is not None and not self._self_made)
+        return self._content_md5 is not None or (
+            self._wanted is not None and not self._is_unannounced
+        )
 
 
 def _decoded_length(head: RequestHead) -> int:

@@ -1,1 +1,1 @@
-"""What browsers need: requests to another origin, and uploads by HTML forms."""
+"""Support for web browsers: cross-origin requests (CORS), and uploads from HTML forms."""

@@ -1,4 +1,4 @@
-"""Answers what browsers ask before and beside a page's requests to another origin. They sign nothing."""
+"""Answers CORS preflight requests, which are never signed, and adds CORS headers to other responses."""
 
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Objects
@@ -11,14 +11,14 @@ from s3.protocol.messages import RequestHead, Response
 Fields = list[tuple[bytes, bytes]]
 
 
-class Browsers:
-    """Finds the cross-origin rules of buckets, and applies them."""
+class CorsHandler:
+    """Looks up the CORS rules of buckets, and applies them to requests."""
 
     def __init__(self, buckets: BucketLookup, objects: Objects) -> None:
         self._buckets, self._objects = buckets, objects
 
     async def answer_preflight(self, head: RequestHead, bucket: str | None) -> Response:
-        """Answers OPTIONS. Raises S3Error, which does not tell whether the bucket exists."""
+        """Answers an OPTIONS request, or raises an S3Error that does not reveal whether the bucket exists."""
         origin = head.headers.get(b"origin")
         method = head.headers.get(b"access-control-request-method")
         if not origin:
@@ -36,11 +36,11 @@ class Browsers:
         return Response(status=200, headers=[*headers, VARY])
 
     async def headers_for(self, head: RequestHead, bucket: str | None) -> Fields:
-        """Returns the headers that let a page see the response to its request, which has an Origin header."""
+        """Returns the CORS headers for the response to a request that has an Origin header."""
         origin = head.headers.get(b"origin") or ""
         if head.method == "OPTIONS" or not (rules := await self._find_rules(bucket)):
             return []
-        # A client may say for which request it asks; a browser does so only in a preflight request.
+        # This header overrides the method, although browsers send it only in preflight requests.
         method = head.headers.get(b"access-control-request-method") or head.method
         return [*(cors_headers(rules, origin, method) if origin else ()), VARY]
 
@@ -57,5 +57,5 @@ class Browsers:
         try:
             found = await self._buckets.find(bucket)
         except ClusterError:
-            return ()  # the request itself tells what is wrong
+            return ()  # the operation itself reports the error
         return () if found is None else settings_of(found).cors

@@ -1,6 +1,6 @@
-"""Turns the upload of an HTML form into a PutObject: its fields become headers, and its file the body.
+"""Converts the upload of an HTML form to a PutObject: the fields become headers, and the file becomes the body.
 
-Source: "POST Object", S3 API reference. The signature of a form covers its policy, and that all other fields.
+A form's signature covers its policy, which in turn restricts all other fields. Source: "POST Object", S3 API Reference.
 """
 
 import hmac
@@ -16,12 +16,12 @@ from msgspec.structs import replace
 
 from s3.browsers.forms import MAX_FIELD_BYTES, Form, boundary_of
 from s3.browsers.post_policy import SizeRange, check_policy
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.tags import MAX_OBJECT_TAGS, parse_tagging
 from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
 from s3.protocol.names import check_key
 from s3.protocol.router import QueryString, Route
-from s3.protocol.xml import document, element
+from s3.protocol.xml import XML_TYPE, document, element
 from s3.request import Credential, Credentials
 from s3.signatures.sigv2 import sign as sign_v2
 from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED_PAYLOAD, Verified, parse_scope, signing_key
@@ -29,32 +29,34 @@ from s3.signatures.sigv4 import DUMMY_SECRET, UNSIGNED_PAYLOAD, Verified, parse_
 _HEADERS = frozenset({
     "content-type", "content-disposition", "content-encoding", "content-language", "cache-control", "expires",
 })  # fmt: skip
-_OF_SIGNATURE = frozenset({
+_SIGNATURE_FIELDS = frozenset({
     "x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature", "x-amz-security-token",
 })  # fmt: skip
-_OF_REQUEST = frozenset({b"host", b"referer", b"user-agent"})  # all other headers describe the form
-_VALUE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")  # as s3.http.guard allows it
+_KEPT_HEADERS = frozenset(
+    {b"host", b"referer", b"user-agent"}
+)  # all other headers describe the form
+_VALUE = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
 _FILENAME = "${filename}"
 _NAME = re.compile(r"x-amz-[a-z0-9_.-]+")
 
 
 class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
-    """A form whose signature and policy hold, as the PutObject that it means."""
+    """A form whose signature and policy have been verified, expressed as a PutObject request."""
 
     head: RequestHead
     route: Route
     body: RequestBody
     verified: Verified
-    credential: Credential | None  # None: the form is not signed
+    credential: Credential | None  # None if the form is not signed
     fields: Mapping[str, str]
 
     def answer(self, done: Response) -> Response:
-        """Makes the form's response from that of the PutObject: a browser may want to be sent to another page."""
+        """Converts the response of the PutObject to the redirect or status that the form asked for."""
         headers = {name.lower(): value for name, value in done.headers}
         bucket, key = self.route.bucket or "", (self.route.key or b"").decode()
         etag = headers[b"etag"].decode()
         page = self.fields.get("success_action_redirect") or self.fields.get("redirect") or ""
-        if _is_page(page):
+        if _is_redirect_url(page):
             query = urlencode({"bucket": bucket, "key": key, "etag": etag}, quote_via=quote)
             target = f"{page}{'&' if '?' in page else '?'}{query}"
             return Response(status=303, headers=[*done.headers, (b"Location", target.encode())])
@@ -65,7 +67,7 @@ class FormUpload(msgspec.Struct, frozen=True, kw_only=True):
         elif self.fields.get("success_action_status") == "201":
             names = {"Location": location, "Bucket": bucket, "Key": key, "ETag": etag}
             answer.status = 201
-            answer.headers.append((b"Content-Type", b"application/xml"))
+            answer.headers.append(XML_TYPE)
             answer.body = document(
                 "PostResponse", "".join(element(*pair) for pair in names.items())
             )
@@ -93,13 +95,13 @@ async def read_form_upload(
     fields = await form.read_fields()
     if not fields.get("key"):
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'key'.")
-    fields = _name_file(fields, form.filename)
+    fields = _substitute_filename(fields, form.filename)
     fields["bucket"] = found.bucket or ""
     verified, credential = await _verify(fields, credentials, region, signature_v2=signature_v2)
     sizes = check_policy(fields["policy"], fields, now) if fields.get("policy") else SizeRange()
     key = fields["key"].encode()
     check_key(key)
-    kept = [item for item in head.headers.items if item[0] in _OF_REQUEST]
+    kept = [item for item in head.headers.items if item[0] in _KEPT_HEADERS]
     return FormUpload(
         head=replace(head, headers=Headers([*kept, *_headers_of(fields)])),
         route=Route(operation="PutObject", bucket=found.bucket, key=key, query=QueryString(())),
@@ -110,16 +112,16 @@ async def read_form_upload(
     )
 
 
-def _name_file(fields: Mapping[str, str], filename: str) -> dict[str, str]:
-    """Replaces ${filename}. Raises S3Error where a short form would become a long one by that."""
+def _substitute_filename(fields: Mapping[str, str], filename: str) -> dict[str, str]:
+    """Substitutes ${filename} in the fields. Raises S3Error if that would make the form too large."""
     size = sum(len(value) + value.count(_FILENAME) * len(filename) for value in fields.values())
     if size > 2 * MAX_FIELD_BYTES:
         raise S3Error("MaxPostPreDataLengthExceeded")
     return {name: value.replace(_FILENAME, filename) for name, value in fields.items()}
 
 
-def _is_page(text: str) -> bool:
-    """Whether a browser can be sent there."""
+def _is_redirect_url(text: str) -> bool:
+    """Returns whether the text is an HTTP(S) URL that is safe to use in a Location header."""
     try:
         return urlsplit(text).scheme in {"http", "https"} and _VALUE.fullmatch(text) is not None
     except ValueError:
@@ -129,7 +131,7 @@ def _is_page(text: str) -> bool:
 async def _verify(
     fields: Mapping[str, str], credentials: Credentials, region: str, *, signature_v2: bool
 ) -> tuple[Verified, Credential | None]:
-    """Verifies the signature of the policy; without one there is no credential. Raises S3Error."""
+    """Verifies the signature of the policy. The credential is None for an unsigned form. Raises S3Error."""
     policy, amz_date, scope_text = fields.get("policy", ""), "", ""
     if "x-amz-signature" in fields:
         scope = parse_scope(fields.get("x-amz-credential", ""), "InvalidArgument")
@@ -181,18 +183,17 @@ def _signing_time(amz_date: str, day: str) -> str:
         signed_at = datetime.strptime(amz_date, "%Y%m%dT%H%M%S%z")
         if amz_date == f"{signed_at:%Y%m%dT%H%M%SZ}" and amz_date.startswith(day):
             return amz_date
-    raise S3Error(
-        "InvalidArgument", "x-amz-date must be a time on the date of x-amz-credential.",
-        ArgumentName="x-amz-date", ArgumentValue=amz_date,
-    )  # fmt: skip
+    raise invalid_argument(
+        "x-amz-date", amz_date, "x-amz-date must be a time on the date of x-amz-credential."
+    )
 
 
 def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """Makes the headers of the PutObject. Raises S3Error."""
+    """Converts the fields of a form to PutObject headers. Raises S3Error."""
     headers = {
         name: value
         for name, value in fields.items()
-        if name in _HEADERS or (_NAME.fullmatch(name) and name not in _OF_SIGNATURE)
+        if name in _HEADERS or (_NAME.fullmatch(name) and name not in _SIGNATURE_FIELDS)
     }
     if fields.get("acl"):
         headers["x-amz-acl"] = fields["acl"]
@@ -201,7 +202,7 @@ def _headers_of(fields: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
         headers["x-amz-tagging"] = urlencode(tags)
     for name, value in headers.items():
         if not _VALUE.fullmatch(value):
-            raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=value)
+            raise invalid_argument(name, value)
     return [(name.encode(), value.encode()) for name, value in headers.items()]
 
 

@@ -17,11 +17,11 @@ from multipart import (
 from s3.errors import S3Error
 from s3.protocol.messages import RequestBody
 
-MAX_FIELD_BYTES = 64 * 1024  # of everything before the file's content
+MAX_FIELD_BYTES = 64 * 1024  # the limit for everything before the file's content
 _MAX_BOUNDARY = 70  # RFC 2046, 5.1.1
 _FIELD_READ_BYTES = 16 * 1024
 _FILE_READ_BYTES = 256 * 1024
-# A field's head, a piece of its content, or None for its end.
+# A field's headers, a piece of its content, or None at its end.
 _Event = MultipartSegment | bytes | bytearray | None
 
 
@@ -49,7 +49,7 @@ class Form:
         self.filename = ""
 
     async def read_fields(self) -> dict[str, str]:
-        """Reads the fields before the file, by their names in lower case. Raises S3Error, BodyError."""
+        """Reads the fields that precede the file, keyed by their lower-case names. Raises S3Error or BodyError."""
         fields: dict[str, str] = {}
         while isinstance(head := await self._next_event(), MultipartSegment):
             name = (head.name or "").lower()

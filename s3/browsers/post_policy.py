@@ -1,7 +1,8 @@
-"""Parses and checks the policy of a form: what a browser may upload with it, and until when. Pure.
+"""Checks a form against its POST policy, which says what a browser may upload and until when.
 
-Source: "Creating a POST policy" (Version 4) and "Browser-based uploads using POST" (Version 2), S3 API reference. The
-conditions are about the fields as sent, with ${filename} replaced. Each field needs one.
+The conditions apply to the fields as sent, after ${filename} has been substituted. Every field must be covered by a
+condition. Sources: "Creating a POST policy" (Version 4) and "Browser-based uploads using POST" (Version 2), S3 API
+Reference.
 """
 
 import base64
@@ -17,7 +18,7 @@ import msgspec
 from s3.errors import S3Error
 from s3.protocol.dates import parse_date
 
-_FREE = frozenset({"policy", "file", "x-amz-signature", "signature", "awsaccesskeyid"})
+_EXEMPT_FIELDS = frozenset({"policy", "file", "x-amz-signature", "signature", "awsaccesskeyid"})
 _IGNORED = "x-ignore-"
 # ISO 8601 in UTC. Python's parser alone also accepts other separators, other zones, and dates without a time.
 _EXPIRATION = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|\+00:?00)", re.ASCII)
@@ -31,7 +32,10 @@ class SizeRange(msgspec.Struct, frozen=True):
 
 
 def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRange:
-    """Checks the fields of a form, by their names in lower case, against its policy in base64. Raises S3Error."""
+    """Checks a form's fields, keyed by lower-case name, against its base64-encoded policy.
+
+    Returns the allowed size of the file. Raises S3Error if the policy is malformed, has expired or is violated.
+    """
     document = _parse(encoded)
     if _expiration(document) < now:
         raise _failure("Policy expired.")
@@ -41,13 +45,15 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
     sizes, named = SizeRange(), set[str]()
     for condition in conditions:
         match condition:
-            case [str(how), int(least), int(most)] if how.lower() == "content-length-range":
+            case [str(operator), int(least), int(most)] if (
+                operator.lower() == "content-length-range"
+            ):
                 if not 0 <= least <= most:
                     raise _malformed("Invalid content-length-range.")
                 upper = most if sizes.most is None else min(most, sizes.most)
                 sizes = SizeRange(max(least, sizes.least), upper)
-            case [str(how), str(name), str(wanted)] if name.startswith("$"):
-                _check(how.lower(), name[1:].lower(), wanted, fields, condition)
+            case [str(operator), str(name), str(wanted)] if name.startswith("$"):
+                _check(operator.lower(), name[1:].lower(), wanted, fields, condition)
                 named.add(name[1:].lower())
             case dict() if condition and all(
                 isinstance(value, str) for value in condition.values()
@@ -57,7 +63,7 @@ def check_policy(encoded: str, fields: Mapping[str, str], now: float) -> SizeRan
                     named.add(name.lower())
             case _:
                 raise _malformed(f"Invalid condition: {json.dumps(condition)}")
-    extra = [n for n in fields if n not in named | _FREE and not n.startswith(_IGNORED)]
+    extra = [n for n in fields if n not in named | _EXEMPT_FIELDS and not n.startswith(_IGNORED)]
     if extra:
         raise _failure(f"Extra input fields: {', '.join(sorted(extra))}")
     return sizes
@@ -83,13 +89,15 @@ def _expiration(document: Mapping[str, Any]) -> float:
     raise _malformed(f"Invalid 'expiration' value: '{text}'")
 
 
-def _check(how: str, name: str, wanted: str, fields: Mapping[str, str], condition: object) -> None:
+def _check(
+    operator: str, name: str, wanted: str, fields: Mapping[str, str], condition: object
+) -> None:
     value = fields.get(name, "")
-    if how not in {"eq", "starts-with"}:
+    if operator not in {"eq", "starts-with"}:
         raise _malformed(f"Invalid condition: {json.dumps(condition)}")
-    if how == "eq":
+    if operator == "eq":
         holds = value == wanted
-    elif name == "content-type":  # a list, of which browsers use the last member
+    elif name == "content-type":  # may be a list, of which browsers use the last item
         holds = all(member.strip().startswith(wanted) for member in value.split(","))
     else:
         holds = value.startswith(wanted)

@@ -1,1 +1,1 @@
-"""The settings of a bucket, and the rules that they hold."""
+"""The settings of buckets: CORS, default encryption, lifecycle rules and ownership."""

@@ -1,6 +1,6 @@
-"""Cross-origin requests of browsers: the rules of a bucket, and which of them allows a request. Pure.
+"""Parses the CORS rules of a bucket, and matches requests against them.
 
-Source: "Using cross-origin resource sharing (CORS)", S3 User Guide, and the Fetch standard.
+Sources: "Using cross-origin resource sharing (CORS)", S3 User Guide, and the Fetch standard.
 """
 
 from collections.abc import Sequence
@@ -21,17 +21,17 @@ VARY = (b"Vary", b"Origin, Access-Control-Request-Headers, Access-Control-Reques
 
 
 class CorsRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """Allows pages of some origins to send some requests. One * may stand in an origin or header for any text."""
+    """A rule that allows certain requests from certain origins. An origin or a header may contain one * wildcard."""
 
     origins: tuple[str, ...]
     methods: tuple[str, ...]
     headers: tuple[str, ...] = ()  # that the page may send
     exposed: tuple[str, ...] = ()  # headers of the response that the page may read
-    max_age: int | None = None  # seconds for which a browser remembers the permission
+    max_age: int | None = None  # seconds for which a browser may cache the preflight result
     rule_id: str | None = None
 
     def allows(self, origin: str, method: str, headers: Sequence[str]) -> bool:
-        """Whether a page of that origin may send such a request."""
+        """Returns whether a page from this origin may send a request with this method and these headers."""
         if method not in self.methods or not any(_matches(p, origin) for p in self.origins):
             return False
         if not headers or "*" in self.headers:
@@ -97,7 +97,7 @@ def _parse_rule(node: Element) -> CorsRule:
 
 
 def cors_xml(rules: Sequence[CorsRule]) -> str:
-    """Writes the content of the document that parse_cors reads."""
+    """Formats the content of the document that parse_cors reads."""
     return "".join(
         "<CORSRule>"
         + element("ID", rule.rule_id)
@@ -114,9 +114,9 @@ def cors_xml(rules: Sequence[CorsRule]) -> str:
 def cors_headers(
     rules: Sequence[CorsRule], origin: str, method: str, headers: Sequence[str] = ()
 ) -> list[tuple[bytes, bytes]]:
-    """Makes the headers by which a browser lets the page see the response; none where no rule allows the request.
+    """Returns the Access-Control-* response headers, or an empty list if no rule allows the request.
 
-    `headers` are the names, in lower case, that a preflight request asks for.
+    `headers` are the lower-case names that a preflight request asks for.
     """
     if len(headers) > _MAX_REQUESTED_HEADERS:
         return []

@@ -1,17 +1,17 @@
-"""The encryption configuration of a bucket, and the encryption that it gives a new object. Pure.
+"""The default encryption of a bucket, and the choice of encryption for a new object.
 
-Source: "Setting default server-side encryption behavior for Amazon S3 buckets" and "Blocking or unblocking SSE-C for a
+Sources: "Setting default server-side encryption behavior for Amazon S3 buckets" and "Blocking or unblocking SSE-C for a
 general purpose bucket", S3 User Guide.
 """
 
 import msgspec
 
 from s3.encryption.customer_keys import has_customer_key
-from s3.encryption.master_keys import kms_encryption, master_key, refuse_kms_headers
+from s3.encryption.master_keys import kms_encryption, kms_key_name, refuse_kms_headers
 from s3.encryption.segments import AES256, CUSTOMER, KMS, Encryption
 from s3.errors import S3Error
 from s3.objects.metadata import BUCKET_KEY, ENCRYPTION
-from s3.protocol.documents import boolean_text, parse_boolean, parse_document
+from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Headers
 from s3.protocol.xml import element
 
@@ -22,7 +22,7 @@ _BLOCKABLE = frozenset({"NONE", _SSE_C})
 class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
     """The rule of a ServerSideEncryptionConfiguration as it was given. The default means that there is none."""
 
-    algorithm: str = ""  # of new objects that ask for no other; "": they are not encrypted
+    algorithm: str = ""  # the default for new objects; if empty, they are not encrypted
     key_id: str = ""  # a name, an alias or an ARN
     # In AWS a bucket key saves calls to the KMS. Here every named key works that way, so this is only reported.
     bucket_key: bool = False
@@ -34,7 +34,7 @@ class BucketEncryption(msgspec.Struct, frozen=True, array_like=True):
             raise S3Error("AccessDenied", "The bucket blocks uploads that use SSE-C.")
         chosen = asked
         if not asked.algorithm:
-            master = master_key(self.key_id) if self.algorithm == KMS else ""
+            master = kms_key_name(self.key_id) if self.algorithm == KMS else ""
             chosen = Encryption(algorithm=self.algorithm, master=master)
         wanted = parse_boolean(headers.get(BUCKET_KEY), BUCKET_KEY.decode(), "InvalidArgument")
         if wanted and chosen.algorithm not in {AES256, KMS}:
@@ -93,14 +93,14 @@ def parse_bucket_encryption(body: bytes) -> BucketEncryption:
 
 
 def bucket_encryption_xml(rule: BucketEncryption) -> str:
-    """Writes the content of the document that `parse_bucket_encryption` reads."""
+    """Formats the content of the document that `parse_bucket_encryption` reads."""
     xml = ""
     if rule.algorithm:
         default = element("SSEAlgorithm", rule.algorithm) + element(
             "KMSMasterKeyID", rule.key_id or None
         )
         xml += f"<ApplyServerSideEncryptionByDefault>{default}</ApplyServerSideEncryptionByDefault>"
-    xml += element("BucketKeyEnabled", boolean_text(rule.bucket_key))
+    xml += element("BucketKeyEnabled", rule.bucket_key)
     if rule.blocked:
         types = "".join(element("EncryptionType", name) for name in rule.blocked)
         xml += f"<BlockedEncryptionTypes>{types}</BlockedEncryptionTypes>"

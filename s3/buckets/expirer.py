@@ -1,11 +1,10 @@
-"""Removes what the lifecycle rules of buckets let expire, and multipart uploads that were given up. A daily round.
+"""The daily scan that applies lifecycle rules, and aborts abandoned multipart uploads.
 
-It also counts the buckets for which there is a quota.
+The scan also recounts the usage of buckets that have a quota. Nothing expires while the node's clock is not trusted;
+the scan is repeated when it is trusted again.
 
-Nothing expires while the node's clock is in doubt; the round is repeated when the clock is trusted again.
-
-Of several nodes each looks after some of the buckets. If two do the same one, nothing goes wrong: each deletion names
-the version that was looked at, and does nothing to another.
+Each node scans a share of the buckets. It is safe for two nodes to scan the same bucket, because each deletion is
+conditional on the exact version that was examined.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -44,13 +43,13 @@ from s3.objects.lock import may_remove
 from s3.objects.metadata import decode
 
 _PAGE = 1000
-_DOUBT_SECONDS = 5.0  # between two checks whether the clock is trusted again
-_AT_A_TIME = 16  # deletions
-_REST = 3  # seconds of rest for each second of work: clients come first
+_CLOCK_POLL_SECONDS = 5.0  # between checks of whether the clock is trusted again
+_CONCURRENCY = 16  # concurrent deletions
+_DELAY_FACTOR = 3  # seconds of delay for each second of work, to leave capacity for clients
 
 
 class ObjectsExpired(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: versions or uploads of a bucket were removed because their time was over."""
+    """Event: expired versions or abandoned uploads were removed from a bucket."""
 
     bucket: str
     versions: int
@@ -58,28 +57,33 @@ class ObjectsExpired(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ExpiryFailed(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a bucket could not be looked through to its end. The next round tries again."""
+    """Event: the scan of a bucket did not finish. The next scan tries again."""
 
-    bucket: str  # empty: the buckets could not even be listed, and the next round begins soon
+    bucket: str  # empty if the buckets could not be listed, in which case the scan is retried soon
     reason: str
 
 
 class _ClockDoubtError(Exception):
-    """The clock cannot be trusted to say what has expired."""
+    """The wall clock cannot be trusted to decide what has expired."""
 
 
 @attrs.frozen(kw_only=True)
 class ExpirySettings:
-    """`upload_days`: after which an upload without a rule counts as given up; 0: never."""
+    """The settings of the expirer. An upload is aborted after `upload_days` even without a rule; 0 disables that."""
 
     day_seconds: float = DAY_SECONDS  # shorter for tests
     upload_days: int = 7
 
 
 class Expirer(msgspec.Struct, frozen=True, kw_only=True):
-    """`run` it beside the server. `is_mine`: whether this node looks after the bucket.
+    """The background service that applies lifecycle rules.
 
-    `clock_doubt`: why `now` cannot be trusted; empty: it can. `hybrid_ms`: the time of a ballot that is drawn now.
+    Attributes:
+        now: Returns the wall clock, in seconds since 1970.
+        clock_doubt: Returns why `now` cannot be trusted, or "" if it can.
+        hybrid_ms: Returns the hybrid clock, from which ballots take their time.
+        is_mine: Returns whether this node is responsible for a bucket.
+        wait_running: Waits while background work is paused.
     """
 
     objects: Objects
@@ -88,12 +92,12 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
     clock_doubt: Callable[[], str]
     hybrid_ms: Callable[[], int]
     is_mine: Callable[[Bucket], bool]
-    wait_running: Callable[[], Awaitable[None]]  # until operators let upkeep run
+    wait_running: Callable[[], Awaitable[None]]
     emit: Callable[[object], None]
     rng: Random
 
     async def run(self) -> None:
-        """Look through all buckets soon after the start, and then after each midnight (UTC). Until cancelled."""
+        """Scans the buckets soon after the start, and then after each midnight (UTC), until it is cancelled."""
         day = self.settings.day_seconds
         await trio.sleep(day / 100 * self.rng.random())
         while True:
@@ -112,9 +116,9 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             await trio.sleep(day / 100 * self.rng.random())
 
     async def run_once(self) -> bool:
-        """Look through all buckets of this node; False: the clock was in doubt for some of them.
+        """Scans this node's buckets once. Returns False if some were skipped because the clock was not trusted.
 
-        Raises ClusterError where the buckets cannot be listed.
+        Raises ClusterError if the buckets cannot be listed.
         """
         is_done = True
         for bucket in await self.objects.list_buckets():
@@ -130,7 +134,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         return is_done
 
     async def _expire(self, bucket: Bucket) -> bool:
-        """Remove what has expired in a bucket; False: it stopped, because the clock is in doubt."""
+        """Removes what has expired in a bucket. Returns False if it stopped because the clock is not trusted."""
         try:
             versions = await self._expire_versions(bucket, settings_of(bucket).lifecycle)
             uploads = await self._expire_uploads(bucket, settings_of(bucket).lifecycle)
@@ -143,51 +147,52 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
 
     async def _wait_for_trusted_clock(self) -> None:
         while self.clock_doubt():  # noqa: ASYNC110 - nothing announces that a clock was set
-            await trio.sleep(_DOUBT_SECONDS)
+            await trio.sleep(_CLOCK_POLL_SECONDS)
 
     def _trusted_now(self) -> float:
-        """Seconds since 1970. Raises _ClockDoubtError."""
+        """Returns the time in seconds since 1970. Raises _ClockDoubtError if the clock is not trusted."""
         now = self.now()
         if doubt := self.clock_doubt():
             raise _ClockDoubtError(doubt)
         return now
 
     def _date_of(self, mtime_ms: int, hybrid_ms: int, now: float) -> float:
-        """When something was written, in seconds since 1970, given its date and the time of its ballot.
+        """Estimates when a version or upload was written, in seconds since 1970.
 
-        The date counts, unless the ballot shows that it is younger: then the clock was behind when it was written.
+        The modification time is used, unless the time of the ballot shows that the write is more recent. That happens
+        if the wall clock was behind when it was written.
         """
         by_ballot_ms = now * 1000 - (self.hybrid_ms() - hybrid_ms)
         return (by_ballot_ms if by_ballot_ms > mtime_ms + MAX_SKEW_MS else mtime_ms) / 1000
 
     async def _expire_versions(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
-        """Remove expired versions page by page. Returns how many."""
+        """Removes expired versions page by page, and returns their number."""
         if not any(rule.enabled for rule in rules):
             return 0
         removed = 0
         entries: list[VersionEntry] = []
-        place: VersionPlace | None = VersionPlace(b"")
-        while place is not None:
+        position: VersionPlace | None = VersionPlace(b"")
+        while position is not None:
             await self.wait_running()
             began = trio.current_time()
             page = await self.objects.list_versions(
-                bucket, prefix=b"", delimiter=b"", start=place, limit=_PAGE
+                bucket, prefix=b"", delimiter=b"", start=position, limit=_PAGE
             )
             entries += page.entries
-            place = page.resume
-            # The versions of the last key may go on.
-            last = entries[-1].key if place is not None else None
+            position = page.resume
+            # The versions of the last key may continue on the next page.
+            last = entries[-1].key if position is not None else None
             whole = [entry for entry in entries if entry.key != last]
             entries = [entry for entry in entries if entry.key == last]
             now = self._trusted_now()
             removed += await self._remove_all(bucket, self._find_expired(rules, whole, now))
-            await trio.sleep(_REST * (trio.current_time() - began))
+            await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed
 
     def _find_expired(
         self, rules: Sequence[LifecycleRule], entries: Sequence[VersionEntry], now: float
     ) -> list[tuple[bytes, Version, bool]]:
-        """Finds the expired versions of some keys. True: it is the current one."""
+        """Returns (key, version, whether it is current) for each expired version among the entries."""
         found = []
         for key, group in groupby(entries, key=lambda entry: entry.key):
             versions = [entry.version for entry in group if entry.version is not None]
@@ -195,41 +200,43 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 replace(facts_of(one), modified=self._date_of(one.mtime_ms, one.stamp.hlc, now))
                 for one in versions
             ]
-            places = expired_versions(rules, key.decode(), stored, now, self.settings.day_seconds)
+            positions = expired_versions(
+                rules, key.decode(), stored, now, self.settings.day_seconds
+            )
             found += [
-                (key, versions[place], place == 0)
-                for place in places
-                # A current version with a lock is not removed: it only becomes an old one.
-                if not place
-                or may_remove(decode(versions[place].attributes).lock, now, may_bypass=False)
+                (key, versions[position], position == 0)
+                for position in positions
+                # A lock does not protect the current version from expiring, since it only becomes noncurrent.
+                if not position
+                or may_remove(decode(versions[position].attributes).lock, now, may_bypass=False)
             ]
         return found
 
     async def _remove_all(
-        self, bucket: Bucket, doomed: Sequence[tuple[bytes, Version, bool]]
+        self, bucket: Bucket, expired: Sequence[tuple[bytes, Version, bool]]
     ) -> int:
-        removed, waiting = 0, iter(doomed)
+        removed, waiting = 0, iter(expired)
 
         async def work() -> None:
             nonlocal removed
             for key, version, is_current in waiting:
                 is_gone = await self._remove(bucket, key, version, is_current=is_current)
-                removed += is_gone  # not in one step: others count meanwhile
+                removed += is_gone  # separate from the await, since other tasks count too
 
-        await run_together(*[work] * min(_AT_A_TIME, len(doomed)))
+        await run_together(*[work] * min(_CONCURRENCY, len(expired)))
         return removed
 
     async def _remove(
         self, bucket: Bucket, key: bytes, version: Version, *, is_current: bool
     ) -> bool:
-        """Remove a version as a client would, unless it has changed since it was looked at."""
+        """Deletes a version as a client would, unless it has changed since it was listed. Returns whether it did."""
         version_id: bytes | None = version.version_id or NULL_VERSION
         expect = (
             AttributesAre(stamp=version.stamp, attributes=version.attributes),
             HeadIs(stamp=version.stamp) if is_current else HeadIsNot(stamp=version.stamp),
         )
         if is_current and not version.delete_marker:
-            version_id = None  # where versions are kept, it stays as an old one
+            version_id = None  # in a versioned bucket, it becomes a noncurrent version
         try:
             await self.objects.delete(bucket, key, expect, version_id=version_id)
         except PreconditionError:
@@ -237,7 +244,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         return True
 
     async def _expire_uploads(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
-        """Abort uploads that were given up. Returns how many."""
+        """Aborts abandoned multipart uploads, and returns their number."""
         removed, start, more = 0, b"", True
         while more:
             await self.wait_running()
@@ -255,5 +262,5 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                         removed += 1
             if uploads:
                 start = uploads[-1].key + b"\0"
-            await trio.sleep(_REST * (trio.current_time() - began))
+            await trio.sleep(_DELAY_FACTOR * (trio.current_time() - began))
         return removed

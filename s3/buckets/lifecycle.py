@@ -1,6 +1,7 @@
-"""The lifecycle rules of a bucket: parses and writes them, and decides what has expired. Pure.
+"""Parses and formats the lifecycle rules of a bucket, and decides what has expired.
 
-Source: "Lifecycle configuration elements", S3 User Guide. An object expires at the first midnight (UTC) after its days.
+An object expires at the first midnight (UTC) after it has reached the rule's age. Source: "Lifecycle configuration
+elements", S3 User Guide.
 """
 
 import math
@@ -10,43 +11,45 @@ from datetime import UTC, datetime
 import msgspec
 
 from cluster.objects.model import Version
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.metadata import decode, size_of
-from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set
-from s3.protocol.dates import LAST, parse_date
-from s3.protocol.documents import boolean_text, parse_boolean, parse_document
+from s3.objects.tags import MAX_OBJECT_TAGS, parse_tag_set, tags_xml
+from s3.protocol.dates import MAX_DATE_SECONDS, parse_date
+from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.xml import Element, element
 from s3.request import parse_count
 
 DAY_SECONDS = 86_400.0
-_LAST_MIDNIGHT = LAST // DAY_SECONDS * DAY_SECONDS  # what is due later is due then
+_LAST_MIDNIGHT = (
+    MAX_DATE_SECONDS // DAY_SECONDS * DAY_SECONDS
+)  # later dates are clamped to this one
 _MAX_RULES = 1000
 _MAX_ID = 255
 _ACTIONS = ("Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload")
 
 
 class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """Says which objects it is about, and when they, their old versions and open uploads go."""
+    """A filter for objects, and the ages at which their versions and incomplete uploads are removed."""
 
     rule_id: str
     enabled: bool
     prefix: str = ""
     tags: dict[str, str] = {}
-    above: int | None = None  # bytes: larger objects only
+    above: int | None = None  # ObjectSizeGreaterThan, in bytes
     below: int | None = None
     days: int | None = None
     date: int | None = None  # seconds since 1970
-    marker: bool | None = None  # a delete marker goes when it is the only version left
-    old_days: int | None = None  # after another version took its place
-    old_kept: int = 0  # so many old versions stay in any case
+    marker: bool | None = None  # ExpiredObjectDeleteMarker
+    old_days: int | None = None  # NoncurrentDays
+    old_kept: int = 0  # NewerNoncurrentVersions
     upload_days: int | None = None
-    # How the rule was written, so that it reads back the same: the elements around its conditions, from the outside
-    # in, and whether it had a Prefix even if that was empty.
+    # The rule must read back as it was written. These fields keep the elements around its filter, outermost first,
+    # and whether it had a Prefix element, even an empty one.
     wrappers: tuple[str, ...] = ("Filter",)
     has_prefix: bool = False
 
     def is_about(self, key: str, size: int, tags: Mapping[str, str]) -> bool:
-        """Whether the rule is about such an object."""
+        """Returns whether an object matches the rule's filter."""
         return (
             key.startswith(self.prefix)
             and (self.above is None or size > self.above)
@@ -56,7 +59,7 @@ class LifecycleRule(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
 
 
 class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
-    """What the rules need to know of a version of a key."""
+    """The properties of a version on which lifecycle rules depend."""
 
     modified: float  # seconds since 1970
     size: int
@@ -65,7 +68,7 @@ class StoredVersion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def facts_of(version: Version) -> StoredVersion:
-    """Makes what the rules need to know of a version in the store."""
+    """Extracts the properties on which lifecycle rules depend from a stored version."""
     return StoredVersion(
         modified=version.mtime_ms / 1000, size=size_of(version), tags=decode(version.attributes).tags,
         is_marker=version.delete_marker,
@@ -73,7 +76,7 @@ def facts_of(version: Version) -> StoredVersion:
 
 
 def due_at(since: float, days: int, day_seconds: float) -> float:
-    """When something is due that began at `since`. Days are shorter in tests, and then there is no midnight."""
+    """Returns the first midnight that is `days` after `since`. The shortened days of tests are not rounded."""
     due = min(since + days * day_seconds, _LAST_MIDNIGHT)
     return math.ceil(due / DAY_SECONDS) * DAY_SECONDS if day_seconds == DAY_SECONDS else due
 
@@ -84,7 +87,7 @@ def expiry(
     version: StoredVersion,
     day_seconds: float = DAY_SECONDS,
 ) -> tuple[float, str] | None:
-    """Finds when the current version of a key expires, and by which rule; None: never."""
+    """Returns when the current version of a key expires and the id of the rule, or None if it never does."""
     found = []
     for rule in rules:
         if rule.enabled and rule.is_about(key, version.size, version.tags):
@@ -102,7 +105,7 @@ def expired_versions(
     now: float,
     day_seconds: float,
 ) -> list[int]:
-    """Finds the versions of a key that have expired, by their place. The newest is the first, and has the place 0."""
+    """Returns the indexes of the expired versions of a key. `versions` is ordered newest first."""
     found = []
     current = versions[0]
     if current.is_marker:
@@ -114,17 +117,17 @@ def expired_versions(
         due = expiry(rules, key, current, day_seconds)
         if due is not None and due[0] <= now:
             found.append(0)
-    for place, version in enumerate(versions[1:], 1):
-        replaced = versions[place - 1].modified
+    for index, version in enumerate(versions[1:], 1):
+        replaced = versions[index - 1].modified
         if any(
             rule.enabled
             and rule.old_days is not None
-            and place > rule.old_kept
+            and index > rule.old_kept
             and rule.is_about(key, version.size, version.tags)
             and due_at(replaced, rule.old_days, day_seconds) <= now
             for rule in rules
         ):
-            found.append(place)
+            found.append(index)
     return found
 
 
@@ -145,7 +148,7 @@ def expired_upload(
     day_seconds: float,
     default_days: int,
 ) -> bool:
-    """Whether an open upload has been given up. Without a rule it has after `default_days`; 0: never."""
+    """Returns whether an incomplete upload is due to be aborted, by a rule or after `default_days` (0 for never)."""
     days = [
         r.upload_days
         for r in rules
@@ -203,7 +206,7 @@ def _parse_rule(node: Element, number: int) -> LifecycleRule:
 
 
 def _filters(rule: Element) -> tuple[tuple[str, ...], Element]:
-    """Finds the element whose children say which objects a rule is about, and the path to it. Raises S3Error."""
+    """Returns the path to the element that holds a rule's filter, and that element. Raises S3Error."""
     if not rule.all("Filter"):
         return (), rule
     outer = rule.child("Filter")
@@ -251,7 +254,7 @@ def _size(filters: Element, name: str) -> int | None:
     if text is None:
         return None
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
-        raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=text)
+        raise invalid_argument(name, text)
     return int(text)
 
 
@@ -266,15 +269,13 @@ def _midnight(text: str) -> int:
 
 
 def lifecycle_xml(rules: Iterable[LifecycleRule]) -> str:
-    """Writes the content of the document that parse_lifecycle reads."""
+    """Formats the content of the document that parse_lifecycle reads."""
     return "".join(f"<Rule>{_rule_xml(rule)}</Rule>" for rule in rules)
 
 
 def _rule_xml(rule: LifecycleRule) -> str:
     about = element("Prefix", rule.prefix if rule.prefix or rule.has_prefix else None)
-    about += "".join(
-        f"<Tag>{element('Key', k)}{element('Value', v)}</Tag>" for k, v in rule.tags.items()
-    )
+    about += tags_xml(rule.tags.items())
     about += element("ObjectSizeGreaterThan", rule.above) + element(
         "ObjectSizeLessThan", rule.below
     )
@@ -285,7 +286,7 @@ def _rule_xml(rule: LifecycleRule) -> str:
         if rule.date is None
         else datetime.fromtimestamp(rule.date, UTC).strftime("%Y-%m-%dT00:00:00.000Z")
     )
-    marker = element("ExpiredObjectDeleteMarker", boolean_text(rule.marker))
+    marker = element("ExpiredObjectDeleteMarker", rule.marker)
     actions = {
         "Expiration": element("Days", rule.days) + element("Date", date) + marker,
         "NoncurrentVersionExpiration": element("NoncurrentDays", rule.old_days)

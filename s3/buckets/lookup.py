@@ -1,4 +1,4 @@
-"""Finds buckets. Anybody can send unsigned requests, so only a few of these may look up a bucket at a time."""
+"""Looks up buckets, and limits the number of concurrent lookups for unsigned requests, which anyone can send."""
 
 import trio
 
@@ -10,7 +10,7 @@ _LOOKUPS = 16
 
 
 class BucketLookup:
-    """One for each server."""
+    """The bucket lookups of one server, which share the limit."""
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects

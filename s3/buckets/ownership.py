@@ -33,7 +33,7 @@ OWNERSHIPS = frozenset({ENFORCED, PREFERRED, "ObjectWriter"})
 
 
 class Ownership(NamedTuple):
-    """The owner of a bucket or an object, and the ACL that is in force for it; None if it is private."""
+    """The owner of a bucket or an object, and the ACL that is in force for it, which is None if it is private."""
 
     owner_id: str
     acl: Acl | None
@@ -57,13 +57,13 @@ def ownership_of(bucket: Bucket, meta: ObjectMeta | None = None) -> Ownership:
 
 
 def owner_xml(bucket: Bucket, meta: ObjectMeta) -> str:
-    """Writes the owner of an object or an upload, for a listing."""
+    """Formats the owner of an object or an upload, for a listing."""
     owner_id = ownership_of(bucket, meta).owner_id if meta.owner_id else bucket.owner
     return f"<Owner>{account_xml(principal_name(owner_id))}</Owner>"
 
 
 def initiator_xml(bucket: Bucket, upload: ObjectMeta) -> str:
-    """Writes the account that has created an upload, and the one that will own the object."""
+    """Formats the account that has created an upload, and the one that will own the object."""
     return f"<Initiator>{account_xml(upload.initiator)}</Initiator>{owner_xml(bucket, upload)}"
 
 
@@ -93,12 +93,12 @@ async def with_owner(
 
 
 def private_acl(owner_id: str) -> Acl:
-    """Returns the list that a stored ACL of None stands for."""
+    """Returns the ACL that a stored value of None stands for."""
     return bind(PRIVATE, {}, owner_id, owner_id)
 
 
 async def find_grantees(context: Context, acl: Acl) -> dict[str, str]:
-    """Returns the ids of the accounts that a requested list names. Raises S3Error if one does not exist."""
+    """Returns the ids of the accounts that a requested ACL names. Raises S3Error if one does not exist."""
     ids = {}
     for name in granted_accounts(acl):
         found = await context.find_id(name, "")
@@ -109,7 +109,7 @@ async def find_grantees(context: Context, acl: Acl) -> dict[str, str]:
 
 
 def check_acl(settings: BucketSettings, acl: Acl | None, bucket_owner: str) -> None:
-    """Raises S3Error if a bucket with these settings and this owner's id refuses a bound ACL."""
+    """Raises S3Error if the bucket's ownership or Block Public Access settings refuse an ACL in its stored form."""
     if acl and settings.ownership == ENFORCED and without_owner(acl, bucket_owner):
         raise S3Error("AccessControlListNotSupported")
     if acl and settings.block.acls and acl != without_public(acl):

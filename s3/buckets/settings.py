@@ -1,4 +1,4 @@
-"""Encodes S3's settings of a bucket, which the cluster stores with the bucket's record as opaque bytes."""
+"""The S3 settings of a bucket, which the cluster stores in the bucket's record as opaque bytes."""
 
 from collections.abc import Callable
 
@@ -20,7 +20,7 @@ from s3.policies.public import is_public
 
 
 class PublicBlock(msgspec.Struct, frozen=True, array_like=True):
-    """Keeps a bucket from being public ("Blocking public access", S3 User Guide)."""
+    """The Block Public Access settings of a bucket ("Blocking public access", S3 User Guide)."""
 
     acls: bool = False  # refuses public ACLs
     ignore_acls: bool = False  # public ACLs have no effect
@@ -29,12 +29,12 @@ class PublicBlock(msgspec.Struct, frozen=True, array_like=True):
 
 
 class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
-    """The settings of a bucket. New fields come last: a record without them is read, too."""
+    """The settings of a bucket. New fields must be added last, so that older records can still be decoded."""
 
     tags: dict[str, str] = {}
     cors: tuple[CorsRule, ...] = ()
-    acl: Acl | None = None  # None: private
-    ownership: str = ""  # "": never set, which means ObjectWriter
+    acl: Acl | None = None  # None if the bucket is private
+    ownership: str = ""  # empty if it was never set, which means ObjectWriter
     policy: str = ""
     block: PublicBlock = PublicBlock()
     lifecycle: tuple[LifecycleRule, ...] = ()
@@ -42,7 +42,7 @@ class BucketSettings(msgspec.Struct, frozen=True, array_like=True):
     encryption: BucketEncryption = BucketEncryption()
     # x-amz-transition-default-minimum-object-size of the lifecycle configuration
     transition_minimum: str = ""
-    shows_mfa_delete: bool = False  # whether the versioning configuration said that it is disabled
+    shows_mfa_delete: bool = False  # whether MfaDelete was explicitly disabled
     location: str = ""  # the LocationConstraint with which the bucket was created
     policy_ids: PrincipalIds = ()
     has_block: bool = False  # `block` was set, perhaps to all false
@@ -55,13 +55,13 @@ _decoder = msgspec.msgpack.Decoder(BucketSettings)
 
 @memoize(32 * MIB)
 def decode_settings(attributes: bytes) -> BucketSettings:
-    """Decodes settings; every new bucket has the default ones."""
+    """Decodes the settings of a bucket. Empty attributes give the defaults."""
     return _decoder.decode(attributes) if attributes else BucketSettings()
 
 
 @memoize(32 * MIB)
 def bucket_statements(bucket: str, attributes: bytes) -> Statements:
-    """Returns what the policy of the bucket with these attributes says. Raises S3Error if it cannot be parsed."""
+    """Returns the statements of a bucket's policy. Raises S3Error (AccessDenied) if it cannot be parsed."""
     settings = decode_settings(attributes)
     if not settings.policy:
         return Statements()
@@ -75,19 +75,19 @@ def bucket_statements(bucket: str, attributes: bytes) -> Statements:
 
 
 def encode_settings(settings: BucketSettings) -> bytes:
-    """Encodes settings; the default ones as nothing."""
+    """Encodes the settings of a bucket. The defaults are encoded as empty bytes."""
     return b"" if settings == BucketSettings() else _encoder.encode(settings)
 
 
 def change_settings(
     change: Callable[[BucketSettings], BucketSettings],
 ) -> Callable[[bytes], bytes]:
-    """Makes the change of a bucket's attributes from a change of its settings."""
+    """Converts a function on decoded settings to a function on a bucket's encoded attributes."""
     return lambda attributes: encode_settings(change(decode_settings(attributes)))
 
 
 def protected_by(meta: ObjectMeta, bucket: Bucket, now: float) -> ObjectMeta:
-    """Adds the retention that the bucket gives objects that become visible now and bring none of their own."""
+    """Applies the bucket's default retention, starting now, to a new object that has no retention of its own."""
     lock = settings_of(bucket).lock.protect(meta.lock, now)
     return meta if lock is meta.lock else msgspec.structs.replace(meta, lock=lock)
 

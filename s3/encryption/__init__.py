@@ -1,1 +1,1 @@
-"""The encryption of objects, and the keys that clients choose for it."""
+"""The cryptography of server-side encryption, and the request headers that select a key."""

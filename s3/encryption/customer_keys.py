@@ -1,4 +1,4 @@
-"""The keys that clients send to have objects encrypted with them (SSE-C). They are never stored. Pure."""
+"""Parses customer-provided encryption keys (SSE-C). These keys are never stored."""
 
 import base64
 import binascii
@@ -12,26 +12,26 @@ from s3.protocol.messages import Headers, RequestHead
 
 _OWN = b"x-amz-server-side-encryption-customer-"
 _SOURCE = b"x-amz-copy-source-server-side-encryption-customer-"
-_WHATS = (b"algorithm", b"key", b"key-md5")
-_NAMES = {prefix: tuple(prefix + what for what in _WHATS) for prefix in (_OWN, _SOURCE)}
+_SUFFIXES = (b"algorithm", b"key", b"key-md5")
+_NAMES = {prefix: tuple(prefix + suffix for suffix in _SUFFIXES) for prefix in (_OWN, _SOURCE)}
 
 
 @attrs.frozen
 class CustomerKey:
-    """A key of 32 bytes, and its MD5 in base64, by which clients recognise it."""
+    """A 32-byte key, and its base64-encoded MD5, by which clients identify it."""
 
     key: bytes = attrs.field(repr=False)
     md5: bytes
 
 
 def has_customer_key(headers: Headers, *, of_source: bool = False) -> bool:
-    """Whether the request has any header of a customer's key. None may be ignored."""
+    """Returns whether the request has any SSE-C header, for the object itself or for the source of a copy."""
     names = _NAMES[_SOURCE if of_source else _OWN]
     return not headers.are_plain and any(name in headers for name in names)
 
 
 def require_https(head: RequestHead) -> None:
-    """Refuses a request that has carried a customer's key over plain HTTP. Raises S3Error."""
+    """Raises S3Error if a request has sent a customer-provided key over plain HTTP."""
     has_key = has_customer_key(head.headers) or has_customer_key(head.headers, of_source=True)
     if has_key and head.scheme != "https":
         raise S3Error(
@@ -41,7 +41,7 @@ def require_https(head: RequestHead) -> None:
 
 
 def customer_key(headers: Headers, *, of_source: bool = False) -> CustomerKey | None:
-    """Parses the key in the headers, or that of the source of a copy. Raises S3Error."""
+    """Parses the SSE-C key of the object or of the copy source, or returns None if there is none. Raises S3Error."""
     if not has_customer_key(headers, of_source=of_source):
         return None
     algorithm, key, md5 = (headers.get(name) for name in _NAMES[_SOURCE if of_source else _OWN])

@@ -1,8 +1,8 @@
-"""Encrypts the ETags and checksums of encrypted objects, with which a guess of their content could be tested. Pure.
+"""Encrypts the ETags and checksums of encrypted objects, which could otherwise confirm a guess of their content.
 
 The cipher is AES-SIV (RFC 5297). It is deterministic, so the store can compare an encrypted ETag with that of a
-condition without knowing any key. The associated data names the place of a digest, so that equal content under two keys
-cannot be recognised. See ADR 30.
+precondition without knowing any key. The associated data binds a digest to its object or part, so that equal content
+under two object keys cannot be recognised. See ADR 30.
 """
 
 import base64
@@ -14,18 +14,18 @@ from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
-_PREFIX = "siv."  # no ETag and no text in base64 contains a period
+_PREFIX = "siv."  # neither an ETag nor base64 contains a period
 
 
 def is_encrypted(stored: str) -> bool:
-    """Whether a stored ETag or checksum is ciphertext."""
+    """Returns whether a stored ETag or checksum is ciphertext."""
     return stored.startswith(_PREFIX)
 
 
 class DigestCipher:
-    """Encrypts digests with the first of some secrets of 32 bytes, and decrypts them with any.
+    """A cipher for digests that encrypts with the first of its 32-byte secrets, and decrypts with any of them.
 
-    Without a secret it leaves digests as they are: that is the cipher of an unencrypted object.
+    Without secrets it leaves digests unchanged, as is right for an unencrypted object.
     """
 
     def __init__(self, secrets: Iterable[bytes] = ()) -> None:
@@ -42,11 +42,11 @@ class DigestCipher:
         return _encrypt(self._ciphers[0], digest, associated)
 
     def ciphertexts(self, digest: str, *associated: bytes) -> list[str]:
-        """Returns what `encrypt` makes of a digest, which must not be empty, with each of the secrets."""
+        """Returns the encryption of a non-empty digest under each of the secrets."""
         return [_encrypt(cipher, digest, associated) for cipher in self._ciphers]
 
     def decrypt(self, stored: str, *associated: bytes) -> str:
-        """Returns the digest for a stored text, which need not be encrypted; "" if none of the secrets decrypts it."""
+        """Decrypts a stored digest, or returns "" if no secret fits. Plaintext is returned unchanged."""
         if not is_encrypted(stored):
             return stored
         ciphertext = base64.urlsafe_b64decode(stored.removeprefix(_PREFIX))

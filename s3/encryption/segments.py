@@ -1,7 +1,7 @@
-"""The encryption of objects: AES-256-GCM in segments, so that a range can be read without the rest. Pure.
+"""Encrypts object data with AES-256-GCM in segments of 64 KiB, so that a byte range can be decrypted on its own.
 
-Each object, or each part of an upload, has a key of its own, so that the number of a segment is all that its nonce
-needs. The object's key is kept beside it, encrypted with a data key of the cluster.
+Each object, and each part of a multipart upload, has its own key, so the segment number is sufficient as the nonce. The
+object's key is stored in its metadata, wrapped with a key-encryption key of the cluster or with the customer's key.
 """
 
 import hashlib
@@ -17,38 +17,37 @@ SEGMENT = 64 * 1024  # bytes of plaintext
 TAG = 16
 _STORED = SEGMENT + TAG
 AES256 = "AES256"
-KMS = "aws:kms"  # AES256 with a named key of the cluster
-CUSTOMER = "customer"  # AES256 with a key that the client sends each time
+KMS = "aws:kms"  # SSE-KMS: wrapped with a named key of the cluster
+CUSTOMER = "customer"  # SSE-C: wrapped with a key that the client sends with each request
 
 
 class Encryption(msgspec.Struct, frozen=True, array_like=True):
-    """How an object is encrypted; the default: not at all."""
+    """How an object is encrypted. The default value means that it is not."""
 
     algorithm: str = ""
-    data_key: bytes = b""  # names the key of the cluster; of a customer's key: its MD5 in base64
-    wrapped: bytes = b""  # the object's key, encrypted with it
+    data_key: bytes = b""  # the id of the key-encryption key; for SSE-C, its base64 MD5
+    wrapped: bytes = b""  # the object's key, wrapped with the key-encryption key
     size: int = 0  # bytes of plaintext
-    master: str = ""  # name of the cluster's key, if the client or the bucket chose one
-    context: bytes = (
-        b""  # the client's encryption context, without which the object's key cannot be decrypted
-    )
+    master: str = ""  # for SSE-KMS, the name of the cluster's key
+    # The client's encryption context, which is needed to unwrap the object's key.
+    context: bytes = b""
     bucket_key: bool = False  # whether the client or the bucket asked for an S3 Bucket Key
 
     @property
     def bound(self) -> bytes | None:
-        """The additional data of the encryption of the object's key."""
+        """The associated data with which the object's key is wrapped."""
         return self.master.encode() + b"\0" + self.context if self.master else None
 
 
 class Region(NamedTuple):
-    """Bytes that were encrypted together: an object, or a part of it."""
+    """A run of bytes that is encrypted with one key: a whole object, or one part of a multipart object."""
 
     key: bytes
     size: int  # of the plaintext
 
 
 class Segment(NamedTuple):
-    """A segment to decrypt, and which of its bytes are wanted."""
+    """A segment to decrypt, and the range of its plaintext that is wanted."""
 
     key: bytes
     number: int
@@ -58,26 +57,26 @@ class Segment(NamedTuple):
 
 
 class DamagedError(Exception):
-    """The ciphertext does not fit its tag."""
+    """The ciphertext does not match its authentication tag."""
 
 
 def stored_size(size: int) -> int:
-    """Bytes that a plaintext of this size takes when it is encrypted."""
+    """Returns the size in bytes of the ciphertext for `size` bytes of plaintext."""
     return size + TAG * -(-size // SEGMENT)
 
 
 def nonce(number: int) -> bytes:
-    """The nonce of a segment. No key encrypts two segments of one number."""
+    """Returns the nonce of a segment. A key never encrypts two segments with the same number."""
     return number.to_bytes(12, "big")
 
 
 def part_key(upload_key: bytes, salt: bytes) -> bytes:
-    """The key of a part. Parts that are uploaded again under their number get another one by another salt."""
+    """Derives the key of a part. Each upload of a part has a new salt, so replacing a part never reuses a key."""
     return hmac.digest(upload_key, salt, hashlib.sha256)
 
 
 def encrypt(key: bytes, first: int, plaintext: memoryview) -> bytes:
-    """Encrypts whole segments, of which only the last may be shorter. `first`: the number of the first."""
+    """Encrypts consecutive segments, starting with segment number `first`. Only the last may be incomplete."""
     cipher = AESGCM(key)
     return b"".join(
         cipher.encrypt(nonce(first + at // SEGMENT), plaintext[at : at + SEGMENT], None)
@@ -95,7 +94,7 @@ def decrypt(segment: Segment, ciphertext: bytes) -> memoryview:
 
 
 def find_segments(regions: Sequence[Region], start: int, stop: int) -> tuple[int, list[Segment]]:
-    """Finds the segments with bytes start..stop-1 of the plaintext, and where the first of them is stored."""
+    """Returns the offset in the ciphertext and the segments that cover bytes start..stop-1 of the plaintext."""
     plain = stored = 0
     first, found = 0, list[Segment]()
     for region in regions:
@@ -118,16 +117,17 @@ def list_segments(region: Region, low: int, high: int) -> Iterator[Segment]:
 
 
 def hidden_etag(key: bytes, md5: str) -> str:
-    """Makes the ETag of an object whose MD5 must not be told: as long, and another for each key."""
+    """Returns an ETag that has the length of an MD5 but does not reveal it. It is an HMAC under the object's key."""
     return hmac.digest(key, md5.encode(), hashlib.sha256)[:16].hex()
 
 
-def wrap(data_key: bytes, key: bytes, fresh: bytes, bound: bytes | None = None) -> bytes:
-    """Encrypts an object's key. `fresh`: 12 random bytes, which are safe for 2^32 keys.
+def wrap(data_key: bytes, key: bytes, random_nonce: bytes, bound: bytes | None = None) -> bytes:
+    """Encrypts an object's key with a key-encryption key.
 
-    `bound`: additional data, without which it cannot be decrypted.
+    `random_nonce` is a random nonce of 12 bytes, which is safe for 2^32 wrapped keys. `bound` is associated data that `unwrap`
+    must be given, too.
     """
-    return fresh + AESGCM(data_key).encrypt(fresh, key, bound)
+    return random_nonce + AESGCM(data_key).encrypt(random_nonce, key, bound)
 
 
 def unwrap(data_key: bytes, wrapped: bytes, bound: bytes | None = None) -> bytes:
@@ -135,4 +135,6 @@ def unwrap(data_key: bytes, wrapped: bytes, bound: bytes | None = None) -> bytes
     try:
         return AESGCM(data_key).decrypt(wrapped[:12], wrapped[12:], bound)
     except InvalidTag:
-        raise DamagedError("the key of an encrypted object does not fit the cluster's") from None
+        raise DamagedError(
+            "the object's key cannot be unwrapped with the key-encryption key"
+        ) from None

@@ -1,1 +1,1 @@
-"""HTTP/1.1 in front of the gateway: connections, TLS, and the limits that protect the server."""
+"""The HTTP/1.1 server: connections, TLS, reverse proxies, health checks, and the limits that protect a node."""

@@ -10,7 +10,7 @@ import trio
 
 from s3.protocol.messages import BodyError, EarlyStart, RequestHead
 
-_LITTLE_BYTES = 64 * 1024
+_MAX_DRAIN_BYTES = 64 * 1024
 _EVENTS_PER_CHECKPOINT = 64  # one read of the socket can bring ten thousand tiny chunks
 
 
@@ -48,8 +48,8 @@ class ConnectionBody:
     def is_worth_reading(self) -> bool:
         """Whether reading the rest of the body costs less than a new connection."""
         # A client that waits for "100 Continue" may or may not send its body after the answer.
-        is_little = not self._chunked and self._left <= _LITTLE_BYTES and not self.wants_continue
-        return self._ended or is_little
+        is_small = not self._chunked and self._left <= _MAX_DRAIN_BYTES and not self.wants_continue
+        return self._ended or is_small
 
     def allow_early_start(self, start: EarlyStart) -> None:
         """See CanStartEarly."""
@@ -73,7 +73,7 @@ class ConnectionBody:
         part = buffer[: self._left]
         count = self._connection.take_received(part) or await self._connection.receive_into(part)
         if not count:
-            raise BodyError("the client ended before its body did")
+            raise BodyError("the client closed the connection before the end of the body")
         self._left -= count
         self._ended = self._left == 0
         return count
@@ -90,7 +90,7 @@ class ConnectionBody:
             if event is h11.NEED_DATA:
                 data = await self._connection.receive()
                 if not data:
-                    raise BodyError("the client ended before its body did")
+                    raise BodyError("the client closed the connection before the end of the body")
                 self._parser.receive_data(data)
             elif isinstance(event, h11.Data):
                 self._chunk = memoryview(event.data)

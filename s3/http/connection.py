@@ -1,7 +1,7 @@
 """Serves one HTTP/1.1 connection.
 
-guard.py parses each request head, body.py reads the body, and responses.py writes the head of the response. h11 does not
-see responses, because its writer costs more than the rest of a small GET, so each request gets a new parser.
+guard.py parses each request head, body.py reads the body, and responses.py formats the head of the response. Responses
+bypass h11, because its writer costs more than the rest of a small GET. Each request therefore needs a new h11 parser.
 """
 
 import math
@@ -27,10 +27,7 @@ _IOV = 64
 
 
 class ResponseBroken(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: the server failed while it sent a response.
-
-    The client got a part of it, and then the end of the connection.
-    """
+    """Event: the server failed while sending a response, so the client got a truncated one and was disconnected."""
 
     request_id: str
     remote: str
@@ -63,7 +60,7 @@ class Connection:
         self._sock, self._handler, self._remote, self._emit = sock, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
         self.tls = ""  # see RequestHead
-        self._pending = bytearray()  # not consumed yet
+        self._pending = bytearray()  # received but not yet parsed
         self.scope = trio.CancelScope()
         self.requests = 0
         self.busy = False  # a request is being read or answered
@@ -77,11 +74,11 @@ class Connection:
         self._early_unsent = b""
 
     async def serve(self, max_requests: int) -> None:
-        """Answers up to `max_requests`, until the client leaves or sends a malformed request.
+        """Answers up to `max_requests` requests, until the client disconnects or sends a malformed request.
 
-        Raises only after a bug.
+        It raises only for a bug in the server.
         """
-        with self.scope, suppress(BodyError):  # a fault of the client
+        with self.scope, suppress(BodyError):  # caused by the client
             try:
                 while not self.closing and self.requests < max_requests:
                     if not await self._serve_one():
@@ -90,7 +87,7 @@ class Connection:
                 await self._refuse(error)
 
     async def _serve_one(self) -> bool:
-        """Answers one request; False: the connection cannot be used again."""
+        """Answers one request, and returns whether the connection can be reused."""
         raw = await self._receive_head()
         if raw is None:
             return False
@@ -100,7 +97,7 @@ class Connection:
         self.is_download = False
         body = ConnectionBody(self, head, parser)
         if body.wants_continue and body.is_read:
-            # An empty body. Without this botocore misreads the next answer on the connection.
+            # The body is empty, but without "100 Continue" botocore misreads the next response on the connection.
             await self.send_continue()
         self._begin_phase(busy=True, handling=True)
         response = await self._handler.handle(head, body)
@@ -128,12 +125,12 @@ class Connection:
         if not body.is_read:
             await linger(self._sock)
         elif not (keep or self.closing or isinstance(response.body, bytes)):
-            # Megabytes may still be queued, and the system gives up on a closed socket whose reader pauses.
+            # Megabytes may still be queued, and the kernel would drop them from a closed socket if the client pauses.
             await linger(self._sock, longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
         return keep
 
     def disconnect_slow_client(self, reason: str) -> None:
-        """Closes the connection, and logs which request that has ended."""
+        """Closes the connection, and logs the request that this interrupts."""
         head = self._head
         if head is not None and not self.scope.cancel_called:
             self._emit(
@@ -149,7 +146,7 @@ class Connection:
         self._early = EarlyResponse(start, self._head.http_version, trio.current_time())
 
     def keep_client_waiting(self, now: float) -> None:
-        """Sends more of an early response, if there is one. It never blocks; errors show when the response ends."""
+        """Sends more of an early response, if there is one, without blocking. Errors surface when the response ends."""
         if self._early is not None:
             with suppress(OSError, BodyError):
                 unsent = self._early_unsent = self._early_unsent or self._early.more(now)
@@ -162,7 +159,7 @@ class Connection:
             self.progress.restart(math.inf if handling else self.since)
 
     async def _receive_head(self) -> bytes | None:
-        # A client may send many requests at once: others have their turn.
+        # A client may pipeline many requests, so let other tasks run between them.
         if self._pending:
             await trio.lowlevel.checkpoint()
         searched = 0
@@ -180,7 +177,7 @@ class Connection:
                     "RequestHeaderSectionTooLarge",
                     "the request head is too large or malformed",
                 )
-            # Trio's recv() would try at once, in vain, and make another checkpoint after it has received.
+            # Trio's recv() would first try a read that fails, and add a checkpoint after the one that succeeds.
             try:
                 await trio.lowlevel.wait_readable(self._sock)
                 data = os.read(self._sock.fileno(), _RECEIVE_BYTES)
@@ -200,7 +197,7 @@ class Connection:
     # -- for the body
 
     def take_received(self, buffer: memoryview) -> int:
-        """Copies bytes that were received with the head into the buffer; 0: none are left."""
+        """Moves bytes that have already been received into the buffer, and returns their count."""
         count = min(len(buffer), len(self._pending))
         if count:
             buffer[:count] = self._pending[:count]
@@ -208,7 +205,7 @@ class Connection:
         return count
 
     async def receive_into(self, buffer: memoryview) -> int:
-        """Receives bytes from the socket directly into the buffer; 0: the client has ended."""
+        """Receives from the socket directly into the buffer. Returns the count, or 0 at the end of the stream."""
         count = 0
         self.progress.wait()
         try:
@@ -216,11 +213,11 @@ class Connection:
         except OSError as error:
             raise _lost(error) from error
         finally:
-            self.progress.go_on(count)
+            self.progress.stop_waiting(count)
         return count
 
     async def receive(self) -> bytes:
-        """Receives the next bytes; b"": the client has ended. Holds no memory while it waits."""
+        """Returns the next bytes, or b"" at the end of the stream. It holds no buffer while it waits."""
         if self._pending:
             data = bytes(self._pending)
             self._pending.clear()
@@ -232,7 +229,7 @@ class Connection:
         except OSError as error:
             raise _lost(error) from error
         finally:
-            self.progress.go_on(len(data))
+            self.progress.stop_waiting(len(data))
         return data
 
     async def send_continue(self) -> None:
@@ -240,7 +237,7 @@ class Connection:
         await self._send([_CONTINUE])
 
     def give_back(self, data: bytes) -> None:
-        """Returns bytes that the parser got, but that belong to the next request."""
+        """Pushes back bytes that were given to the parser but belong to the next request."""
         self._pending[:0] = data
 
     # -- responses
@@ -278,18 +275,18 @@ class Connection:
         await linger(self._sock)
 
     async def _send_some(self, start: bytes, body: Reader, left: int) -> int:
-        """Sends `start`, and as many bytes of the body as the client can take now; returns the number of the latter.
+        """Sends `start` and as much of the body as the socket accepts now. Returns the number of body bytes sent.
 
-        The rest goes back to the body, and nothing here refers to it while the server waits for the client.
+        The unsent bytes go back to the body, so that the connection holds no buffers while it waits for the client.
         """
-        self.progress.go_on()
+        self.progress.stop_waiting()
         buffers = await body.next()
         self.progress.wait()
         size = 0 if buffers is None else sum(map(len, buffers))
         if buffers is None or size > left:
             raise ValueError(f"the body has {size} bytes where {left} were announced")
         pending = [memoryview(start), *buffers] if start else list(buffers)
-        # Trio's sendmsg would wait for the client, and makes checkpoints that _wait_writable makes, too.
+        # Trio's sendmsg would wait for the client, and repeat the checkpoints of _wait_writable.
         try:
             count = os.writev(self._sock.fileno(), pending[:_IOV])
         except BlockingIOError:
@@ -310,7 +307,7 @@ class Connection:
             raise _lost(error) from error
 
     async def _send_whole(self, data: bytes) -> None:
-        """Sends an answer, mostly without a checkpoint: the next thing that the task does is to wait for a request."""
+        """Sends a complete response, usually without a checkpoint, since the task waits for a request next."""
         try:
             count = os.write(self._sock.fileno(), data)
         except BlockingIOError:
@@ -342,7 +339,7 @@ class Connection:
 
 
 def _lost(error: OSError) -> BodyError:
-    """Makes a BodyError of a socket's error, which is a fault of the client or the network."""
+    """Converts a socket error, which is caused by the client or the network, to a BodyError."""
     return BodyError(f"the connection is lost: {error}")
 
 
@@ -357,5 +354,5 @@ def _broken(head: RequestHead, response: Response, error: Exception) -> Response
 
 
 def _keeps_alive(head: RequestHead) -> bool:
-    wish = (head.headers.raw(b"connection") or b"").lower()
-    return wish != b"close" if head.http_version == "1.1" else wish == b"keep-alive"
+    option = (head.headers.raw(b"connection") or b"").lower()
+    return option != b"close" if head.http_version == "1.1" else option == b"keep-alive"

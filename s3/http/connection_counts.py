@@ -16,7 +16,7 @@ _COUNTER_BYTES = 4
 
 
 class ConnectionCounts:
-    """The counters, as one of the processes uses them. Make them before the processes are forked."""
+    """One process's view of the shared counters. They must be created before the processes are forked."""
 
     def __init__(self, processes: int = 1) -> None:
         self._counts = memoryview(mmap.mmap(-1, processes * _STRIDE * _COUNTER_BYTES)).cast("i")
@@ -38,16 +38,16 @@ class ConnectionCounts:
         self._own.cast("B")[:] = bytes(self._own.nbytes)
 
     def set_accepting(self, *, is_accepting: bool) -> None:
-        """Notes whether this process takes new connections."""
+        """Records whether this process accepts new connections."""
         self._own[_IS_ACCEPTING] = is_accepting
 
     @property
     def total(self) -> int:
-        """The connections of all processes."""
+        """The number of connections in all processes."""
         return sum(self._counts[_TOTAL::_STRIDE])
 
     def of_address(self, address: str) -> int:
-        """Returns the connections that all processes have with one address."""
+        """Returns the number of connections from one address in all processes."""
         return sum(self._counts[hash(address) % _ADDRESS_SLOTS :: _STRIDE])
 
     @property

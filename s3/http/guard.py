@@ -1,8 +1,8 @@
-"""Checks request heads as raw bytes before the parser, and refuses those that two parsers could read differently.
+"""Validates raw request heads before parsing, and refuses those that two parsers could read differently.
 
-h11 accepts a bare LF, obs-fold, Content-Length beside Transfer-Encoding, repeated equal Content-Lengths and any number
-of headers. Each of these has been used to smuggle a request past a proxy (RFC 9112 sections 2.2, 5.2 and 6.3), so none
-passes here.
+h11 accepts a bare LF, obs-fold, Content-Length together with Transfer-Encoding, repeated equal Content-Lengths and any
+number of headers. Such leniency has been used to smuggle requests past proxies (RFC 9112, sections 2.2, 5.2 and 6.3),
+so all of these are refused here.
 """
 
 import re
@@ -42,13 +42,15 @@ class CheckedHead:
     """A request head that all parsers read alike."""
 
     headers: list[tuple[bytes, bytes]]  # names in lower case
-    framing: bytes  # the head with only those headers that tell where its request ends, and how to answer
+    # The head, reduced to the headers that determine the framing and the handling of the connection.
+    framing: bytes
 
 
 def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11.Connection]:
-    """Parses a request head. The parser is ready for the body. Raises HeadError.
+    """Parses a request head, and returns it with a parser that is ready for the body. Raises HeadError.
 
-    Of the headers that it would only copy, h11 gets none: it takes longer for them than the guard, which is stricter.
+    h11 sees only the framing headers. It would merely copy the others, and is slower at that than the stricter
+    `check_head`.
     """
     checked = check_head(raw)
     parser = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
@@ -74,7 +76,7 @@ def parse_head(raw: bytes, remote: str, tls: str = "") -> tuple[RequestHead, h11
 
 
 def check_head(head: bytes) -> CheckedHead:
-    """Splits a head, which includes the empty line at its end. Raises HeadError unless all parsers read it alike."""
+    """Splits a head, including its final empty line, into headers. Raises HeadError if it is invalid or ambiguous."""
     if len(head) > MAX_HEAD_BYTES:
         raise HeadError(400, "RequestHeaderSectionTooLarge", "the request head is too large")
     lines = head.split(b"\r\n")
@@ -104,7 +106,7 @@ def check_head(head: bytes) -> CheckedHead:
 
 
 def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
-    """Returns the line with a target in origin form and ASCII, and the host of a target that was a whole URL."""
+    """Returns the line with its target in ASCII origin form, and the authority if the target was an absolute URL."""
     found = _REQUEST_LINE.fullmatch(line)
     if found is None:
         raise HeadError(400, "InvalidURI", "the request line is malformed")
@@ -113,7 +115,7 @@ def _check_request_line(line: bytes) -> tuple[bytes, bytes | None]:
         raise HeadError(400, "InvalidURI", "the request line is malformed")
     if authority is not None and not target.startswith(b"/"):
         target = b"/" + target
-    if not target.isascii():  # simple clients send the UTF-8 of a key as it is
+    if not target.isascii():  # simple clients send keys as raw UTF-8
         target = quote_from_bytes(target, safe=string.punctuation).encode()
     line = b" ".join((method, target, version))
     if len(line) > MAX_TARGET_BYTES:

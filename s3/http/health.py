@@ -1,6 +1,6 @@
-"""Answers the health endpoints below /-/, which no bucket name can begin with.
+"""The health check endpoints under /-/, a path that cannot name a bucket.
 
-They need no signature. So each answer is cheap or cached, and names no node, path or object.
+They require no signature, so each check is cheap or cached, and its response names no node, path or object.
 """
 
 from typing import Protocol
@@ -12,26 +12,26 @@ HEALTH_PREFIX = b"/-/"
 
 
 class Health(Protocol):
-    """The condition of the node. Each check returns whether it has passed, and one public line that says why."""
+    """The health of the node. Each check returns whether it passed, and a one-line reason that may be made public."""
 
     async def ready(self) -> tuple[bool, str]:
-        """Whether load balancers should send requests of any kind to this node."""
+        """Checks whether load balancers should send requests to this node."""
         ...
 
     async def can_write(self) -> tuple[bool, str]:
-        """Whether every erasure set has its write quorum, as this node sees it."""
+        """Checks whether every erasure set has its write quorum, as this node sees it."""
         ...
 
     async def can_read(self) -> tuple[bool, str]:
-        """Whether every erasure set has enough drives for reads, as this node sees it."""
+        """Checks whether every erasure set has enough drives for reads, as this node sees it."""
         ...
 
     async def can_stop(self) -> tuple[bool, str]:
-        """Whether all objects would stay readable and writable without this node. It may take some seconds."""
+        """Checks whether all objects would stay readable and writable without this node. It may take seconds."""
         ...
 
     def describe_faults(self) -> str:
-        """Why nodes and drives are out of service now; empty: none is. For the log, not for clients."""
+        """Returns why nodes or drives are out of service, or "" if none is. This is for the log, not for clients."""
         ...
 
 

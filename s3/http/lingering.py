@@ -1,8 +1,8 @@
-"""Ends a connection whose client still sends (RFC 9112, section 9.6).
+"""Closes a connection gracefully while the client may still be sending (RFC 9112, section 9.6).
 
-After the answer the connection is half-closed, and read for a while. To close it at once would reset it, and the
-client's system would discard the answer before the client has read it. Many clients (Python's among them) read nothing
-until they have sent the whole body.
+After the response, the connection is half-closed and drained for a while. Closing it at once would reset it, and the
+client's kernel would discard the unread response. Many clients, including Python's, read nothing until they have sent
+the whole body.
 """
 
 import socket
@@ -11,7 +11,7 @@ from contextlib import suppress
 import trio
 
 LONGEST_SECONDS = 30.0
-QUIET_SECONDS = 5.0  # a client that sends nothing for so long has had time to read the answer
+QUIET_SECONDS = 5.0  # a client that is silent for this long has had time to read the response
 MOST_BYTES = 256 * 1024 * 1024  # more than the parts into which clients split an upload
 
 _scratch = bytearray(64 * 1024)  # shared by all connections, and never read
@@ -24,7 +24,10 @@ async def linger(
     quiet: float = QUIET_SECONDS,
     most: int = MOST_BYTES,
 ) -> None:
-    """Ends sending, then discards bytes until the client ends, falls silent, or has sent too much."""
+    """Half-closes the socket, and discards input until the client closes it or a limit is reached.
+
+    The limits are `longest` seconds in total, `quiet` seconds without input, and `most` bytes.
+    """
     end = trio.current_time() + longest
     with trio.CancelScope() as scope, suppress(OSError):  # the client has gone already
         sock.shutdown(socket.SHUT_WR)

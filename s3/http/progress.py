@@ -1,7 +1,4 @@
-"""Measures how fast a client is: the bytes that it moves while the server waits for it.
-
-The server's own time does not count.
-"""
+"""Measures a client's transfer rate, counting only the time for which the server waits for the client."""
 
 import fcntl
 import math
@@ -18,7 +15,7 @@ class _Socket(Protocol):
 
 
 class ClientProgress:
-    """Counts the bytes that a client takes or sends, and the seconds that the server waits for it meanwhile."""
+    """The bytes that a client has transferred, and the seconds that the server has spent waiting for it."""
 
     def __init__(self, sock: _Socket) -> None:
         self._sock = sock
@@ -28,16 +25,16 @@ class ClientProgress:
         self._waits_since = math.inf
 
     def restart(self, waits_since: float = math.inf) -> None:
-        """Starts a new measurement, for a request or for its answer. By default the server works first."""
+        """Starts a new measurement for a request or a response. By default the server is not waiting yet."""
         self._moved, self._queued, self._waited = 0, 0, 0.0
         self._waits_since = waits_since
 
     def wait(self) -> None:
-        """Marks that the server now waits for the client."""
+        """Records that the server has begun to wait for the client."""
         self._waits_since = trio.current_time()
 
-    def go_on(self, moved: int = 0) -> None:
-        """Marks that the client has moved so many bytes, and that the server works now."""
+    def stop_waiting(self, moved: int = 0) -> None:
+        """Records that the server has stopped waiting, and that the client has transferred `moved` bytes."""
         self._moved += moved
         self._waited += max(0.0, trio.current_time() - self._waits_since)
         self._waits_since = math.inf
@@ -48,19 +45,19 @@ class ClientProgress:
 
     @property
     def has_unsent(self) -> bool:
-        """Whether the socket still holds bytes that the client has not taken."""
+        """Whether the socket still holds bytes that the client has not acknowledged."""
         return _queued_bytes(self._sock) > 0
 
     def is_too_slow(self, seconds: float, least: int) -> bool:
-        """Decides whether the client has moved less than `least` bytes in `seconds`.
+        """Returns whether the client has transferred fewer than `least` bytes in `seconds` of waiting.
 
-        After that time a new measurement starts.
+        A new measurement starts each time that period has elapsed.
         """
         now = trio.current_time()
         if self._waited + max(0.0, now - self._waits_since) <= seconds:
             return False
-        # The queue may hold megabytes, and takes more only after a third of it has left. So the bytes that left it are
-        # counted.
+        # The send queue may hold megabytes, and accepts more only after a third of it has drained. So progress is
+        # measured by the bytes that have left the queue.
         queued = _queued_bytes(self._sock)
         moved = self._moved + self._queued - queued
         self._moved, self._queued, self._waited = 0, queued, 0.0
@@ -69,7 +66,7 @@ class ClientProgress:
 
 
 def _queued_bytes(sock: _Socket) -> int:
-    """Returns the bytes that the client has not acknowledged; 0 if the system cannot tell."""
+    """Returns the number of bytes that the client has not acknowledged, or 0 if the kernel does not report it."""
     with suppress(OSError):
         answer = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
         return int(struct.unpack("i", answer)[0])

@@ -15,7 +15,8 @@ from s3.http.guard import HOST, HeadError
 from s3.protocol.messages import Headers, RequestHead
 
 UNKNOWN_CLIENT = (
-    "unknown"  # the proxy has hidden the address (RFC 7239, 6.2); it lies in no network
+    # The proxy has hidden the client's address (RFC 7239, 6.2). This value matches no network.
+    "unknown"
 )
 _MAX_HOPS = 16
 _X_FORWARDED = (b"x-forwarded-for", b"x-forwarded-proto", b"x-forwarded-host")
@@ -24,7 +25,7 @@ _WITH_PORT = re.compile(r"\[([^]]+)\](?::[^:]+)?|([^:]+):[^:]+")
 
 
 class TrustedProxies:
-    """The networks whose forwarding headers are believed."""
+    """The networks whose forwarding headers are trusted."""
 
     def __init__(self, networks: Iterable[str] = ()) -> None:
         """Takes addresses and networks in CIDR notation. Raises ValueError."""

@@ -1,4 +1,4 @@
-"""Writes the bytes of responses: the head of an ordinary one, and one that begins before its result is known. Pure."""
+"""Serializes the heads of responses, and responses that begin before their result is known."""
 
 from collections.abc import Sequence
 from http import HTTPStatus
@@ -9,10 +9,10 @@ _STATUS_LINES = {s.value: b"HTTP/1.1 %d %s" % (s.value, s.phrase.encode()) for s
 
 
 def response_head(version: str, response: Response, length: int, *, keep: bool) -> bytes:
-    """Writes the head of a response to a request of that HTTP version. `keep` leaves the connection open.
+    """Returns the head of a response to a request of this HTTP version. `keep` keeps the connection open.
 
     Raises:
-        BodyError: A header value has a line break.
+        BodyError: A header value contains a line break.
     """
     lines = [_STATUS_LINES.get(response.status) or b"HTTP/1.1 %d Unknown" % response.status]
     lines += map(b": ".join, response.headers)
@@ -44,7 +44,7 @@ class EarlyResponse:
         return self._headers is not None
 
     def more(self, now: float) -> bytes:
-        """Returns what keeps the client waiting: nothing before it is due, then the head, then a space each time."""
+        """Returns the next bytes to send: nothing until the start is due, then the head, and then a space per call."""
         if self.has_begun:
             return self._frame(b" ")
         if now < self._due:

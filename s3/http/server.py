@@ -20,23 +20,24 @@ from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.progress import ClientProgress
 from s3.http.proxies import TrustedProxies
-from s3.http.tls import Certificate, carry, plain_pair
+from s3.http.tls import Certificate, plain_pair, relay_tls
 from s3.protocol.messages import Handler, RequestHead
 
-_ACCEPTED_AT_ONCE = 32  # before other tasks have their turn
-_YIELD_POLLS, _YIELD_SECONDS = 10, 0.001  # for a process with fewer clients to take a new one
+_ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
+# How long to wait for a process with fewer connections to accept a new one.
+_YIELD_POLLS, _YIELD_SECONDS = 10, 0.001
 
 
 @attrs.frozen(kw_only=True)
 class ServerSettings:
-    """Limits against slow clients, and against too many."""
+    """The limits on the number of connections, and on slow clients."""
 
     max_connections: int = 4096
     max_connections_per_address: int = 2048
     max_requests_per_connection: int = 100_000
     head_seconds: float = 10.0  # from the first byte of a request head to its last
     idle_seconds: float = 60.0  # between requests
-    upload_pause_seconds: float = 30.0  # in each such span a request must move `rate_bytes`
+    upload_pause_seconds: float = 30.0  # a request must transfer `rate_bytes` in each such period
     download_pause_seconds: float = 900.0  # the same for the response to a successful GET
     rate_bytes: int = 30 * 1024
     stop_seconds: float = 20.0  # time for the requests in flight when the server stops
@@ -52,7 +53,7 @@ class ConnectionsRefused(msgspec.Struct, frozen=True):
 
 
 class HttpServer:
-    """Serves a handler on listeners until `stop`."""
+    """An HTTP server that passes requests to a handler until `stop` is called."""
 
     def __init__(
         self,
@@ -63,14 +64,14 @@ class HttpServer:
         certificate: Certificate | None = None,
         counts: ConnectionCounts | None = None,
     ) -> None:
-        """`certificate`: serves HTTPS with it. `counts`: shared with the other processes that accept on the port."""
+        """With a `certificate` it serves HTTPS. `counts` is shared with the other processes that accept on the port."""
         self._handler, self._emit, self._certificate = handler, emit, certificate
         self._settings = settings if settings is not None else ServerSettings()
         self._connections: set[Connection] = set()
         self._counts = counts if counts is not None else ConnectionCounts()
         self._accepting = trio.CancelScope()
         self._refused = 0  # since the last sweep
-        self._no_clients = trio.lowlevel.ParkingLot()  # the sweep waits there
+        self._no_clients = trio.lowlevel.ParkingLot()  # where the sweep waits while idle
 
     async def serve(
         self,
@@ -80,16 +81,16 @@ class HttpServer:
     ) -> None:
         """Serves until `stop` is called and the requests in flight are answered or out of time."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep, self._sweep)
+            nursery.start_soon(self._supervise, self._sweep)
             if self._certificate is not None:
-                nursery.start_soon(self._keep, self._certificate.watch)
+                nursery.start_soon(self._supervise, self._certificate.watch)
             async with trio.open_nursery() as connections:
                 try:
                     with self._accepting:
                         async with trio.open_nursery() as accepting:
                             for listener in listeners:
                                 accept = partial(self._accept, listener, connections)
-                                accepting.start_soon(self._keep, accept)
+                                accepting.start_soon(self._supervise, accept)
                             self._counts.set_accepting(is_accepting=True)
                             task_status.started()
                 finally:
@@ -102,7 +103,7 @@ class HttpServer:
             nursery.cancel_scope.cancel()
 
     def configure(self, settings: ServerSettings) -> None:
-        """Replaces the limits. Connections beyond a lowered limit of their number stay open."""
+        """Replaces the limits. Lowering a connection limit does not close existing connections."""
         self._settings = settings
 
     def stop(self) -> None:
@@ -113,14 +114,14 @@ class HttpServer:
             if not connection.busy:
                 connection.scope.cancel()
 
-    async def _keep(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def _supervise(self, work: Callable[[], Awaitable[None]]) -> None:
         await keep_running(work, task="the HTTP server", emit=self._emit)
 
     async def _accept(self, listener: trio.SocketListener, connections: trio.Nursery) -> None:
-        """Takes several clients at a time.
+        """Accepts connections in batches.
 
-        Trio's accept() takes one in each turn of all tasks. On a busy node that is milliseconds, and a crowd of idle
-        newcomers would keep everybody behind them out for seconds.
+        Trio's accept() takes one connection per scheduler iteration, which lasts milliseconds on a busy node. A burst
+        of idle connections would then delay the clients behind them for seconds.
         """
         with socket.socket(fileno=listener.socket.dup().detach()) as waiting:
             waiting.setblocking(False)
@@ -135,19 +136,18 @@ class HttpServer:
                     except (BlockingIOError, ConnectionAbortedError):
                         break
                     except OSError:  # out of file descriptors: wait until some are closed
-                        self._make_room()
+                        self._close_idle()
                         await trio.sleep(0.1)
                         break
-                    sock = trio.SocketStream(
-                        trio.socket.from_stdlib_socket(client)
-                    ).socket  # sets TCP_NODELAY
+                    # sets TCP_NODELAY
+                    sock = trio.SocketStream(trio.socket.from_stdlib_socket(client)).socket
                     if not self._admit(sock, connections):
                         break
 
     async def _yield_to_others(self) -> bool:
-        """Leaves new clients to processes that have fewer. True: these have had their time, and may be stuck.
+        """Waits briefly for processes with fewer connections to accept. Returns True if they did not in time.
 
-        The kernel wakes all processes for a new client, and the fastest one would take a whole burst.
+        The kernel wakes all processes for a new connection, so the fastest one would otherwise take a whole burst.
         """
         for _ in range(_YIELD_POLLS):
             if not self._counts.is_above_average:
@@ -156,7 +156,7 @@ class HttpServer:
         return True
 
     def _admit(self, sock: trio.socket.SocketType, connections: trio.Nursery) -> bool:
-        """Serves a client or refuses it. False: all places are taken until other tasks have run."""
+        """Serves or refuses a new connection. Returns False if the server is full, so that accepting must pause."""
         self._no_clients.unpark_all()
         remote = _peer(sock)
         settings = self._settings
@@ -166,7 +166,7 @@ class HttpServer:
         is_at_limit = self._counts.of_address(group) > settings.max_connections_per_address
         if (
             (is_at_limit and remote not in settings.proxies)  # a proxy carries many clients
-            or (is_full and not self._make_room())
+            or (is_full and not self._close_idle())
         ):  # fmt: skip
             self._refused += 1
             self._counts.add(group, -1)
@@ -192,11 +192,10 @@ class HttpServer:
         """Reads the setting for each request, so that a reload also applies to open connections."""
         return self._settings.proxies.resolve(head)
 
-    def _make_room(self) -> bool:
-        """Closes the connections that have been idle longest; False: none is idle.
+    def _close_idle(self) -> bool:
+        """Closes the connections that have been idle longest. Returns False if none is idle.
 
-        It closes several at once, because it has to look at all connections, which would be too much for each new
-        client.
+        It closes several at once, because scanning all connections for each new client would be too slow.
         """
         idle = [connection for connection in self._connections if not connection.busy]
         several = heapq.nsmallest(1 + len(idle) // 32, idle, key=lambda c: c.since)
@@ -223,7 +222,7 @@ class HttpServer:
 
         async def work() -> None:
             seconds = self._settings.head_seconds
-            await carry(client, server, certificate.context, serve, handshake_seconds=seconds)
+            await relay_tls(client, server, certificate.context, serve, handshake_seconds=seconds)
 
         await run_isolated(work, task=f"TLS of {remote}", emit=self._emit)
         if not is_served:

@@ -1,7 +1,7 @@
-"""HTTPS: ends TLS in front of the HTTP server.
+"""Terminates TLS in front of the HTTP server.
 
-The server has a plain socket for each client, and two tasks carry the bytes between that and the client's TLS stream.
-So all that the server does with sockets works for both kinds of clients.
+The server gets a plain socket for each client, and two tasks relay the bytes between that socket and the client's TLS
+stream. The server can thus use the same system calls for HTTP and HTTPS clients.
 """
 
 import datetime as dt
@@ -13,11 +13,12 @@ from pathlib import Path
 
 import msgspec
 import trio
+from cryptography import x509
 
 from cluster.base.errors import ConfigError
 
-_PIECE = 64 * 1024
-_LOOK_SECONDS = 10.0  # between two looks at the files
+_RELAY_BYTES = 64 * 1024
+_POLL_SECONDS = 10.0  # between checks of the certificate files
 _DRAIN_SECONDS = 10.0  # for the last bytes on their way to the client
 _WARN_DAYS = 14
 _CLIENT_ERRORS = (
@@ -36,14 +37,14 @@ class CertificateRead(msgspec.Struct, frozen=True):
 
 
 class CertificateRefused(msgspec.Struct, frozen=True):
-    """Event: changed certificate files cannot be used, so that the former ones stay in use."""
+    """Event: the certificate files have changed but cannot be used, so the previous certificate stays in use."""
 
     path: str
     reason: str
 
 
 class CertificateExpires(msgspec.Struct, frozen=True):
-    """Event, once a day: the certificate ends soon, or has ended."""
+    """Event, emitted once a day: the certificate expires soon, or has expired."""
 
     path: str
     days: int
@@ -64,20 +65,20 @@ class Certificate:
         emit: Callable[[object], None],
         now: Callable[[], float],
     ) -> None:
-        """`now`: seconds since 1970. Raises ConfigError for files that cannot be used."""
+        """`now` returns seconds since 1970. Raises ConfigError if the files cannot be used."""
         self._certificate, self._key = certificate, key
         self._emit, self._now = emit, now
         self._reading = trio.Lock()
-        self._seen: tuple[tuple[int, int, int], ...] | None = self._stamp()
+        self._seen: tuple[tuple[int, int, int], ...] | None = self._stat_files()
         self._loaded = self._load()
 
     @property
     def context(self) -> ssl.SSLContext:
-        """For the next client."""
+        """The TLS context for new connections."""
         return self._loaded.context
 
     async def watch(self) -> None:
-        """Runs until cancelled. New clients get a changed certificate within seconds."""
+        """Polls the files for changes, and warns before the certificate expires. Runs until it is cancelled."""
         warned: dt.date | None = None
         while True:
             today = dt.datetime.fromtimestamp(self._now(), dt.UTC)
@@ -85,7 +86,7 @@ class Certificate:
             if left < _WARN_DAYS and warned != today.date():
                 warned = today.date()
                 self._emit(CertificateExpires(str(self._certificate), left))
-            await trio.sleep(_LOOK_SECONDS)
+            await trio.sleep(_POLL_SECONDS)
             async with self._reading:
                 await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
 
@@ -96,10 +97,10 @@ class Certificate:
             await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
 
     def _refresh(self) -> None:
-        stamp = self._stamp()
-        if stamp == self._seen:
+        stats = self._stat_files()
+        if stats == self._seen:
             return
-        self._seen = stamp
+        self._seen = stats
         try:
             self._loaded = self._load()
         except ConfigError as error:
@@ -107,7 +108,7 @@ class Certificate:
         else:
             self._emit(CertificateRead(str(self._certificate), str(self._loaded.expires)))
 
-    def _stamp(self) -> tuple[tuple[int, int, int], ...]:
+    def _stat_files(self) -> tuple[tuple[int, int, int], ...]:
         found = []
         for path in (self._certificate, self._key):
             with suppress(OSError):
@@ -120,8 +121,6 @@ class Certificate:
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.set_alpn_protocols(["http/1.1"])
         try:
-            from cryptography import x509  # noqa: PLC0415 - a node without HTTPS starts sooner
-
             certificate = x509.load_pem_x509_certificate(self._certificate.read_bytes())
             context.load_cert_chain(self._certificate, self._key, password=_refuse_password)
         except OSError as error:  # ssl.SSLError, too
@@ -139,7 +138,7 @@ def _refuse_password() -> bytes:
 
 
 def plain_pair() -> tuple[trio.socket.SocketType, trio.SocketStream]:
-    """Makes two connected sockets: one for the HTTP server, and the stream that `carry` uses. Raises OSError."""
+    """Returns a socket pair: the HTTP server's end, and the stream that `relay_tls` relays. Raises OSError."""
     ours, theirs = socket.socketpair()
     return (
         trio.socket.from_stdlib_socket(ours),
@@ -147,7 +146,7 @@ def plain_pair() -> tuple[trio.socket.SocketType, trio.SocketStream]:
     )
 
 
-async def carry(
+async def relay_tls(
     client: trio.SocketStream,
     server: trio.SocketStream,
     context: ssl.SSLContext,
@@ -155,9 +154,9 @@ async def carry(
     *,
     handshake_seconds: float,
 ) -> None:
-    """Runs `serve`, which answers the client over `server`'s other end, and carries the bytes meanwhile.
+    """Performs the TLS handshake, and then relays bytes between `client` and `server` while `serve` runs.
 
-    `serve` is told the version of TLS.
+    `serve` answers the client on the other end of `server`. Its argument is the TLS version, such as "1.3".
     """
     tls = trio.SSLStream(client, context, server_side=True, https_compatible=True)
     is_sent = trio.Event()
@@ -166,7 +165,7 @@ async def carry(
             with trio.fail_after(handshake_seconds):
                 await tls.do_handshake()
         except _CLIENT_ERRORS:
-            return  # no TLS client, or none that accepts the certificate
+            return  # the client does not speak TLS, or rejects the certificate
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_receive, tls, server)
             nursery.start_soon(_send, server, tls, client, is_sent)
@@ -178,7 +177,7 @@ async def carry(
 
 async def _receive(tls: "trio.SSLStream[trio.SocketStream]", server: trio.SocketStream) -> None:
     with suppress(*_CLIENT_ERRORS):
-        while data := await tls.receive_some(_PIECE):
+        while data := await tls.receive_some(_RELAY_BYTES):
             await server.send_all(data)
     with suppress(*_CLIENT_ERRORS):
         await server.send_eof()
@@ -190,13 +189,14 @@ async def _send(
     client: trio.SocketStream,
     is_sent: trio.Event,
 ) -> None:
-    """Half-closes the connection in the end: the client may still be sending, and has to read the answer."""
+    """Relays responses to the client. It only half-closes at the end, since the client may still be sending."""
     try:
         with suppress(*_CLIENT_ERRORS):
-            while data := await server.receive_some(_PIECE):
+            while data := await server.receive_some(_RELAY_BYTES):
                 await tls.send_all(data)
             await client.send_eof()
     finally:
         is_sent.set()
         with suppress(OSError):
-            server.socket.shutdown(socket.SHUT_RD)  # nobody takes what the server still sends
+            # Make further writes of the server fail, since they would not be relayed.
+            server.socket.shutdown(socket.SHUT_RD)

@@ -1,4 +1,7 @@
-"""Encrypts objects on their way into the store, and decrypts them on their way out. Nobody else sees ciphertext."""
+"""Encrypts objects as they are written to the store, and decrypts them as they are read.
+
+The operations see only plaintext, and the store sees only ciphertext.
+"""
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -44,15 +47,19 @@ from s3.objects.metadata import ENCRYPTION, ObjectMeta, decode, decode_part, enc
 from s3.protocol.messages import Headers
 from s3.request import Context
 
-_AT_ONCE = 4 * SEGMENT  # bytes that are hashed and encrypted in one step, by a thread
+_BATCH_BYTES = 4 * SEGMENT  # bytes that a thread hashes and encrypts in one step
 
-Finish = Callable[[Seal, int], Seal]  # writes the size of the plaintext into a seal
+# Adapts the Seal of the plaintext, given its size in bytes, to the encrypted object.
+Finish = Callable[[Seal, int], Seal]
 
 
 async def with_key(
     context: Context, meta: ObjectMeta, headers: Headers
 ) -> tuple[ObjectMeta, bytes]:
-    """Draws the key of a new object, if that is to be encrypted. Raises S3Error, UnavailableError."""
+    """Generates the key of a new object, and returns the metadata with the wrapped key and the key itself.
+
+    The key is empty if the object is not to be encrypted. Raises S3Error or UnavailableError.
+    """
     algorithm, keys = meta.encryption.algorithm, context.data_keys
     if not algorithm:
         return meta, b""
@@ -62,17 +69,17 @@ async def with_key(
     chosen = meta.encryption
     if sent is None:
         with _kms_errors():
-            name, outer = await keys.current(chosen.master)
+            name, wrapping_key = await keys.current(chosen.master)
     else:
-        name, outer = sent.md5, sent.key
+        name, wrapping_key = sent.md5, sent.key
     key = keys.draw(32)
-    wrapped = wrap(outer, key, keys.draw(12), chosen.bound)
+    wrapped = wrap(wrapping_key, key, keys.draw(12), chosen.bound)
     return replace(meta, encryption=replace(chosen, data_key=name, wrapped=wrapped)), key
 
 
 @contextmanager
 def _kms_errors() -> Iterator[None]:
-    """Raises the errors of named keys as S3 calls them."""
+    """Translates the errors of named keys to S3's KMS errors."""
     try:
         yield
     except NotFoundError as error:
@@ -82,17 +89,17 @@ def _kms_errors() -> Iterator[None]:
 
 
 async def _key_of(context: Context, encryption: Encryption, sent: CustomerKey | None) -> bytes:
-    """Finds the key of an object. Raises S3Error, CorruptError, UnavailableError."""
+    """Unwraps the key of an object. Raises S3Error, CorruptError or UnavailableError."""
     assert context.data_keys is not None
     if sent is not None:
         if sent.md5 != encryption.data_key:
             raise S3Error("AccessDenied")
-        outer = sent.key
+        wrapping_key = sent.key
     else:
         with _kms_errors():
-            outer = await context.data_keys.find(encryption.data_key, encryption.master)
+            wrapping_key = await context.data_keys.find(encryption.data_key, encryption.master)
     try:
-        return unwrap(outer, encryption.wrapped, encryption.bound)
+        return unwrap(wrapping_key, encryption.wrapped, encryption.bound)
     except DamagedError as error:
         raise CorruptError(str(error)) from error
 
@@ -100,7 +107,7 @@ async def _key_of(context: Context, encryption: Encryption, sent: CustomerKey | 
 def _sent_key(
     encryption: Encryption, headers: Headers, *, of_source: bool = False
 ) -> CustomerKey | None:
-    """Parses the customer's key, which must be there if and only if the object needs it. Raises S3Error."""
+    """Parses the SSE-C key, which must be present if and only if the object needs it. Raises S3Error."""
     sent = customer_key(headers, of_source=of_source)
     if sent is None and encryption.algorithm == CUSTOMER:
         raise S3Error(
@@ -120,8 +127,8 @@ async def digest_cipher(
 ) -> DigestCipher:
     """Returns the cipher for the checksums of an object or an upload, and for the ETags of its parts.
 
-    Unless it `needs_key`, a request may leave out the customer's key; the cipher then decrypts nothing. Raises S3Error,
-    CorruptError, UnavailableError.
+    If `needs_key` is false, a request may omit the SSE-C key, and the cipher then decrypts nothing. Raises S3Error,
+    CorruptError or UnavailableError.
     """
     if encryption.algorithm == CUSTOMER and not (needs_key or has_customer_key(headers)):
         return NO_CIPHER
@@ -132,7 +139,7 @@ async def digest_cipher(
 
 
 def stored_part_etag(encryption: Encryption, cipher: DigestCipher, number: int, etag: str) -> str:
-    """Returns what the store holds for the ETag of a part."""
+    """Returns the ETag of a part in the form in which it is stored."""
     return cipher.encrypt(etag, b"%d" % number) if encryption.algorithm == AES256 else etag
 
 
@@ -176,7 +183,7 @@ async def store_object(
 async def encrypted_part(
     context: Context, encryption: Encryption, number: int, put: PutRequest, headers: Headers
 ) -> tuple[PutRequest, DigestCipher]:
-    """Makes the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
+    """Returns the request that stores a part, encrypted if its upload is, and the cipher for `part_etag`.
 
     Raises S3Error.
     """
@@ -201,7 +208,7 @@ async def encrypted_part(
 
 
 def _etag(encryption: Encryption, key: bytes, md5: str) -> str:
-    """The ETag of an encrypted object or part. As in S3, it is the MD5 of the content only with SSE-S3."""
+    """Returns the ETag of an encrypted object or part. As in S3, it is the content's MD5 only with SSE-S3."""
     return md5 if encryption.algorithm == AES256 else hidden_etag(key, md5)
 
 
@@ -216,14 +223,14 @@ def _encrypted(context: Context, put: PutRequest, key: bytes, finish: Finish) ->
 
 @attrs.define
 class _EncryptingSource:
-    """Implements Source. The digests are those of the plaintext, so they are computed here."""
+    """A Source that encrypts another. It also updates the digests, since they must cover the plaintext."""
 
     _context: Context
     _plain: Source
     _digests: Sequence[Digest]
     _key: bytes
     size: int = 0  # of the plaintext so far
-    _buffer: bytearray = attrs.field(factory=lambda: bytearray(_AT_ONCE))
+    _buffer: bytearray = attrs.field(factory=lambda: bytearray(_BATCH_BYTES))
     _filled: int = 0
     _ready: memoryview = attrs.field(factory=lambda: memoryview(b""))
     _ended: bool = False
@@ -238,15 +245,17 @@ class _EncryptingSource:
         while not self._ready:
             if self._ended:
                 return 0
-            while self._filled < _AT_ONCE and not self._ended:
+            while self._filled < _BATCH_BYTES and not self._ended:
                 count = await self._plain.readinto(memoryview(self._buffer)[self._filled :])
                 self._filled += count
                 self._ended = count == 0
             plaintext = memoryview(self._buffer)[: self._filled]
             if self._filled > SEGMENT:
-                self._ready = await self._context.offload(partial(self._work, plaintext))
+                self._ready = await self._context.offload(
+                    partial(self._hash_and_encrypt, plaintext)
+                )
             elif self._filled:
-                self._ready = self._work(plaintext)
+                self._ready = self._hash_and_encrypt(plaintext)
             self.size += self._filled
             self._filled = 0
         count = min(len(buffer), len(self._ready))
@@ -254,7 +263,7 @@ class _EncryptingSource:
         self._ready = self._ready[count:]
         return count
 
-    def _work(self, plaintext: memoryview) -> memoryview:
+    def _hash_and_encrypt(self, plaintext: memoryview) -> memoryview:
         for digest in self._digests:
             digest.update(plaintext)
         return memoryview(encrypt(self._key, self.size // SEGMENT, plaintext))
@@ -272,9 +281,9 @@ async def decrypted(
     *,
     of_source: bool = False,
 ) -> Object:
-    """Presents an encrypted object as a plain one, except for its checksums (see `digest_cipher`).
+    """Returns a view of an object that reads as plaintext. Its checksums stay encrypted (see `digest_cipher`).
 
-    Raises S3Error if it needs another key of the customer.
+    Raises S3Error if the request's SSE-C key is missing, wrong or not applicable.
     """
     if not of_source and ENCRYPTION in headers:
         raise S3Error(
@@ -286,14 +295,14 @@ async def decrypted(
         return found
     find_key = partial(_key_of, context, encryption, sent)
     if sent is not None:
-        await find_key()  # refuses a wrong one at once
+        await find_key()  # rejects a wrong key before any data is read
     codec = await codec_to_read(context, bucket, [found.version.validator])
     version = replace(codec.shown(key, found.version), size=encryption.size)
     return _DecryptedObject(found, version, find_key)
 
 
 class _DecryptedObject:
-    """Implements Object."""
+    """An Object that presents the plaintext of an encrypted one."""
 
     def __init__(
         self, found: Object, version: Version, find_key: Callable[[], Awaitable[bytes]]
@@ -316,20 +325,20 @@ class _DecryptedObject:
 
 
 def find_regions(key: bytes, size: int, parts: Sequence[Part] | None) -> list[Region]:
-    """Divides an object into what was encrypted together. `parts`: those of a multipart upload; None: it was a PUT."""
+    """Splits an object into the regions that have their own key. `parts` is None unless it is a multipart object."""
     if parts is None:
         return [Region(key, size)]
     return [Region(part_key(key, decode_part(p.attributes).salt), part_size(p)) for p in parts]
 
 
 def part_size(part: Part) -> int:
-    """Bytes of a part as the client has sent it."""
+    """Returns the size in bytes of a part's plaintext."""
     meta = decode_part(part.attributes)
     return meta.size if meta.salt else part.size
 
 
 class _DecryptingReader:
-    """Implements Reader. It hands out one segment at a time, so that a slow client holds little memory."""
+    """A Reader that decrypts one segment at a time, so that a slow client holds little memory."""
 
     def __init__(self, stored: Reader, segments: Sequence[Segment]) -> None:
         self._stored, self._segments = stored, iter(segments)
@@ -359,7 +368,7 @@ class _DecryptingReader:
         return [plaintext]
 
     def _take(self, buffers: list[memoryview]) -> None:
-        """Take what the next segment lacks, and give the rest back."""
+        """Copies the bytes that the next segment still needs, and gives the rest back to the underlying reader."""
         while buffers and self._missing:
             piece = buffers[0][: self._missing]
             self._pieces.append(bytes(piece))

@@ -1,7 +1,8 @@
 """Translates between the ETags that clients see and those that the store holds (ADR 30).
 
-They differ only for SSE-S3. There clients expect the MD5 of the content, which must not be readable on a drive, so it
-is stored encrypted with the cluster's key. Listings and conditional writes need that one key, and no key of an object.
+They differ only for SSE-S3. Clients then expect the MD5 of the content, which must not be readable on a drive, so it is
+stored encrypted with the cluster's default key. Listings and conditional writes need only that key, and not the keys of
+individual objects.
 """
 
 import re
@@ -96,7 +97,7 @@ async def stored_conditions(
 async def _stored_size_condition(
     context: Context, bucket: Bucket, key: bytes, condition: SizeIs
 ) -> Precondition:
-    """The store knows only the size of the ciphertext, so the size of an encrypted object is compared here."""
+    """Evaluates a size condition on an encrypted object, for which the store knows only the ciphertext's size."""
     try:
         version = (await context.objects.get(bucket, key)).version
     except NotFoundError:

@@ -1,6 +1,6 @@
-"""Decides how long a locked version stays, and who may remove it ("Object Lock", S3 User Guide). Pure.
+"""Object Lock: retention periods and legal holds ("Object Lock", S3 User Guide).
 
-Every removal of a version asks `may_remove`: those of clients and those of lifecycle rules.
+Both client requests and lifecycle rules call `may_remove` before they remove a version.
 """
 
 from datetime import UTC, datetime
@@ -23,19 +23,19 @@ _DAY_MS = 86_400_000
 
 
 class Lock(msgspec.Struct, frozen=True, array_like=True):
-    """The protection of a version."""
+    """The retention and legal hold of a version."""
 
-    mode: str = ""  # GOVERNANCE or COMPLIANCE; "": no retention
+    mode: str = ""  # GOVERNANCE, COMPLIANCE, or empty for no retention
     until_ms: int = 0
-    hold: bool = False  # a legal hold, which has no end of its own
+    hold: bool = False  # a legal hold, which lasts until it is removed
 
     def is_retained(self, now: float) -> bool:
-        """Whether the retention period still runs."""
+        """Returns whether the retention period is still running."""
         return self.until_ms > now * 1000
 
 
 class LockDefaults(msgspec.Struct, frozen=True, array_like=True):
-    """The object lock of a bucket, and the retention of new objects that bring none of their own."""
+    """The Object Lock configuration of a bucket, including the default retention for new objects."""
 
     enabled: bool = False
     mode: str = ""
@@ -51,14 +51,21 @@ class LockDefaults(msgspec.Struct, frozen=True, array_like=True):
 
 
 def may_remove(lock: Lock, now: float, *, may_bypass: bool) -> bool:
-    """Whether a version may be removed now. `may_bypass`: the caller may, and wants to, go past GOVERNANCE."""
+    """Returns whether a version may be removed now.
+
+    `may_bypass` means that the caller has asked to bypass GOVERNANCE retention, and is permitted to.
+    """
     if lock.hold:
         return False
     return not lock.is_retained(now) or (lock.mode == GOVERNANCE and may_bypass)
 
 
 def may_change_lock(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> bool:
-    """Whether a retention may be replaced now: it must not end early. `may_bypass`: as in `may_remove`."""
+    """Returns whether a retention may be replaced now.
+
+    A running retention can always be extended. Shortening it or changing its mode requires GOVERNANCE mode and
+    `may_bypass`.
+    """
     is_weaker = new.until_ms < old.until_ms or (old.mode == COMPLIANCE and new.mode != COMPLIANCE)
     is_changed = new.mode != old.mode
     if not old.is_retained(now) or not (is_weaker or is_changed):
@@ -67,12 +74,12 @@ def may_change_lock(old: Lock, new: Lock, now: float, *, may_bypass: bool) -> bo
 
 
 def protected() -> S3Error:
-    """Makes the error for a version that must stay as it is."""
+    """Returns the error for a change that Object Lock forbids."""
     return S3Error("AccessDenied", "Access Denied because object protected by object lock.")
 
 
 def lock_of_headers(headers: Headers, now: float) -> Lock:
-    """Parses the lock that a new object is to have. Raises S3Error."""
+    """Parses the Object Lock headers of a request that creates an object. Raises S3Error."""
     mode, until = headers.get(_MODE), headers.get(_UNTIL)
     if (mode is None) is not (until is None):
         raise S3Error(
@@ -104,7 +111,7 @@ def _parse_hold(text: str, code: str) -> bool:
 
 
 def lock_headers(lock: Lock) -> list[tuple[bytes, bytes]]:
-    """Makes the headers that tell the lock of an object."""
+    """Returns the response headers that report the lock of an object."""
     made = (
         [(_MODE, lock.mode.encode()), (_UNTIL, date_text(lock.until_ms).encode())]
         if lock.mode
@@ -114,13 +121,13 @@ def lock_headers(lock: Lock) -> list[tuple[bytes, bytes]]:
 
 
 def date_text(ms: int) -> str:
-    """Writes the end of a retention period."""
+    """Formats the end of a retention period in ISO 8601, with milliseconds."""
     when = datetime.fromtimestamp(ms // 1000, UTC)
     return f"{when:%Y-%m-%dT%H:%M:%S}.{ms % 1000:03d}Z"
 
 
 def parse_retention(body: bytes, now: float) -> tuple[str, int]:
-    """Parses the mode and end of a retention; an empty document removes it. Raises S3Error."""
+    """Parses a Retention document to its mode and end in milliseconds, or ("", 0) if it is empty. Raises S3Error."""
     root = parse_document(body, "Retention")
     mode, until = root.get("Mode"), root.get("RetainUntilDate")
     if (mode is None) is not (until is None):
@@ -158,7 +165,7 @@ def parse_defaults(body: bytes) -> LockDefaults:
 
 
 def defaults_xml(defaults: LockDefaults) -> str:
-    """Writes the content of the document that parse_defaults reads."""
+    """Formats the content of the document that parse_defaults reads."""
     xml = element("ObjectLockEnabled", "Enabled")
     if defaults.mode:
         length = element("Days", defaults.days or None) + element("Years", defaults.years or None)

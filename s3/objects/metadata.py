@@ -1,6 +1,6 @@
-"""Encodes the S3 attributes of an object, which the cluster stores with the record as opaque bytes.
+"""The S3 attributes of an object, which the cluster stores in the record as opaque bytes.
 
-Format: docs/formats/records.md. Fields are encoded by position, so that the attributes of a small object stay small.
+Fields are encoded by position, to keep the records of small objects small. See docs/formats/records.md.
 """
 
 import msgspec
@@ -13,7 +13,7 @@ from s3.errors import S3Error
 from s3.objects.lock import Lock
 from s3.objects.tags import parse_tagging_header
 from s3.policies.acl import Acl
-from s3.protocol.checksums import ALGORITHMS, Algorithm, Hasher, encode_value
+from s3.protocol.checksums import ALGORITHMS, FULL_OBJECT, Algorithm, Hasher, encode_value
 from s3.protocol.messages import Headers, decode_header
 from s3.protocol.xml import element
 
@@ -41,20 +41,19 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     """The attributes of a version, or of an open upload."""
 
     content_type: str = DEFAULT_CONTENT_TYPE
-    headers: dict[
-        str, str
-    ] = {}  # Cache-Control and others that every GET returns; names in lower case
+    # Cache-Control and others that every GET returns; names in lower case
+    headers: dict[str, str] = {}
     user: dict[str, bytes] = {}  # x-amz-meta-*, without the prefix: values as they were sent
-    checksum: str = ""  # name of the algorithm; "": none
+    checksum: str = ""  # the name of the algorithm, or empty
     checksum_type: str = ""
     checksum_value: str = ""  # base64, with -N if composite; "" in an open upload; may be encrypted
     storage_class: str = ""  # "" is STANDARD
     tags: dict[str, str] = {}
-    acl: Acl | None = None  # None: private
+    acl: Acl | None = None  # None if the object is private
     lock: Lock = Lock()
     encryption: Encryption = Encryption()
     arguments: dict[str, str] = {}  # only in an open upload: the condition keys of its creation
-    owner_id: str = ""  # of the owning account; "": the bucket's
+    owner_id: str = ""  # the id of the owning account, or empty if that is the bucket's
     initiator: str = ""  # only in an open upload: the name of the account that has created it
 
 
@@ -64,12 +63,11 @@ _PLAIN = ObjectMeta()
 class PartMeta(msgspec.Struct, frozen=True, array_like=True):
     """The attributes of a part."""
 
-    checksum: str = (
-        ""  # name of the algorithm of the upload, or else of the one that the client used
-    )
+    # The name of the upload's algorithm, or else of the one that the client used for this part.
+    checksum: str = ""
     value: str = ""  # base64
     default_value: str = ""  # of the default algorithm, in an upload that has none of its own
-    salt: bytes = b""  # makes the key of an encrypted part
+    salt: bytes = b""  # from which the key of an encrypted part is derived
     size: int = 0  # bytes of its plaintext
 
 
@@ -79,12 +77,12 @@ _part_decoder = msgspec.msgpack.Decoder(PartMeta)
 
 
 def encode(meta: ObjectMeta | PartMeta) -> bytes:
-    """Encodes attributes."""
+    """Encodes the attributes of a version, an upload or a part."""
     return _encoder.encode(meta)
 
 
 def decode(attributes: bytes) -> ObjectMeta:
-    """Decodes attributes."""
+    """Decodes the attributes of a version or an upload."""
     return _decoder.decode(attributes) if attributes else _PLAIN
 
 
@@ -170,7 +168,7 @@ def _user_metadata(headers: Headers) -> dict[str, bytes]:
 
 
 def response_headers(meta: ObjectMeta, overrides: dict[str, str]) -> list[tuple[bytes, bytes]]:
-    """Makes Content-Type, the stored headers and user metadata; the response-* parameters of a GET override them."""
+    """Returns Content-Type, the stored headers and the user metadata, with a GET's response-* overrides applied."""
     values = {"content-type": meta.content_type} | meta.headers | overrides
     headers = [(name.title().encode(), value.encode()) for name, value in values.items()]
     headers += [(b"x-amz-meta-" + name.encode(), value) for name, value in meta.user.items()]
@@ -178,12 +176,12 @@ def response_headers(meta: ObjectMeta, overrides: dict[str, str]) -> list[tuple[
 
 
 def storage_class_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Makes the header of the storage class, if that is not the standard one."""
+    """Returns the storage class header, unless the class is STANDARD."""
     return [(b"x-amz-storage-class", meta.storage_class.encode())] if meta.storage_class else []
 
 
 def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Makes the headers of an object that is encrypted."""
+    """Returns the response headers that report how an object is encrypted, if it is."""
     if not meta.encryption.algorithm:
         return []
     if meta.encryption.algorithm == CUSTOMER:
@@ -198,18 +196,18 @@ def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
 
 
 def size_of(version: VersionOutline) -> int:
-    """Bytes of an object as clients see it. The store knows an encrypted one by the size of its ciphertext."""
+    """Returns an object's size in bytes as clients see it. The store only knows the size of the ciphertext."""
     encryption = decode(version.attributes).encryption
     return encryption.size if encryption.algorithm else version.size
 
 
 def tag_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Makes the header with the number of tags, if there are any."""
+    """Returns the header with the number of tags, if there are any."""
     return [(b"x-amz-tagging-count", b"%d" % len(meta.tags))] if meta.tags else []
 
 
 def part_checksum_headers(meta: ObjectMeta, part: PartMeta) -> list[tuple[bytes, bytes]]:
-    """Makes the headers of the checksum of one part of a multipart object."""
+    """Returns the checksum headers for one part of a multipart object."""
     if not part.value:
         return []
     headers = [(ALGORITHMS[part.checksum].header, part.value.encode())]
@@ -219,7 +217,7 @@ def part_checksum_headers(meta: ObjectMeta, part: PartMeta) -> list[tuple[bytes,
 
 
 def checksum_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
-    """Makes the headers of the checksum, for x-amz-checksum-mode: ENABLED."""
+    """Returns the checksum headers for a whole object, if it has a checksum."""
     if not meta.checksum_value:
         return []
     algorithm = ALGORITHMS[meta.checksum]
@@ -230,7 +228,7 @@ def checksum_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
 
 
 def checksum_xml(meta: ObjectMeta) -> str:
-    """Writes the elements with the checksum of an object and its type, if it has one."""
+    """Formats the elements with the checksum of an object and its type, if it has one."""
     if not meta.checksum_value:
         return ""
     value = element(f"Checksum{meta.checksum}", meta.checksum_value)
@@ -238,14 +236,14 @@ def checksum_xml(meta: ObjectMeta) -> str:
 
 
 def part_checksum_xml(part: PartMeta) -> str:
-    """Writes the element with the checksum of a part, if it has one."""
+    """Formats the element with the checksum of a part, if it has one."""
     return element(f"Checksum{part.checksum}", part.value or None)
 
 
 def part_with_checksums(
     checksum: tuple[Algorithm, bytes] | None, default: Hasher | None
 ) -> PartMeta:
-    """Makes the attributes of a part. `default`: the hasher of the default algorithm, if the upload has no other."""
+    """Returns the attributes of a part. `default` is the default algorithm's hasher, if the upload chose none."""
     return PartMeta(
         checksum=checksum[0].name if checksum else "",
         value=encode_value(checksum[1]) if checksum else "",
@@ -260,6 +258,6 @@ def with_checksum(meta: ObjectMeta, checksum: tuple[Algorithm, bytes] | None) ->
     return msgspec.structs.replace(
         meta,
         checksum=checksum[0].name,
-        checksum_type="FULL_OBJECT",
+        checksum_type=FULL_OBJECT,
         checksum_value=encode_value(checksum[1]),
     )

@@ -13,16 +13,16 @@ _MAX_KEY, _MAX_VALUE = 128, 256  # characters
 _PUNCTUATION = frozenset("_.:/=+-@")
 
 
-def parse_tagging(body: bytes, most: int) -> dict[str, str]:
-    """Parses the document of a tag set. Raises S3Error."""
+def parse_tagging(body: bytes, limit: int) -> dict[str, str]:
+    """Parses a Tagging document with at most `limit` tags. Raises S3Error."""
     root = parse_document(body, "Tagging")
     sets = root.all("TagSet")
     if len(sets) != 1:
         raise S3Error("MalformedXML")
-    return parse_tag_set(sets[0], most)
+    return parse_tag_set(sets[0], limit)
 
 
-def parse_tag_set(parent: Element, most: int) -> dict[str, str]:
+def parse_tag_set(parent: Element, limit: int) -> dict[str, str]:
     """Parses the Tag elements among the children of an element. Raises S3Error."""
     pairs = []
     for tag in parent.all("Tag"):
@@ -30,11 +30,11 @@ def parse_tag_set(parent: Element, most: int) -> dict[str, str]:
         if set(texts) != {"Key", "Value"}:
             raise S3Error("MalformedXML")
         pairs.append((texts["Key"], texts["Value"]))
-    return check_tags(pairs, most)
+    return check_tags(pairs, limit)
 
 
 def parse_tagging_header(text: str) -> dict[str, str]:
-    """Parses x-amz-tagging: tags of an object in the form of a query. Raises S3Error."""
+    """Parses x-amz-tagging, which encodes an object's tags like a query string. Raises S3Error."""
     pairs = []
     for item in text.split("&"):
         if item:
@@ -47,8 +47,8 @@ def _decode(part: str) -> str:
     return unquote_to_bytes(part.replace("+", " ")).decode("utf-8", "replace")
 
 
-def check_tags(pairs: Iterable[tuple[str, str]], most: int) -> dict[str, str]:
-    """Checks the limits of S3. Raises S3Error InvalidTag."""
+def check_tags(pairs: Iterable[tuple[str, str]], limit: int) -> dict[str, str]:
+    """Checks tags against S3's limits, and returns them as a dictionary. Raises S3Error (InvalidTag)."""
     tags: dict[str, str] = {}
     for key, value in pairs:
         if key in tags:
@@ -65,8 +65,8 @@ def check_tags(pairs: Iterable[tuple[str, str]], most: int) -> dict[str, str]:
                 TagValue=value,
             )
         tags[key] = value
-    if len(tags) > most:
-        raise S3Error("InvalidTag", f"There cannot be more than {most} tags.")
+    if len(tags) > limit:
+        raise S3Error("InvalidTag", f"There cannot be more than {limit} tags.")
     return tags
 
 
@@ -78,9 +78,10 @@ def _is_allowed(text: str, longest: int) -> bool:
 
 
 def tagging_xml(tags: Mapping[str, str]) -> str:
-    """Writes the content of a tagging document, sorted by key."""
-    rows = "".join(
-        f"<Tag>{element('Key', key)}{element('Value', value)}</Tag>"
-        for key, value in sorted(tags.items())
-    )
-    return f"<TagSet>{rows}</TagSet>"
+    """Formats the content of a tagging document, sorted by key."""
+    return f"<TagSet>{tags_xml(sorted(tags.items()))}</TagSet>"
+
+
+def tags_xml(tags: Iterable[tuple[str, str]]) -> str:
+    """Formats a Tag element for each key and value."""
+    return "".join(f"<Tag>{element('Key', k)}{element('Value', v)}</Tag>" for k, v in tags)

@@ -1,4 +1,4 @@
-"""Operations on the access control lists of buckets and objects, and on whether a bucket has any."""
+"""Operations on the ACLs of buckets and objects, and on a bucket's ownership controls."""
 
 from collections.abc import Mapping
 
@@ -56,7 +56,7 @@ async def get_object_acl(context: Context, request: S3Request) -> Response:
 
 
 async def _acl_xml(context: Context, bucket: Bucket, ownership: Ownership) -> str:
-    """Writes an ACL. An account that has been removed appears as its id, so that it is not taken for a namesake."""
+    """Formats an ACL. A removed account appears as its id, so that it is not mistaken for a new one of that name."""
     acl = private_acl(ownership.owner_id) if ownership.acl is None else ownership.acl
     names = {bucket_owner_id(bucket): bucket.owner}
     for account_id in sorted({ownership.owner_id, *granted_accounts(acl)} - names.keys()):
@@ -74,7 +74,7 @@ class PutAcl(Parsed, frozen=True):
 
 
 async def parse_put_acl(_context: Context, request: S3Request) -> PutAcl:
-    """Parses the new list, which is in the headers or else in the body. Raises S3Error."""
+    """Parses the new ACL, which is either in the headers or in the body. Raises S3Error."""
     acl, owner = acl_of_headers(request.headers), None
     if acl is None:
         acl, owner = parse_acl(await request.body().read_all(_MAX_BODY_BYTES))
@@ -111,7 +111,7 @@ async def put_object_acl(context: Context, request: S3Request, parsed: PutAcl) -
 def _accepted(
     parsed: PutAcl, ids: Mapping[str, str], settings: BucketSettings, owner_id: str, of_bucket: str
 ) -> Acl | None:
-    """Returns the list as it is stored. Raises S3Error if the bucket refuses it, or if it names another owner."""
+    """Returns the ACL in its stored form. Raises S3Error if the bucket refuses it, or if it names another owner."""
     if settings.ownership == ENFORCED:
         raise S3Error("AccessControlListNotSupported")
     if parsed.owner not in {None, owner_id, principal_name(owner_id)}:

@@ -1,4 +1,4 @@
-"""Operations on the policy of a bucket, and on the block that keeps a bucket from being public."""
+"""Operations on a bucket's policy and on its Block Public Access settings."""
 
 from msgspec.structs import replace
 
@@ -39,7 +39,7 @@ async def get_bucket_policy_status(_context: Context, request: S3Request) -> Res
     await _settings_with_policy(request)
     bucket = await find_bucket(request)
     public = is_public(bucket_statements(bucket.name, bucket.attributes))
-    return xml_response("PolicyStatus", element("IsPublic", str(public).lower()))
+    return xml_response("PolicyStatus", element("IsPublic", public))
 
 
 async def _settings_with_policy(request: S3Request) -> BucketSettings:
@@ -89,7 +89,7 @@ async def get_public_access_block(_context: Context, request: S3Request) -> Resp
     block = settings.block
     if not settings.has_block:
         raise S3Error("NoSuchPublicAccessBlockConfiguration", BucketName=request.bucket)
-    rows = [element(name, str(getattr(block, field)).lower()) for name, field in _BLOCKS.items()]
+    rows = [element(name, getattr(block, field)) for name, field in _BLOCKS.items()]
     return xml_response("PublicAccessBlockConfiguration", "".join(rows))
 
 

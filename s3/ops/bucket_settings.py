@@ -7,33 +7,32 @@ from s3.buckets.cors import cors_xml, parse_cors
 from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
 from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
 from s3.buckets.settings import change_settings, settings_of
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.ops.updates import write_settings
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Response
 from s3.protocol.xml import element, xml_response
-from s3.request import Context, S3Request, find_bucket, parse_long
+from s3.request import Context, S3Request, find_bucket, parse_large_body
 
 _MAX_VERSIONING_BYTES = 4096
 _STATUS = {Versioning.ENABLED: "Enabled", Versioning.SUSPENDED: "Suspended"}
 _MAX_CORS_BYTES = 64 * 1024
 _MAX_ENCRYPTION_BYTES = 4096
 _MAX_LIFECYCLE_BYTES = 1 << 20
-# The size below which objects make no transition. It is kept and reported, and it holds: no rule has a transition.
+# The size below which objects are not transitioned. It is only stored and reported, as transitions are not supported.
 _MINIMUM_SIZE = b"x-amz-transition-default-minimum-object-size"
 _DEFAULT_MINIMUM = "all_storage_classes_128K"
 _MINIMUMS = frozenset({_DEFAULT_MINIMUM, "varies_by_storage_class"})
 
 
 def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
-    """Parses the mode in a VersioningConfiguration, and whether it says that MfaDelete is disabled. Raises S3Error."""
+    """Parses a VersioningConfiguration to its mode and whether it explicitly disables MfaDelete. Raises S3Error."""
     root = parse_document(body, "VersioningConfiguration")
     mfa, status = root.get("MfaDelete"), root.get("Status")
     if mfa not in {None, "Enabled", "Disabled"}:
         raise S3Error("MalformedXML")
-    if (
-        mfa == "Enabled"
-    ):  # to ignore it would leave versions without the protection that was asked for
+    # Ignoring this would leave versions without the protection that the client asked for.
+    if mfa == "Enabled":
         raise S3Error("NotImplemented", "MfaDelete is not supported.")
     if status is None:
         raise S3Error("IllegalVersioningConfigurationException")
@@ -44,7 +43,7 @@ def parse_versioning(body: bytes) -> tuple[Versioning, bool]:
 
 
 async def put_bucket_versioning(context: Context, request: S3Request) -> Response:
-    """PutBucketVersioning. The new mode is in force on every node before the answer."""
+    """PutBucketVersioning. The new mode is in force on every node before the response is sent."""
     body = await request.body().read_all(_MAX_VERSIONING_BYTES)
     if not body:
         raise S3Error("MissingRequestBodyError")
@@ -57,7 +56,7 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
         )
     changed = await context.objects.set_versioning(bucket, versioning)
     if settings_of(changed).lock.enabled and versioning is not Versioning.ENABLED:
-        # The lock was put there at the same time.
+        # A concurrent request has enabled Object Lock, which requires versioning.
         await context.objects.set_versioning(changed, Versioning.ENABLED)
     if names_mfa and not settings_of(changed).shows_mfa_delete:
         show = change_settings(lambda settings: replace(settings, shows_mfa_delete=True))
@@ -66,7 +65,7 @@ async def put_bucket_versioning(context: Context, request: S3Request) -> Respons
 
 
 async def get_bucket_versioning(_context: Context, request: S3Request) -> Response:
-    """GetBucketVersioning. The answer is empty where the mode was never set."""
+    """GetBucketVersioning. The document is empty if versioning was never configured."""
     bucket = await find_bucket(request)
     xml = element("Status", _STATUS.get(bucket.versioning))
     xml += element("MfaDelete", "Disabled" if settings_of(bucket).shows_mfa_delete else None)
@@ -127,9 +126,9 @@ async def put_bucket_lifecycle(context: Context, request: S3Request) -> Response
     """PutBucketLifecycleConfiguration."""
     minimum = request.headers.get(_MINIMUM_SIZE) or _DEFAULT_MINIMUM
     if minimum not in _MINIMUMS:
-        raise S3Error("InvalidArgument", ArgumentName=_MINIMUM_SIZE.decode(), ArgumentValue=minimum)
+        raise invalid_argument(_MINIMUM_SIZE.decode(), minimum)
     body = await request.body().read_all(_MAX_LIFECYCLE_BYTES)
-    rules = await parse_long(context, parse_lifecycle, body)
+    rules = await parse_large_body(context, parse_lifecycle, body)
     response = await write_settings(
         context, request, lambda s: replace(s, lifecycle=rules, transition_minimum=minimum), 200
     )

@@ -1,4 +1,4 @@
-"""Operations on buckets, and answers for the configurations that no bucket can have."""
+"""Operations that create, list and delete buckets, and the fixed responses for unsupported configurations."""
 
 import re
 from collections.abc import Mapping
@@ -12,7 +12,7 @@ from cluster.objects.model import Bucket, Versioning
 from s3.authorization.arguments import acl_arguments
 from s3.buckets.ownership import ENFORCED, OWNERSHIPS, bucket_owner_id, find_grantees, private_acl
 from s3.buckets.settings import BucketSettings, encode_settings, settings_of
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.lock import LockDefaults
 from s3.objects.tags import MAX_BUCKET_TAGS, parse_tag_set
 from s3.policies.acl import account_xml, acl_of_headers, bind, names_grantees, without_owner
@@ -20,7 +20,7 @@ from s3.protocol.documents import parse_boolean, parse_document
 from s3.protocol.messages import Response
 from s3.protocol.names import check_bucket_name
 from s3.protocol.xml import XML_TYPE, element, timestamp, xml_response
-from s3.request import FIRST_REGION, Context, Need, Parsed, S3Request, find_bucket, parse_count
+from s3.request import DEFAULT_S3_REGION, Context, Need, Parsed, S3Request, find_bucket, parse_count
 
 _MAX_CONFIGURATION_BYTES = 64 * 1024
 _LOCK = b"x-amz-bucket-object-lock-enabled"
@@ -29,7 +29,7 @@ _MAX_BUCKETS = 10_000
 _END_OF_LIST = "<IsTruncated>false</IsTruncated>"
 
 
-# Answers for configurations that were never set. "id" in the query asks for one of a list, which is empty.
+# The root element and content of the response for each configuration that is always empty.
 EMPTY_CONFIGURATIONS: Mapping[str, tuple[str, str]] = {
     "GetBucketAccelerateConfiguration": ("AccelerateConfiguration", ""),
     "GetBucketLogging": ("BucketLoggingStatus", ""),
@@ -51,13 +51,13 @@ NOT_CONFIGURED = {
 
 
 async def list_buckets(context: Context, request: S3Request) -> Response:
-    """ListBuckets. It lists by name the buckets that the caller may see. The continuation token is the last name."""
+    """ListBuckets. Buckets are sorted by name, and the continuation token is the last name returned."""
     owner, query = request.identity.owner, request.query
     prefix, after = query.get("prefix"), query.get("continuation-token") or ""
     limit_text = query.get("max-buckets")
     limit = parse_count(limit_text, "max-buckets") if limit_text else _MAX_BUCKETS
     if not 1 <= limit <= _MAX_BUCKETS:
-        raise S3Error("InvalidArgument", ArgumentName="max-buckets", ArgumentValue=limit_text)
+        raise invalid_argument("max-buckets", limit_text)
     region = partial(_region_of, context, request)
     found = [
         bucket
@@ -93,9 +93,7 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
     has_lock = bool(parse_boolean(request.headers.get(_LOCK), _LOCK.decode(), "InvalidArgument"))
     ownership = request.headers.get(b"x-amz-object-ownership") or ""
     if ownership and ownership not in OWNERSHIPS:
-        raise S3Error(
-            "InvalidArgument", ArgumentName="x-amz-object-ownership", ArgumentValue=ownership
-        )
+        raise invalid_argument("x-amz-object-ownership", ownership)
     owner, acl = request.identity.owner, acl_of_headers(request.headers)
     settings = BucketSettings(
         acl=acl,
@@ -110,7 +108,7 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
         settings = _with_configuration(settings, body, context.region)
     named = {"s3:locationconstraint": settings.location, "s3:x-amz-object-ownership": ownership}
     arguments = {key: value for key, value in named.items() if value}
-    if settings.location == FIRST_REGION:
+    if settings.location == DEFAULT_S3_REGION:
         settings = replace(settings, location="")
     if acl is not None:
         arguments |= acl_arguments(acl, request.headers.get(b"x-amz-acl"), owner)
@@ -133,7 +131,8 @@ async def parse_create_bucket(context: Context, request: S3Request) -> CreateBuc
 async def create_bucket(context: Context, request: S3Request, parsed: CreateBucket) -> Response:
     """CreateBucket.
 
-    In S3's first region it succeeds, too, where the caller has that bucket already with the settings that it asks for.
+    As in AWS, repeating it succeeds in us-east-1 if the caller already owns the bucket and it has the requested
+    settings.
     """
     settings, owner_id = parsed.settings, request.identity.owner_id
     if settings.acl is not None:
@@ -144,7 +143,7 @@ async def create_bucket(context: Context, request: S3Request, parsed: CreateBuck
         known = await context.objects.get_bucket(request.bucket)
         if bucket_owner_id(known) != owner_id:
             raise S3Error("BucketAlreadyExists", BucketName=request.bucket)
-        if request.region(context) != FIRST_REGION or not _has_settings(known, settings):
+        if request.region(context) != DEFAULT_S3_REGION or not _has_settings(known, settings):
             raise S3Error("BucketAlreadyOwnedByYou", BucketName=request.bucket)
     return Response(status=200, headers=[(b"Location", f"/{request.bucket}".encode())])
 
@@ -163,7 +162,7 @@ async def _create(context: Context, request: S3Request, settings: BucketSettings
 
 
 def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> BucketSettings:
-    """Adds what a CreateBucketConfiguration says. Raises S3Error, also for another region than the operator's."""
+    """Applies a CreateBucketConfiguration. Raises S3Error if it is invalid or contradicts the configured region."""
     if not body.strip():
         return settings
     root = parse_document(body, "CreateBucketConfiguration")
@@ -175,7 +174,7 @@ def _with_configuration(settings: BucketSettings, body: bytes, region: str) -> B
 
 
 def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:
-    """Whether a bucket has every setting in which `wanted` differs from the default."""
+    """Returns whether a bucket has every setting in which `wanted` differs from the default."""
     fields = zip(
         astuple(wanted), astuple(BucketSettings()), astuple(settings_of(bucket)), strict=True
     )
@@ -183,7 +182,7 @@ def _has_settings(bucket: Bucket, wanted: BucketSettings) -> bool:
 
 
 def _region_of(context: Context, request: S3Request, bucket: Bucket) -> str:
-    """The region that the operator has set, else the one of the bucket's creation, else the one of the signature."""
+    """Returns the configured region, or else the bucket's location constraint, or else the signature's region."""
     return context.region or settings_of(bucket).location or request.region(context)
 
 
@@ -201,7 +200,7 @@ async def head_bucket(context: Context, request: S3Request) -> Response:
 async def delete_bucket(context: Context, request: S3Request) -> Response:
     """DeleteBucket.
 
-    It succeeds, too, where it finishes a deletion that was under way: that is often the client's own, which got 503.
+    It also succeeds if it completes an interrupted deletion, since that is usually the same client's retry after a 503.
     """
     with suppress(BucketDeletedError):
         await context.objects.delete_bucket(await find_bucket(request))
@@ -209,14 +208,14 @@ async def delete_bucket(context: Context, request: S3Request) -> Response:
 
 
 async def get_bucket_location(context: Context, request: S3Request) -> Response:
-    """GetBucketLocation. In S3's first region the answer is empty, as in AWS."""
+    """GetBucketLocation. As in AWS, the location is empty for us-east-1."""
     region = _region_of(context, request, await find_bucket(request))
-    named = "" if region == FIRST_REGION else region
+    named = "" if region == DEFAULT_S3_REGION else region
     return xml_response("LocationConstraint", named)
 
 
 async def empty_configuration(_context: Context, request: S3Request) -> Response:
-    """Answers requests for a configuration that was never set."""
+    """Returns an empty configuration, or NoSuchConfiguration if the query asks for one entry by its id."""
     await find_bucket(request)
     if "id" in request.query:
         raise S3Error("NoSuchConfiguration", BucketName=request.bucket)
@@ -225,6 +224,6 @@ async def empty_configuration(_context: Context, request: S3Request) -> Response
 
 
 async def not_configured(_context: Context, request: S3Request) -> Response:
-    """Answers an existing bucket's missing configuration by the error code that SDKs expect."""
+    """Raises the error that SDKs expect when an existing bucket does not have the requested configuration."""
     await find_bucket(request)
     raise S3Error(NOT_CONFIGURED[request.route.operation], BucketName=request.bucket)

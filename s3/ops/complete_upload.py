@@ -1,4 +1,4 @@
-"""CompleteMultipartUpload: checks the list of parts, and makes them the object."""
+"""CompleteMultipartUpload, which validates the list of parts and commits them as an object."""
 
 import hashlib
 import itertools
@@ -15,7 +15,7 @@ from s3.authorization.arguments import condition_arguments, condition_needs
 from s3.buckets.ownership import bucket_owner_id, check_acl
 from s3.buckets.settings import protected_by, settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import (
     codec_to_write,
     digest_cipher,
@@ -45,7 +45,7 @@ from s3.protocol.messages import Headers, Response
 from s3.protocol.preconditions import etags, write_conditions
 from s3.protocol.version_ids import version_headers
 from s3.protocol.xml import element, xml_response
-from s3.request import Context, Parsed, S3Request, find_bucket, parse_long
+from s3.request import Context, Parsed, S3Request, find_bucket, parse_large_body
 
 MIN_PART_BYTES = 5 << 20
 _PARTS_AT_ONCE = 500  # a longer list is processed in a thread
@@ -68,12 +68,7 @@ def parse_complete(body: bytes) -> list[_Listed]:
         if number is None or etag is None or not re.fullmatch(r"[0-9]{1,5}", number):
             raise S3Error("MalformedXML")
         if not 1 <= int(number) <= MAX_PARTS:
-            raise S3Error(
-                "InvalidArgument",
-                "PartNumber must be >= 1 and <= 10000.",
-                ArgumentName="partNumber",
-                ArgumentValue=number,
-            )
+            raise invalid_argument("partNumber", number, "PartNumber must be >= 1 and <= 10000.")
         sums = {
             name: value for name in ALGORITHMS if (value := node.get(f"Checksum{name}")) is not None
         }
@@ -98,10 +93,10 @@ class CompleteMultipartUpload(Parsed, frozen=True):
 async def parse_complete_upload(context: Context, request: S3Request) -> CompleteMultipartUpload:
     """Parses CompleteMultipartUpload, and reads its upload. Raises S3Error, NotFoundError("bucket")."""
     upload, expect = upload_id(request), write_conditions(request.headers)
-    listed = await parse_long(context, parse_complete, await _complete_body(request))
+    listed = await parse_large_body(context, parse_complete, await _complete_body(request))
     opened = await _find_upload(context, await find_bucket(request), request.key, upload)
     needs = condition_needs(request.target, expect)
-    # Without an open upload nothing can be written: the request can only repeat an earlier answer.
+    # Without an open upload nothing can be written, and the request can only repeat an earlier result.
     if opened is not None:
         needs.append(request.target.given(opened.arguments | CREATES | condition_arguments(expect)))
         opened = replace(opened, arguments={}, initiator="")
@@ -111,7 +106,7 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
 async def complete_multipart_upload(
     context: Context, request: S3Request, parsed: CompleteMultipartUpload
 ) -> Response:
-    """CompleteMultipartUpload. A repeated request gets the same answer."""
+    """CompleteMultipartUpload. A retry of a successful request gets the same response."""
     upload, listed, found = parsed.upload, parsed.listed, parsed.opened
     announced = _Announced.of(request.headers)
     bucket = await find_bucket(request)
@@ -184,7 +179,7 @@ async def complete_multipart_upload(
 async def _find_upload(
     context: Context, bucket: Bucket, key: bytes, upload: UploadId
 ) -> ObjectMeta | None:
-    """Returns the attributes of an upload; None if it is not open, as when the request is a repeated one."""
+    """Returns the attributes of an upload, or None if it is no longer open, as is the case for a retry."""
     try:
         return upload_meta(await context.objects.get_upload(bucket, key, upload))
     except NotFoundError as error:
@@ -201,7 +196,7 @@ def _multipart_etag(cipher: DigestCipher, parts: Sequence[Part]) -> str:
 def _with_combined_checksum(
     meta: ObjectMeta, parts: Sequence[PartMeta], sizes: Sequence[int]
 ) -> ObjectMeta:
-    """Adds the checksum of the object. It gets none if those of its parts need a key that the customer did not send."""
+    """Adds the object's checksum, unless the parts' checksums are encrypted with an SSE-C key that was not sent."""
     values = [part.value if meta.checksum else part.default_value for part in parts]
     if not all(values):
         return meta
@@ -241,7 +236,7 @@ class _Announced(msgspec.Struct, frozen=True):
         )
 
     def check(self, meta: ObjectMeta, size: int) -> None:
-        """Raises S3Error where the object is not as announced."""
+        """Raises S3Error if the object differs from what the request announced."""
         if self.size is not None and self.size != str(size):
             raise S3Error("InvalidRequest", f"The object has {size} bytes, not {self.size}.")
         if self.kind is not None and self.kind.upper() != meta.checksum_type:

@@ -1,4 +1,4 @@
-"""CopyObject and UploadPartCopy: read the source and store its bytes again. Two keys never share data."""
+"""CopyObject and UploadPartCopy, which read the source and store its bytes again. Objects never share data."""
 
 import hashlib
 from collections.abc import AsyncIterator
@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from cluster.base.errors import DeleteMarkerError, NotFoundError
 from cluster.objects.model import Bucket, Object, Precondition, PutRequest, Seal, Source, Version
 from cluster.objects.read.source import object_source
+from s3.bodies.decoding import MAX_PUT_BYTES
 from s3.buckets.settings import protected_by
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, encrypted_part, part_etag, store_object, with_key
 from s3.objects.etags import stored_conditions
 from s3.objects.metadata import (
@@ -33,7 +34,7 @@ from s3.ops.multipart import (
     parse_upload_part,
 )
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
-from s3.ops.objects import MAX_PUT_BYTES, read_body
+from s3.ops.objects import read_body
 from s3.protocol.checksums import ALGORITHMS, DEFAULT_ALGORITHM, Algorithm, named_algorithm
 from s3.protocol.messages import Response
 from s3.protocol.names import check_key, is_bucket_name
@@ -43,8 +44,8 @@ from s3.protocol.version_ids import parse_version_id, version_headers, version_t
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import EXPECTED_SOURCE_OWNER, Context, Need, Parsed, S3Request, find_bucket
 
-_SMALL_BYTES = 1 << 20  # read whole before it is written
-_MAX_STRAY_BYTES = 1024  # of a body that is read only to see whether it is empty
+_SMALL_BYTES = 1 << 20  # a source up to this size is read into memory first
+_MAX_STRAY_BYTES = 1024  # read from a copy request's body to check that it is empty
 _CLOSE_SECONDS = 5
 
 
@@ -67,7 +68,7 @@ class CopySource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_source(header: str) -> CopySource:
-    """Parses a URL-encoded bucket and key, perhaps with ?versionId=. Raises S3Error."""
+    """Parses x-amz-copy-source: a URL-encoded bucket and key, optionally with ?versionId=. Raises S3Error."""
     path, _, query = header.partition("?")
     # Some SDKs write a space as a plus here, and a plus as %2B.
     raw = unquote_to_bytes(path.replace("+", " ")).lstrip(b"/")
@@ -75,10 +76,11 @@ def parse_source(header: str) -> CopySource:
     name = bucket.decode("utf-8", "replace")
     is_version = not query or query.startswith("versionId=")
     if not (slash and key and is_version and is_bucket_name(name)):
-        raise S3Error(
-            "InvalidArgument", "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
-            ArgumentName="x-amz-copy-source", ArgumentValue=header,
-        )  # fmt: skip
+        raise invalid_argument(
+            "x-amz-copy-source",
+            header,
+            "Copy Source must mention the source bucket and key: sourcebucket/sourcekey",
+        )
     check_key(key)
     version = query.partition("=")[2]
     version_id = parse_version_id(version, "x-amz-copy-source") if version else None
@@ -149,7 +151,7 @@ async def _reading(context: Context, found: Object, start: int, stop: int) -> As
 
 
 class _CopyDigests:
-    """Computes the ETag and the checksum of a copy while its bytes pass."""
+    """The hashers that compute the ETag and the checksum of a copy as its bytes are read."""
 
     def __init__(self, algorithm: Algorithm | None) -> None:
         self._md5 = hashlib.md5(usedforsecurity=False)
@@ -243,12 +245,7 @@ def _directive(request: S3Request, what: str) -> str | None:
     name = f"x-amz-{what}-directive"
     directive = request.headers.get(name.encode()) or None
     if directive not in {None, "COPY", "REPLACE"}:
-        raise S3Error(
-            "InvalidArgument",
-            f"Unknown {what} directive.",
-            ArgumentName=name,
-            ArgumentValue=directive,
-        )
+        raise invalid_argument(name, directive, f"Unknown {what} directive.")
     return directive
 
 

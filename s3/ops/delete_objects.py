@@ -1,4 +1,4 @@
-"""DeleteObjects: deletes up to 1,000 keys, some at a time. The answer, with status 200, has an outcome for each key."""
+"""DeleteObjects, which deletes up to 1,000 keys concurrently, and reports each outcome in a 200 response."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -17,12 +17,12 @@ from s3.protocol.names import check_key
 from s3.protocol.preconditions import match, size_condition, time_condition
 from s3.protocol.version_ids import parse_version_id, version_text
 from s3.protocol.xml import Element, element, xml_response
-from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_long
+from s3.request import Context, Need, Parsed, S3Request, find_bucket, parse_large_body
 
 _MAX_KEYS = 1000
 _MAX_BODY_BYTES = 2 << 20
-_AT_A_TIME = 128
-_SLICE_SECONDS = 0.001  # of checking permissions, before other requests go on
+_CONCURRENCY = 128
+_SLICE_SECONDS = 0.001  # spent on authorization before yielding to other requests
 _CONDITIONS: Mapping[str, Callable[[str, str], Precondition]] = {
     "ETag": lambda text, _: match(text),
     "Size": size_condition,
@@ -37,7 +37,7 @@ class _Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_delete(body: bytes) -> tuple[list[_Entry], bool]:
-    """Parses the keys, and whether the answer leaves out successes. Raises S3Error."""
+    """Parses a Delete document to its entries and its Quiet flag. Raises S3Error."""
     root = parse_document(body, "Delete")
     entries = [_parse_entry(node) for node in root.all("Object")]
     if not entries or len(entries) > _MAX_KEYS:
@@ -46,7 +46,7 @@ def parse_delete(body: bytes) -> tuple[list[_Entry], bool]:
 
 
 def _parse_entry(node: Element) -> _Entry:
-    """Parses one of up to a thousand keys: so it goes through the elements once."""
+    """Parses one Object element in a single pass, since a request can have a thousand of them."""
     key = version_id = None
     conditions = {}
     for child in node.children:
@@ -86,7 +86,9 @@ async def parse_delete_objects(context: Context, request: S3Request) -> DeleteOb
             "InvalidRequest",
             "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
         )
-    entries, quiet = await parse_long(context, parse_delete, await body.read_all(_MAX_BODY_BYTES))
+    entries, quiet = await parse_large_body(
+        context, parse_delete, await body.read_all(_MAX_BODY_BYTES)
+    )
     deletions = []
     slice_ends = 0.0
     for entry in entries:
@@ -145,13 +147,13 @@ async def _delete_all(
             outcomes[index] = await _delete_one(context, request, bucket, deletion)
 
     async with trio.open_nursery() as nursery:
-        for _ in range(min(_AT_A_TIME, len(allowed))):
+        for _ in range(min(_CONCURRENCY, len(allowed))):
             nursery.start_soon(work)
     return outcomes
 
 
 def _marker(done: Version | None) -> str:
-    """Writes the marker that was inserted, or removed by its id."""
+    """Formats the delete marker that a deletion created or removed, if any."""
     if done is None or not done.delete_marker:
         return ""
     version_id = element("DeleteMarkerVersionId", version_text(done.version_id))

@@ -10,7 +10,7 @@ import msgspec
 from cluster.objects.model import Bucket, Entry, Listing, VersionEntry, VersionListing, VersionPlace
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.etags import ETagCodec, cluster_codec, codec_to_read
 from s3.objects.metadata import STANDARD, decode, size_of
 from s3.protocol.messages import Response
@@ -19,7 +19,7 @@ from s3.protocol.xml import element, text, timestamp, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 
 _MAX_KEYS = 1000
-_TOKEN_PREFIX = b"1:"  # version of the token's form
+_TOKEN_PREFIX = b"1:"  # the version of the token format
 
 
 class ListParams(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,11 +37,8 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
         query = request.query
         encoding = query.get("encoding-type") or None
         if encoding not in {None, "url"}:
-            raise S3Error(
-                "InvalidArgument",
-                "Invalid Encoding Method specified in Request",
-                ArgumentName="encoding-type",
-                ArgumentValue=encoding,
+            raise invalid_argument(
+                "encoding-type", encoding, "Invalid Encoding Method specified in Request"
             )
         limit = query.get(limit_name)
         return cls(
@@ -53,7 +50,7 @@ class ListParams(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def element(self, name: str, value: bytes | None) -> str:
-        """Writes an element whose content follows the encoding type; nothing for None."""
+        """Formats an element with the requested encoding type, or returns "" for None."""
         return "" if value is None else f"<{name}>{self.encode(value)}</{name}>"
 
 
@@ -90,7 +87,7 @@ def _plain(key: bytes) -> str:
 async def _page(context: Context, bucket: Bucket, params: ListParams, start: bytes) -> Listing:
     """Reads a full page, or the last one.
 
-    The store's `resume` does not tell whether any key follows, so one more key is asked for.
+    The store's `resume` does not say whether another key follows, so one extra key is requested.
     """
     if params.max_keys == 0:
         return Listing(entries=(), resume=None)
@@ -125,14 +122,14 @@ async def _with_client_etags(
     ]
 
 
-def after_key(key: bytes, params: ListParams) -> bytes:
-    """Names the place behind a key, or behind a common prefix that was the last entry, where the next page starts."""
+def _after_key(key: bytes, params: ListParams) -> bytes:
+    """Returns where a listing resumes after a marker, which is either a key or a common prefix."""
     if not key:
         return b""
     if params.delimiter and key.startswith(params.prefix):
         cut = key.find(params.delimiter, len(params.prefix))
         if cut >= 0 and cut + len(params.delimiter) == len(key):
-            # The marker is a common prefix, whose keys were all listed. No UTF-8 text has 0xff.
+            # The marker is a common prefix, so all keys under it are skipped. UTF-8 never contains 0xff.
             return key + b"\xff"
     return key + b"\0"
 
@@ -169,7 +166,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
     params = parsed.params
     marker = query_bytes(request.query.get("marker"))
     bucket = await find_bucket(request)
-    listing = await _page(context, bucket, params, after_key(marker, params))
+    listing = await _page(context, bucket, params, _after_key(marker, params))
     truncated = listing.resume is not None
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
     xml += params.element("Marker", marker)
@@ -177,9 +174,7 @@ async def list_objects_v1(context: Context, request: S3Request, parsed: ListRequ
         xml += params.element("NextMarker", listing.entries[-1].key)
     xml += element("MaxKeys", params.max_keys)
     xml += params.element("Delimiter", params.delimiter or None)
-    xml += element("EncodingType", params.encoding_type) + element(
-        "IsTruncated", str(truncated).lower()
-    )
+    xml += element("EncodingType", params.encoding_type) + element("IsTruncated", truncated)
     xml += _entries(listing, params, bucket, with_owner=True)
     return xml_response("ListBucketResult", xml)
 
@@ -188,7 +183,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     """ListObjectsV2."""
     params = parsed.params
     token, start_after = request.query.get("continuation-token"), request.query.get("start-after")
-    start = decode_continuation(token) if token else after_key(query_bytes(start_after), params)
+    start = decode_continuation(token) if token else _after_key(query_bytes(start_after), params)
     bucket = await find_bucket(request)
     listing = await _page(context, bucket, params, start)
     xml = element("Name", request.bucket) + params.element("Prefix", params.prefix)
@@ -199,7 +194,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
     xml += element("ContinuationToken", token)
     if start_after is not None:
         xml += params.element("StartAfter", query_bytes(start_after))
-    xml += element("IsTruncated", str(listing.resume is not None).lower())
+    xml += element("IsTruncated", listing.resume is not None)
     if listing.resume is not None:
         xml += element("NextContinuationToken", encode_continuation(listing.resume))
     xml += _entries(listing, params, bucket, with_owner=request.query.get("fetch-owner") == "true")
@@ -207,7 +202,7 @@ async def list_objects_v2(context: Context, request: S3Request, parsed: ListRequ
 
 
 def encode_continuation(resume: bytes) -> str:
-    """Makes an opaque continuation token. It holds the place where the next page starts; the server keeps no state."""
+    """Encodes the start of the next page as an opaque continuation token. The server keeps no state."""
     return base64.urlsafe_b64encode(_TOKEN_PREFIX + resume).decode()
 
 
@@ -239,7 +234,7 @@ async def list_object_versions(
             "A version-id marker cannot be specified without a key marker.",
             ArgumentName="version-id-marker",
         )
-    start = VersionPlace(after_key(marker, params))
+    start = VersionPlace(_after_key(marker, params))
     if version_marker:
         start = VersionPlace(marker, parse_version_id(version_marker, "version-id-marker"))
     bucket = await find_bucket(request)
@@ -258,7 +253,7 @@ async def list_object_versions(
     xml += element("MaxKeys", params.max_keys)
     xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type)
-    xml += element("IsTruncated", str(listing.resume is not None).lower())
+    xml += element("IsTruncated", listing.resume is not None)
     stored = (entry.version.validator for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
     rows = [
@@ -278,7 +273,7 @@ def _next_markers(listing: VersionListing, params: ListParams) -> str:
     last = listing.entries[-1]
     xml = params.element("NextKeyMarker", last.key)
     if listing.resume.behind is not None:
-        # The null version is named by its place, too: until the next page it may be replaced or gone.
+        # The marker gives the position even of the null version, which may be replaced before the next page.
         xml += element("NextVersionIdMarker", version_text(listing.resume.behind))
     return xml
 

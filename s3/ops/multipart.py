@@ -1,4 +1,7 @@
-"""Multipart uploads: create, upload parts, abort, list ("Uploading and copying objects using multipart upload")."""
+"""The operations that create, fill, abort and list multipart uploads.
+
+Source: "Uploading and copying objects using multipart upload", S3 User Guide.
+"""
 
 import re
 from collections.abc import Sequence
@@ -23,7 +26,7 @@ from s3.objects.metadata import (
     part_with_checksums,
 )
 from s3.ops import objects
-from s3.ops.listing import ListParams
+from s3.ops.listing import ListParams, query_bytes
 from s3.ops.new_objects import PREPARES, in_bucket, parse_new_object
 from s3.ops.objects import quoted
 from s3.protocol.checksums import (
@@ -61,6 +64,11 @@ def upload_meta(upload: Upload) -> ObjectMeta:
 def default_hasher(upload: ObjectMeta) -> Hasher | None:
     """Returns a hasher of the default algorithm for a part, if its upload was created without an algorithm."""
     return None if upload.checksum else DEFAULT_ALGORITHM.new()
+
+
+def _upload_xml(request: S3Request, upload: UploadId) -> str:
+    xml = element("Bucket", request.bucket) + element("Key", request.key.decode())
+    return xml + element("UploadId", upload.hex())
 
 
 class CreateMultipartUpload(Parsed, frozen=True):
@@ -107,11 +115,7 @@ async def create_multipart_upload(
     meta, _ = await with_key(context, meta, request.headers)
     headers += encryption_headers(meta)
     upload = await context.objects.create_upload(bucket, request.key, encode(meta))
-    xml = (
-        element("Bucket", request.bucket)
-        + element("Key", request.key.decode())
-        + element("UploadId", upload.hex())
-    )
+    xml = _upload_xml(request, upload)
     return xml_response("InitiateMultipartUploadResult", xml, *headers)
 
 
@@ -182,11 +186,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
         bucket, request.key, upload, after=after, limit=max(limit, 1)
     )
     shown = parts[:limit]
-    xml = (
-        element("Bucket", request.bucket)
-        + element("Key", request.key.decode())
-        + element("UploadId", upload.hex())
-    )
+    xml = _upload_xml(request, upload)
     xml += initiator_xml(bucket, meta)
     xml += element("StorageClass", meta.storage_class or STANDARD) + element(
         "PartNumberMarker", after
@@ -197,7 +197,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
         )
     if shown:
         xml += element("NextPartNumberMarker", shown[-1].part.number)
-    xml += element("MaxParts", limit) + element("IsTruncated", str(more and limit > 0).lower())
+    xml += element("MaxParts", limit) + element("IsTruncated", more and limit > 0)
     for info in shown:
         checksum = part_checksum_xml(decrypt_part(info.part.attributes, cipher))
         xml += (
@@ -210,7 +210,7 @@ async def list_parts(context: Context, request: S3Request) -> Response:
 async def list_multipart_uploads(context: Context, request: S3Request) -> Response:
     """ListMultipartUploads. Uploads are in order of their keys, then of their creation."""
     params = ListParams.of(request, "max-uploads")
-    key_marker = (request.query.get("key-marker") or "").encode("utf-8", "surrogateescape")
+    key_marker = query_bytes(request.query.get("key-marker"))
     id_marker = request.query.get("upload-id-marker") or ""
     bucket = await find_bucket(request)
     rows = await _collect_uploads(context, bucket, params, key_marker, id_marker)
@@ -230,7 +230,7 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
         "Delimiter", params.delimiter or None
     )
     xml += element("EncodingType", params.encoding_type) + element("MaxUploads", params.max_keys)
-    xml += element("IsTruncated", str(more).lower())
+    xml += element("IsTruncated", more)
     for key, upload in shown:
         if upload is None:
             xml += f"<CommonPrefixes>{params.element('Prefix', key)}</CommonPrefixes>"
@@ -244,10 +244,10 @@ async def list_multipart_uploads(context: Context, request: S3Request) -> Respon
     return xml_response("ListMultipartUploadsResult", xml)
 
 
-def _behind_marker(uploads: Sequence[UploadInfo], key_marker: bytes, id_marker: str) -> int:
-    """Finds the first upload behind the markers.
+def _index_after_marker(uploads: Sequence[UploadInfo], key_marker: bytes, id_marker: str) -> int:
+    """Returns the index of the first upload after the markers.
 
-    If the marked upload was closed meanwhile, it is the first of the marked key.
+    If the upload that they name is no longer open, the listing resumes at the first upload of the marker's key.
     """
     first_of_key = last_of_key = 0
     for index, info in enumerate(uploads):
@@ -264,7 +264,7 @@ def _behind_marker(uploads: Sequence[UploadInfo], key_marker: bytes, id_marker: 
 async def _collect_uploads(
     context: Context, bucket: Bucket, params: ListParams, key_marker: bytes, id_marker: str
 ) -> list[tuple[bytes, Upload | None]]:
-    """Collects one row more than the page has, in order. A row without an upload is a common prefix."""
+    """Collects the rows of a page, plus one to detect truncation. A row without an upload is a common prefix."""
     rows: list[tuple[bytes, Upload | None]] = []
     start = max(key_marker, params.prefix)
     more = True
@@ -272,8 +272,8 @@ async def _collect_uploads(
         uploads, more = await context.objects.list_uploads(
             bucket, prefix=params.prefix, start=start, limit=_PAGE
         )
-        behind = _behind_marker(uploads, key_marker, id_marker)
-        for info in uploads[behind:]:
+        first = _index_after_marker(uploads, key_marker, id_marker)
+        for info in uploads[first:]:
             cut = info.key.find(params.delimiter, len(params.prefix)) if params.delimiter else -1
             if cut < 0:
                 rows.append((info.key, info.upload))

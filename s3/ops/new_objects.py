@@ -1,4 +1,4 @@
-"""Parses what PutObject, CopyObject and CreateMultipartUpload say about the new object, and the permissions for it."""
+"""Parses the new object of PutObject, CopyObject and CreateMultipartUpload, and derives the permissions it needs."""
 
 from collections.abc import Mapping, Sequence
 
@@ -18,7 +18,7 @@ from s3.authorization.arguments import (
 from s3.buckets.encryption import wanted_encryption
 from s3.buckets.ownership import with_owner
 from s3.buckets.settings import settings_of
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.lock import lock_of_headers
 from s3.objects.metadata import STANDARD, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees
@@ -67,10 +67,11 @@ PREPARES = {"s3:objectcreationoperation": "false"}
 def parse_new_object(context: Context, request: S3Request) -> NewObject:
     """Parses the headers that describe a new object. Raises S3Error."""
     if "versionId" in request.query:
-        raise S3Error(
-            "InvalidArgument", "This operation does not accept a version-id.",
-            ArgumentName="versionId", ArgumentValue=request.query.get("versionId"),
-        )  # fmt: skip
+        raise invalid_argument(
+            "versionId",
+            request.query.get("versionId"),
+            "This operation does not accept a version-id.",
+        )
     headers = request.headers
     meta = from_headers(headers)
     if headers.are_plain:

@@ -85,7 +85,7 @@ def _object_parts(request: S3Request, parts: Sequence[Part], cipher: DigestCiphe
     rest = [part for part in parts if part.number > marker]
     shown = rest[:limit]
     xml = element("PartsCount", len(parts)) + element("PartNumberMarker", marker)
-    xml += element("MaxParts", limit) + element("IsTruncated", str(len(rest) > limit).lower())
+    xml += element("MaxParts", limit) + element("IsTruncated", len(rest) > limit)
     if shown:
         xml += element("NextPartNumberMarker", shown[-1].number)
     for part in shown:

@@ -1,4 +1,4 @@
-"""Operations on object lock, and the removal of versions that may be locked."""
+"""Operations on Object Lock, and the deletion of versions that may be locked."""
 
 from collections.abc import Callable, Mapping
 
@@ -36,7 +36,7 @@ _MAX_TRIES = 8
 
 
 def _may_bypass(request: S3Request, key: bytes, arguments: Mapping[str, str]) -> bool:
-    """Whether the caller wants to go past a retention in GOVERNANCE mode, and may."""
+    """Returns whether the caller has asked to bypass GOVERNANCE retention, and is permitted to."""
     wants = (request.headers.get(BYPASS) or "").lower() == "true"
     return wants and request.access.allows(
         Need(MAY_BYPASS, request.bucket, key, arguments=arguments)
@@ -51,9 +51,9 @@ async def remove(
     expect: tuple[Precondition, ...],
     version_id: bytes | None,
 ) -> Version | None:
-    """Deletes an object or a version as Objects.delete does, unless the version is locked. Raises S3Error AccessDenied.
+    """Deletes an object or a version like Objects.delete, but raises S3Error (AccessDenied) if it is locked.
 
-    Only a deletion by id removes anything from a bucket with object lock, because that keeps versions.
+    A bucket with Object Lock is always versioned, so only a deletion by version id removes data and needs the check.
     """
     expect = await stored_conditions(context, bucket, key, expect)
     if version_id is None or not settings_of(bucket).lock.enabled:
@@ -75,12 +75,13 @@ async def remove(
             )
         except PreconditionError:
             if expect:
-                await context.objects.check(bucket, key, expect)  # raises where that was it
+                # raises if one of the client's own preconditions failed
+                await context.objects.check(bucket, key, expect)
     raise S3Error("OperationAborted")
 
 
 def _require_trusted_clock(context: Context) -> None:
-    """Raises S3Error AccessDenied if only a clock that is in doubt says that a retention period is over."""
+    """Raises S3Error (AccessDenied) if the clock cannot be trusted to decide that a retention period has ended."""
     if doubt := context.clock_doubt():
         raise S3Error("AccessDenied", f"The object is still protected by object lock: {doubt}.")
 
@@ -105,7 +106,7 @@ async def put_object_lock(context: Context, request: S3Request) -> Response:
 
     change = change_settings(lambda settings: replace(settings, lock=defaults))
     changed = await context.objects.change_bucket(bucket, change)
-    if changed.versioning is not Versioning.ENABLED:  # suspended at the same time
+    if changed.versioning is not Versioning.ENABLED:  # suspended by a concurrent request
         await context.objects.set_versioning(changed, Versioning.ENABLED)
     return Response(status=200)
 

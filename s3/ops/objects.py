@@ -21,7 +21,7 @@ from s3.authorization.arguments import deletion_needs
 from s3.buckets.lifecycle import expiry, facts_of
 from s3.buckets.settings import protected_by, settings_of
 from s3.encryption.digests import NO_CIPHER, DigestCipher
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, digest_cipher, store_object, with_key
 from s3.objects.etags import stored_conditions
 from s3.objects.lock import lock_headers
@@ -59,10 +59,8 @@ from s3.protocol.version_ids import (
 )
 from s3.request import Context, Need, Parsed, S3Request, find_bucket
 
-MAX_PUT_BYTES = 5 << 30
-_MAX_TRIES = (
-    3  # to read an object that is replaced, and its old data removed, before its first byte is read
-)
+# A read is retried if the object is replaced, and its old data removed, before the first byte has been read.
+_MAX_TRIES = 3
 MAX_PARTS = 10_000
 _INLINE_RESPONSE_BYTES = 64 * 1024  # smaller bodies go out with the head, in one send
 _NOT_IN_HEADERS = re.compile("[\\x00-\\x1f\\x7f\\ud800-\\udfff]")
@@ -111,7 +109,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     meta = protected_by(meta, bucket, context.now())
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)
-        # Spares the client the upload of a body whose condition fails already. The commit checks it again.
+        # Fail early to spare the client the upload. The commit checks the preconditions again.
         await context.objects.check(bucket, request.key, expect)
     meta, key = await with_key(context, meta, request.headers)
     put = PutRequest(source=body, digests=body.digests, seal=seal, expect=expect)
@@ -145,7 +143,7 @@ async def _get_object(context: Context, request: S3Request) -> Response:
 
 
 async def read_body(reader: Reader, size: int) -> bytes:
-    """Reads the whole of a small body."""
+    """Reads a small body completely, and closes the reader."""
     try:
         data = b""
         while len(data) < size and (buffers := await reader.next()) is not None:
@@ -163,7 +161,7 @@ async def head_object(context: Context, request: S3Request) -> Response:
 
 
 async def find_to_read(context: Context, request: S3Request) -> tuple[Bucket, Object]:
-    """Finds the version that a GET or HEAD names, and its bucket, and checks the conditions. Raises S3Error."""
+    """Returns the bucket and the version that a read addresses, after checking its preconditions. Raises S3Error."""
     bucket = await find_bucket(request)
     found = await request.access.find_version(request.target)
     found = await decrypted(context, bucket, request.key, found, request.headers)
@@ -216,7 +214,7 @@ async def _selection(
 
 
 def _overrides(request: S3Request) -> dict[str, str]:
-    """Finds the response headers that the query sets. Raises S3Error."""
+    """Returns the response headers that the response-* query parameters override. Raises S3Error."""
     if not request.query.pairs:
         return {}
     overrides = {}
@@ -232,7 +230,7 @@ def _overrides(request: S3Request) -> dict[str, str]:
         if value is None:
             continue
         if _NOT_IN_HEADERS.search(value):
-            raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=value)
+            raise invalid_argument(name, value)
         overrides[header] = value
     return overrides
 
@@ -240,12 +238,10 @@ def _overrides(request: S3Request) -> dict[str, str]:
 async def _find_part(
     found: Object, text: str, meta: ObjectMeta, cipher: DigestCipher
 ) -> tuple[int, int, int, list[tuple[bytes, bytes]]]:
-    """Finds the start and stop of a part, the number of parts, and the headers of the part's checksum. Raises S3Error.
+    """Returns the start and stop of a part, the number of parts, and the part's checksum headers. Raises S3Error.
 
-    The number is 0 if this is no multipart object: it has one part, which is the whole.
-
-    Parts count from 1 in their order, whatever numbers they were uploaded under: clients ask for 1 to
-    x-amz-mp-parts-count.
+    For an object that is not multipart, part 1 is the whole object and the number of parts is 0. Parts are numbered
+    consecutively from 1, whatever numbers they were uploaded with, because clients request 1 to x-amz-mp-parts-count.
     """
     number = check_part_number(text)
     version = found.version
@@ -264,10 +260,9 @@ async def _find_part(
 def check_part_number(text: str) -> int:
     """Parses the number of a part in a query. Raises S3Error."""
     if not (text.isascii() and text.isdecimal() and len(text) <= 5 and 1 <= int(text) <= MAX_PARTS):
-        raise S3Error(
-            "InvalidArgument", "Part number must be an integer between 1 and 10000, inclusive",
-            ArgumentName="partNumber", ArgumentValue=text,
-        )  # fmt: skip
+        raise invalid_argument(
+            "partNumber", text, "Part number must be an integer between 1 and 10000, inclusive"
+        )
     return int(text)
 
 
@@ -284,12 +279,12 @@ def _common_headers(
 
 
 def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[bytes, bytes]]:
-    """Makes the headers about tags, retention and legal hold. As in AWS, each needs its own permission."""
+    """Returns the headers about tags, retention and legal hold. As in AWS, each needs its own permission."""
     meta, headers = decode(attributes), []
     if not (meta.tags or meta.lock.mode or meta.lock.hold):
         return []
     target = request.target
-    for need, told in (
+    for need, group in (
         (target.reading("Tagging"), tag_headers(meta)),
         (
             Need("s3:GetObjectRetention", target.bucket, target.key),
@@ -300,8 +295,8 @@ def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[byt
             lock_headers(replace(meta.lock, mode="")),
         ),
     ):
-        if told and request.access.allows(need, attributes):
-            headers += told
+        if group and request.access.allows(need, attributes):
+            headers += group
     return headers
 
 
@@ -309,7 +304,7 @@ def _restricted_headers(request: S3Request, attributes: bytes) -> list[tuple[byt
 def _headers_of(
     attributes: bytes, overrides: tuple[tuple[str, str], ...]
 ) -> tuple[tuple[bytes, bytes], ...]:
-    """Makes the headers that tell the attributes of an object. Many objects have the same."""
+    """Returns the headers that report an object's attributes. They are cached, as many objects have the same."""
     meta = decode(attributes)
     return (
         (b"Accept-Ranges", b"bytes"),
@@ -320,7 +315,7 @@ def _headers_of(
 
 
 def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[bytes, bytes]]:
-    """Makes the header that says when a lifecycle rule removes the object, if one does."""
+    """Returns the x-amz-expiration header if a lifecycle rule will expire the object."""
     rules = settings_of(bucket).lifecycle
     due = expiry(rules, key.decode(), facts_of(version)) if rules else None
     if due is None:
@@ -330,7 +325,7 @@ def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[b
 
 
 def quoted(validator: str) -> bytes:
-    """Writes an ETag for headers."""
+    """Quotes an ETag for a header."""
     return f'"{validator}"'.encode()
 
 
@@ -351,7 +346,7 @@ async def parse_delete_object(_context: Context, request: S3Request) -> DeleteOb
 
 
 async def delete_object(context: Context, request: S3Request, parsed: DeleteObject) -> Response:
-    """DeleteObject. It succeeds for a missing key or version, too."""
+    """DeleteObject. It also succeeds if the key or version does not exist."""
     version_id = request.target.version_id
     bucket = await find_bucket(request)
     done = await remove(context, request, bucket, request.key, parsed.expect, version_id)

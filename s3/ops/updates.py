@@ -1,4 +1,4 @@
-"""Changes the settings of a bucket or the attributes of a version, for every operation that writes some of them."""
+"""Helpers for the operations that update a bucket's settings or a version's attributes."""
 
 from collections.abc import Callable
 
@@ -15,7 +15,7 @@ async def write_settings(
     change: Callable[[BucketSettings], BucketSettings],
     status: int,
 ) -> Response:
-    """Changes the settings of the request's bucket, and answers with the status. `change` may be called again."""
+    """Updates the settings of the request's bucket, and returns an empty response. `change` may be retried."""
     bucket = await find_bucket(request)
     await context.objects.change_bucket(bucket, change_settings(change))
     return Response(status=status)
@@ -28,9 +28,9 @@ async def write_attributes(
     change: Callable[[ObjectMeta], ObjectMeta],
     status: int = 200,
 ) -> Response:
-    """Changes the attributes of the version that `need` is about, and answers with the status.
+    """Updates the attributes of the version that `need` refers to, and returns an empty response.
 
-    The permission is checked against the very attributes that are replaced. `change` may be called again.
+    The permission is checked against the same attributes that are replaced. `change` may be retried.
     """
 
     def checked(attributes: bytes) -> bytes:

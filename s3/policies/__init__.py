@@ -1,1 +1,1 @@
-"""AWS's policy language: what it allows, and what it may ask about a request."""
+"""AWS's policy language and access control lists: their syntax and their evaluation."""

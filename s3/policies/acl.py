@@ -1,16 +1,15 @@
-"""Parses and writes access control lists ("Access control list (ACL) overview", S3 User Guide). Pure.
+"""Parses and formats access control lists ("Access control list (ACL) overview", S3 User Guide).
 
-A list is a tuple of grants such as "all READ" or "id=sales WRITE". As a request gives it, it names accounts by their
-names, and a canned ACL names "owner" and "bucket-owner". `bind` turns all of these into ids, which are what is stored.
-
-The owner of a bucket or an object has all permissions on it, whether or not its list says so.
+An ACL is a tuple of grants such as "all READ" or "id=sales WRITE". A requested ACL refers to accounts by name, and a
+canned ACL refers to "owner" and "bucket-owner". `bind` replaces all of these by account ids before the ACL is stored.
+The owner of a bucket or an object has all permissions on it, whatever its ACL says.
 """
 
 import re
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
 
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.protocol.documents import parse_document
 from s3.protocol.messages import Headers
 from s3.protocol.xml import Element, element
@@ -48,13 +47,13 @@ _MAX_GRANTS = 100  # as in S3
 
 
 def allows(acl: Acl, permission: str, *, is_signed: bool, account_id: str = "") -> bool:
-    """Whether a stored list gives a permission to a group that the caller is in, or to the given account."""
+    """Returns whether a stored ACL grants a permission to one of the caller's groups, or to the given account."""
     grantees = ("all", "signed", _ACCOUNT + account_id) if is_signed else ("all",)
     return any(f"{name} {one}" in acl for name in grantees for one in (permission, "FULL_CONTROL"))
 
 
 def granted_accounts(acl: Acl) -> Sequence[str]:
-    """Lists the accounts that a list names: by name in a requested list, by id in a stored one."""
+    """Returns the accounts that an ACL mentions: names for a requested ACL, and ids for a stored one."""
     named = {grant.partition(" ")[0] for grant in acl if grant.startswith(_ACCOUNT)}
     return sorted(name.removeprefix(_ACCOUNT) for name in named)
 
@@ -70,12 +69,12 @@ def without_owner(acl: Acl, owner: str) -> Acl:
 
 
 def names_grantees(acl: Acl | None) -> bool:
-    """Whether a requested list names a group or an account, which takes the permission to write ACLs."""
+    """Returns whether a requested ACL grants to a group or an account, which requires the permission to write ACLs."""
     return any(not grant.startswith((_OWNER, _BUCKET_OWNER)) for grant in acl or ())
 
 
 def bind(acl: Acl, ids: Mapping[str, str], owner_id: str, bucket_owner_id: str) -> Acl:
-    """Returns a requested list as it is stored. `ids` has the id of each name in `granted_accounts`."""
+    """Converts a requested ACL to its stored form. `ids` maps each name in `granted_accounts` to its id."""
     bound = {_ACCOUNT + name: found for name, found in ids.items()}
     bound |= {_OWNER: owner_id, _BUCKET_OWNER: bucket_owner_id}
     return tuple(
@@ -88,13 +87,13 @@ def bind(acl: Acl, ids: Mapping[str, str], owner_id: str, bucket_owner_id: str) 
 
 
 def canned_name(acl: Acl, owner: str) -> str | None:
-    """Returns the name of the canned ACL that gives others than the owner the same as this list, if there is one."""
+    """Returns the name of a canned ACL that is equivalent apart from the grants to the owner, if there is one."""
     given = set(without_owner(acl, owner))
     return next((name for name in CANNED if set(without_owner(CANNED[name], owner)) == given), None)
 
 
 def grant_headers(acl: Acl) -> dict[str, str]:
-    """Spells the groups and accounts that a list names as x-amz-grant-* headers, unquoted and in sorted order."""
+    """Formats an ACL's grants to groups and accounts as x-amz-grant-* headers, unquoted and sorted."""
     grantees: dict[str, set[str]] = {}
     for name, permission in map(str.split, acl):
         if name not in {_OWNER, _BUCKET_OWNER}:
@@ -115,12 +114,12 @@ def acl_of_headers(headers: Headers) -> Acl | None:
             "InvalidRequest", "Specifying both Canned ACLs and Header Grants is not allowed"
         )
     if canned not in CANNED:
-        raise S3Error("InvalidArgument", ArgumentName="x-amz-acl", ArgumentValue=canned)
+        raise invalid_argument("x-amz-acl", canned)
     return CANNED[canned]
 
 
 def parse_acl(body: bytes) -> tuple[Acl, str | None]:
-    """Parses an AccessControlPolicy into its list, and the owner if it names one. Raises S3Error."""
+    """Parses an AccessControlPolicy, and returns its ACL and the owner that it names, if any. Raises S3Error."""
     root = parse_document(body, "AccessControlPolicy")
     lists = root.all("AccessControlList")
     if len(lists) != 1:
@@ -149,9 +148,7 @@ def _checked_grantee(kind: str, value: str) -> str:
         raise S3Error("UnresolvableGrantByEmailAddress")
     if kind == "uri":
         if value not in _GROUPS:
-            raise S3Error(
-                "InvalidArgument", "Invalid group uri", ArgumentName="uri", ArgumentValue=value
-            )
+            raise invalid_argument("uri", value, "Invalid group uri")
         return _GROUPS[value]
     if kind != "id" or not _NAME.fullmatch(value):
         raise unknown_account(value)
@@ -160,20 +157,18 @@ def _checked_grantee(kind: str, value: str) -> str:
 
 def unknown_account(name: str) -> S3Error:
     """Returns the error for a grant to an account that does not exist."""
-    return S3Error(
-        "InvalidArgument", "Invalid id", ArgumentName="CanonicalUser/ID", ArgumentValue=name
-    )
+    return invalid_argument("CanonicalUser/ID", name, "Invalid id")
 
 
 def _acl(grants: list[str]) -> Acl:
-    """Keeps the grants as they were given, but with those to groups first, as Ceph lists them."""
+    """Builds an ACL in the given order, but with grants to groups first, as Ceph lists them."""
     if len(grants) > _MAX_GRANTS:
         raise S3Error("MalformedACLError")
     return tuple(sorted(grants, key=lambda grant: grant.startswith(_ACCOUNT)))
 
 
 def acl_xml(acl: Acl, owner_id: str, names: Mapping[str, str]) -> str:
-    """Writes the content of an AccessControlPolicy. An account appears by its name in `names`, or else by its id."""
+    """Formats the content of an AccessControlPolicy. An account appears by its name in `names`, or else by its id."""
     grants = []
     for grantee, permission in map(str.split, acl):
         if grantee in _URIS:
@@ -190,5 +185,5 @@ def acl_xml(acl: Acl, owner_id: str, names: Mapping[str, str]) -> str:
 
 
 def account_xml(name: str) -> str:
-    """Writes an account as an owner, an initiator or a grantee."""
+    """Formats an account as an owner, an initiator or a grantee."""
     return element("ID", name) + element("DisplayName", name)

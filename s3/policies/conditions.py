@@ -1,9 +1,10 @@
-"""The conditions of AWS's policy language ("IAM JSON policy elements: Condition operators", IAM User Guide). Pure.
+"""The conditions of AWS's policy language ("IAM JSON policy elements: Condition operators", IAM User Guide).
 
-A condition compares a fact about the request, such as aws:SourceIp, with the values of the policy. If the request has
-no such fact, the condition does not hold, unless it is negated (StringNotEquals) or its operator ends in IfExists.
+A condition compares a fact, which is the request's value of a condition key such as aws:SourceIp, with the values in
+the policy. If the request has no such value, the condition does not hold, unless it is negated (StringNotEquals) or its
+operator ends in IfExists.
 
-The values of the policy are parsed once, with the policy. A fact is parsed once for each condition.
+The values in the policy are parsed once, with the policy. A fact is parsed once for each condition.
 """
 
 import operator
@@ -20,17 +21,16 @@ from s3.protocol.dates import parse_date
 
 
 class PolicyError(Exception):
-    """A policy cannot be used. The message says where and why."""
+    """A policy is invalid or unsupported. The message says where and why."""
 
 
 class _Operator(msgspec.Struct, frozen=True):
-    """How to compare. Both parsers raise ValueError."""
+    """A condition operator. Both parsers raise ValueError."""
 
     parse_value: Callable[[str], Any]  # a value of the policy
     parse_fact: Callable[[str], Any]
-    test: (
-        Callable[[Any, Any], bool] | None
-    )  # of the fact and the value; None: the value is a Pattern
+    # Compares the fact with a value. It is None if the values are Patterns.
+    test: Callable[[Any, Any], bool] | None
 
 
 def _seconds(text: str) -> float:
@@ -77,11 +77,11 @@ _NEGATED = {
     "StringNotLike": "StringLike", "ArnNotEquals": "ArnEquals", "ArnNotLike": "ArnLike",
     "NotIpAddress": "IpAddress", "NumericNotEquals": "NumericEquals", "DateNotEquals": "DateEquals",
 }  # fmt: skip
-_PARSING_COST = 4  # of a fact, in the unit of Pattern.cost
+_PARSING_COST = 4  # of parsing a fact, in the unit of Pattern.cost
 
 
 class Condition(msgspec.Struct, frozen=True):
-    """Compares the values of one condition key with those of the policy."""
+    """A comparison of the values of one condition key with those in the policy."""
 
     operator: str  # without its prefix and suffix, and never negated
     key: str  # in lower case
@@ -96,7 +96,7 @@ class Condition(msgspec.Struct, frozen=True):
         return _PARSING_COST + sum(v.cost for v in self.values if isinstance(v, Pattern))
 
     def holds(self, facts: Facts) -> bool:
-        """Whether the condition holds for a request."""
+        """Returns whether the condition holds for a request."""
         found = facts.get(self.key)
         if self.operator == "Null":
             return (not found) in self.values

@@ -1,4 +1,4 @@
-"""Combines the caller's policies with a bucket's policy and ACLs ("Policy evaluation logic", IAM User Guide). Pure.
+"""Combines the caller's policies with a bucket's policy and ACLs ("Policy evaluation logic", IAM User Guide).
 
 An explicit Deny always wins. Otherwise one Allow is enough within an account, while access to a bucket of another
 account needs one from the caller's own policies and one from the bucket.
@@ -88,7 +88,7 @@ def _matches(statement: Statement, question: Question, is_foreign: bool) -> bool
 
 
 def _may_cover(statement: Statement, prefix: str) -> bool:
-    """Whether the statement may be about a resource that begins with the prefix. It may err towards True."""
+    """Returns whether the statement may apply to a resource with this prefix. False positives are possible."""
     for pattern in statement.resources:
         literal = _LITERAL_START.match(pattern.text)
         start = literal[0] if literal else ""

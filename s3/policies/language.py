@@ -1,7 +1,7 @@
-"""Parses AWS's policy language, and matches its statements ("Policies and permissions in IAM", IAM User Guide). Pure.
+"""Parses AWS's policy language, and matches its statements ("Policies and permissions in IAM", IAM User Guide).
 
-s3.policies.decision combines the statements to a decision. Whatever this program does not know is refused when a
-document is written, because ignoring a condition would allow too much, or deny too little.
+s3.policies.decision combines the statements into a decision. A document with an unsupported element is refused when it
+is written, because ignoring a condition would allow too much or deny too little.
 """
 
 import json
@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from cluster.base.cache import MIB, memoize
-from s3.encryption.master_keys import master_key
+from s3.encryption.master_keys import kms_key_name
 from s3.policies.conditions import Condition, PolicyError, parse_condition
 from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
 from s3.policies.principals import (
@@ -27,8 +27,8 @@ from s3.policies.principals import (
 # The ids that the principals of a bucket policy had when it was written.
 PrincipalIds: TypeAlias = tuple[tuple[PrincipalName, str], ...]
 
-# The most that the patterns and conditions of a bucket policy may cost, in the unit of Pattern.cost. Tenants write these
-# policies, and anybody can have them evaluated.
+# The limit for the cost of a bucket policy's patterns and conditions, in the unit of Pattern.cost. Tenants write these
+# policies, and any anonymous request causes them to be evaluated.
 MAX_COST = 4096
 ARN = "arn:aws:s3:::"
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
@@ -38,7 +38,7 @@ _STATEMENT_FIELDS = frozenset(
     {"Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"}
 )
 _PRINCIPAL_FIELDS = frozenset({"Principal", "NotPrincipal"})
-# Condition keys that s3.authorization.facts answers.
+# The condition keys for which s3.authorization.facts provides values.
 KEYS = frozenset({
     "aws:currenttime", "aws:epochtime", "aws:principalaccount", "aws:principalarn", "aws:principalisawsservice",
     "aws:principaltype", "aws:referer", "aws:requestedregion", "aws:resourceaccount", "aws:securetransport",
@@ -71,33 +71,34 @@ BUILT_IN: Mapping[str, str] = {
 
 @attrs.frozen
 class Statement:
-    """Allows or denies any of these actions on any of these resources."""
+    """A statement of a policy, which allows or denies each of its actions on each of its resources."""
 
     allow: bool
     actions: tuple[Pattern, ...]
     resources: tuple[Pattern, ...]
-    not_action: bool = False  # it is about all other actions
+    not_action: bool = False  # NotAction: the statement covers all other actions
     not_resource: bool = False
     conditions: tuple[Condition, ...] = ()
-    principals: Principals | None = None  # None: a policy of the caller's own
-    bucket: str = ""  # whose policy it is: it says nothing about other buckets, also by NotResource
+    principals: Principals | None = None  # None in an identity policy
+    bucket: str = ""  # A bucket policy applies only to this bucket, even with NotResource.
     ids: Mapping[PrincipalName, str] = attrs.field(factory=dict, eq=False)  # see PrincipalIds
-    own_account_only: bool = False  # it is only about callers of the bucket's account
+    own_account_only: bool = False  # applies only to callers in the bucket's account
 
     def names(self, action: str) -> bool:
-        """Whether the statement is about this action."""
+        """Returns whether the statement covers this action."""
         return any(pattern.matches(action) for pattern in self.actions) is not self.not_action
 
     @property
     def everywhere(self) -> bool:
-        """Whether the statement is about all resources."""
+        """Whether the statement covers all resources."""
         return not self.not_resource and any(p.text in {"*", f"{ARN}*"} for p in self.resources)
 
     def applies(self, facts: Facts, *, is_foreign: bool = False) -> bool:
-        """Whether the statement is about such a request. `is_foreign`: to a bucket of another account.
+        """Returns whether the statement's principals and conditions match a request.
 
-        What a bucket allows its own account it leaves to that to allow its users. Those of another account need a
-        policy of their own anyway. What a bucket denies an account it denies all its users.
+        `is_foreign` means that the caller is not in the bucket's account. An Allow for the bucket's own account does
+        not extend to that account's users, whose own policies decide. An Allow for another account does, because its
+        users need an identity policy in any case. A Deny for an account always covers all of its users.
         """
         if self.own_account_only and (is_foreign or not facts.get(ACCOUNT_ID)):
             return False
@@ -112,7 +113,7 @@ class Statement:
         return all(condition.holds(facts) for condition in self.conditions)
 
     def is_about(self, resource: str, facts: Facts = NO_FACTS, *, is_foreign: bool = False) -> bool:
-        """Whether the statement is about this resource, where it is about the action."""
+        """Returns whether the statement covers this resource and request. The caller checks the action."""
         if self.bucket and bucket_in(resource) != self.bucket:
             return False
         for pattern in self.resources:
@@ -122,10 +123,10 @@ class Statement:
 
 
 class Statements(tuple[Statement, ...]):
-    """Statements with an index by action, which is filled as requests ask for it."""
+    """A tuple of statements with a lazily built index by action."""
 
     def __init__(self, statements: Iterable[Statement] = ()) -> None:
-        del statements  # the tuple has them
+        del statements  # already stored by tuple.__new__
         self._by_action: dict[str, tuple[Statement, ...]] = {}
 
     def denials(self) -> "Statements":
@@ -133,7 +134,7 @@ class Statements(tuple[Statement, ...]):
         return Statements(statement for statement in self if not statement.allow)
 
     def about(self, action: str) -> tuple[Statement, ...]:
-        """Returns the statements that are about an action."""
+        """Returns the statements that cover an action."""
         found = self._by_action.get(action)
         if found is None:
             found = self._by_action[action] = tuple(s for s in self if s.names(action))
@@ -146,7 +147,7 @@ def _statements(given: Iterable[Statement]) -> Statements:
 
 @attrs.frozen
 class Grants:
-    """The permissions that an identity has by its own policies."""
+    """The permissions that an identity has through its own policies."""
 
     statements: Statements = attrs.field(factory=Statements, converter=_statements)
     everything: bool = False  # within its own account, except for what a statement denies
@@ -159,7 +160,7 @@ DENIED = Grants((Statement(False, (compile_pattern("*"),), (compile_pattern("*")
 
 @memoize(16 * MIB)
 def grants_of(documents: tuple[str, ...]) -> Grants:
-    """Combines policies. If one cannot be parsed everything is denied, because it may have denied anything."""
+    """Combines identity policies. If one cannot be parsed, everything is denied, since it might contain any Deny."""
     try:
         return Grants(tuple(s for document in documents for s in parse_policy(document)))
     except PolicyError:
@@ -167,17 +168,17 @@ def grants_of(documents: tuple[str, ...]) -> Grants:
 
 
 def bucket_arn(bucket: str) -> str:
-    """Names a bucket as a resource."""
+    """Returns the ARN of a bucket."""
     return ARN + bucket
 
 
 def bucket_in(resource: str) -> str:
-    """Returns the name of the bucket in a resource."""
+    """Returns the name of the bucket in an ARN."""
     return resource.removeprefix(ARN).partition("/")[0]
 
 
 def object_arn(bucket: str, key: bytes) -> str:
-    """Names an object as a resource."""
+    """Returns the ARN of an object."""
     return f"{ARN}{bucket}/{key.decode()}"
 
 
@@ -185,12 +186,13 @@ def object_arn(bucket: str, key: bytes) -> str:
 def parse_policy(
     text: str, *, of_bucket: str = "", ids: PrincipalIds = ()
 ) -> tuple[Statement, ...]:
-    """Parses the statements of a document. Raises PolicyError.
+    """Parses the statements of a policy document. Raises PolicyError.
 
-    The policy of a bucket names principals, is only about the bucket and its objects, and may cost at most MAX_COST.
+    With `of_bucket`, the document is that bucket's policy. It must then name principals, may only cover the bucket and
+    its objects, and may cost at most MAX_COST.
     """
     try:
-        document = json.loads(text, object_pairs_hook=_no_doubles)
+        document = json.loads(text, object_pairs_hook=_refuse_duplicates)
     except (ValueError, RecursionError) as error:
         raise PolicyError(f"not JSON: {error}") from error
     fields = _fields(document, "the policy", _DOCUMENT_FIELDS)
@@ -218,7 +220,7 @@ def parse_policy(
     return parsed
 
 
-def _no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) != len(pairs):
         raise ValueError("a name is given twice in one object")
@@ -228,9 +230,9 @@ def _no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 def _fields(value: Any, where: str, known: frozenset[str]) -> Mapping[str, Any]:
     if not isinstance(value, dict):
         raise PolicyError(f"{where} must be a JSON object")
-    strange = sorted(set(value) - known)
-    if strange:
-        raise PolicyError(f"{where}: {', '.join(strange)} is not supported")
+    unknown = sorted(set(value) - known)
+    if unknown:
+        raise PolicyError(f"{where}: {', '.join(unknown)} is not supported")
     return value
 
 
@@ -266,7 +268,7 @@ def _statement(value: Any, where: str, bucket: str, ids: Mapping[PrincipalName, 
 
 
 def _texts(fields: Mapping[str, Any], name: str, where: str) -> tuple[Sequence[str], bool]:
-    """Finds the texts of a field, or those of its negation (True)."""
+    """Returns the strings in a field such as Action or NotAction, and whether the negated field was used."""
     negated = f"Not{name}"
     if (name in fields) and (negated in fields):
         raise PolicyError(f"{where}: {name} and {negated} exclude each other")
@@ -309,11 +311,11 @@ def _condition(operator: str, name: str, given: Any) -> Condition:
 
 
 def _normalize(key: str, text: str) -> str:
-    """Spells the value of a condition as the request's facts are spelled."""
+    """Normalizes a condition's value to the form in which the request's facts are given."""
     if key == "s3:x-amz-copy-source":
         return text.lstrip("/")
     if key == "s3:x-amz-server-side-encryption-aws-kms-key-id" and text:
-        name = master_key(text)
+        name = kms_key_name(text)
         return "*" if name.startswith("arn:") and name.endswith("*") else name
     if key == "s3:if-match":
         return text.strip('"')

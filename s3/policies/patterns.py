@@ -1,10 +1,10 @@
-"""Matches the wildcard patterns of policies: `*` for any text, `?` for one character, and `${variables}`. Pure.
+"""Matches the wildcard patterns of policies: `*` for any text, `?` for one character, and `${variables}`.
 
-Source: "IAM policy elements: Variables and tags", IAM User Guide. The value of a variable comes from the request. It is
-compared as literal text, and is never compiled, cached or concatenated beyond the length of the text to be matched.
+The value of a variable comes from the request. It is compared as literal text, and is never compiled, cached, or
+expanded beyond the length of the text to be matched. Each segment between two stars is matched at its first occurrence.
+This greedy strategy finds every match without backtracking, and `Pattern.cost` estimates how long it can take.
 
-The text between two stars is matched at its first occurrence and never moved again. That finds every match without
-backtracking, and `Pattern.cost` estimates how long it can take.
+Source: "IAM policy elements: Variables and tags", IAM User Guide.
 """
 
 import re
@@ -95,7 +95,7 @@ class Pattern(msgspec.Struct, frozen=True):
         return self._fixed[0].length == sum(len(text) for _, text in self._fixed[0].literals)
 
     def matches(self, text: str, facts: Facts = NO_FACTS) -> bool:
-        """Whether the pattern matches the whole text. It does not if a variable has neither a value nor a default."""
+        """Returns whether the whole text matches. A variable without a value or a default matches nothing."""
         if self.ignores_case:
             text = text.casefold()
         fixed = self._fixed or self._substitute(facts, len(text))

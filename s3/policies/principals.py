@@ -1,7 +1,7 @@
-"""The users and accounts that a policy names ("AWS JSON policy elements: Principal", IAM User Guide). Pure.
+"""The users and accounts that a policy names ("AWS JSON policy elements: Principal", IAM User Guide).
 
 A bucket policy names principals by ARN, but it grants to ids. Each name is resolved when the policy is written, and the
-ids are stored beside the document. So a user or account that is created later under the same name inherits nothing.
+ids are stored with the document. A user or account that is later created with the same name therefore inherits nothing.
 """
 
 import json
@@ -15,7 +15,7 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 from s3.policies.conditions import PolicyError
 from s3.policies.patterns import Facts
 
-ACCOUNT_ID = "storectl:accountid"  # a fact that is no condition key: the id of the caller's account
+ACCOUNT_ID = "storectl:accountid"  # an internal fact, which policies cannot use
 _ACCOUNT_KEY, _ARN_KEY = "aws:principalaccount", "aws:principalarn"
 _ACCOUNT_KEYS = frozenset({_ACCOUNT_KEY, "aws:resourceaccount", "s3:resourceaccount"})
 _IAM_ARN = re.compile(r"arn:aws:iam::([^:*?$]*):(.*)", re.DOTALL)
@@ -31,18 +31,18 @@ class PrincipalName(NamedTuple):
 
 
 class Principals(msgspec.Struct, frozen=True):
-    """The callers that a statement of a bucket policy is about."""
+    """The callers to which a statement of a bucket policy applies."""
 
     everybody: bool = False
     user_ids: frozenset[str] = frozenset()
     account_ids: frozenset[str] = frozenset()
-    excluded: bool = False  # NotPrincipal: the statement is about all others
+    excluded: bool = False  # NotPrincipal: the statement applies to all other callers
 
     def include(self, facts: Facts, *, with_users: bool) -> bool:
-        """Whether the statement is about the caller.
+        """Returns whether the statement applies to the caller.
 
-        With `with_users`, an account stands for its users, too. Under NotPrincipal it never does: AWS tells authors to
-        list the account beside the user whom they want to exempt.
+        With `with_users`, an account also stands for its users. Under NotPrincipal it never does, because AWS tells
+        authors to list the account together with the user whom they want to exempt.
         """
         (account_id,) = facts.get(ACCOUNT_ID) or ("",)
         if facts.get("aws:username"):
@@ -55,7 +55,7 @@ class Principals(msgspec.Struct, frozen=True):
 
 
 def parse_principals(value: Any, ids: Mapping[PrincipalName, str], *, excluded: bool) -> Principals:
-    """Parses Principal or NotPrincipal. A name that `ids` lacks is its own id. Raises PolicyError."""
+    """Parses Principal or NotPrincipal. A name that is not in `ids` is used as its own id. Raises PolicyError."""
     if value == "*":
         return Principals(everybody=True, excluded=excluded)
     if not isinstance(value, dict) or not value or not set(value) <= {"AWS", "CanonicalUser"}:
@@ -91,12 +91,12 @@ def _principal_name(kind: str, text: str) -> PrincipalName | None:
 
 
 def _account_name(text: str) -> str:
-    """Accounts have names here. A number, as in AWS's ARNs, means the default account."""
+    """Returns the account's name. Accounts are not numbered here, so an AWS account number means the default one."""
     return DEFAULT_ACCOUNT if not text or text.isdecimal() else text
 
 
 def normalize_condition_value(key: str, text: str) -> str:
-    """Spells an account or a principal's ARN in a condition as the facts do, so that it means what it does in Principal."""
+    """Normalizes an account or a principal's ARN in a condition, so that it means the same as in Principal."""
     if key in _ACCOUNT_KEYS and text:
         return _account_name(text)
     arn = _IAM_ARN.fullmatch(text) if key == _ARN_KEY else None
@@ -114,7 +114,7 @@ def _account_in_condition(key: str, text: str) -> PrincipalName | None:
 
 
 class _SuccessorFacts(msgspec.Struct, frozen=True):
-    """The facts of a caller whose account has the name of a removed one. They spell the account by its id."""
+    """The facts of a caller whose account reuses the name of a removed one. They give the account's id as its name."""
 
     facts: Facts
     name: str
@@ -148,7 +148,7 @@ def named_principals(text: str) -> Sequence[PrincipalName]:
 def with_removed_as_ids(text: str, removed: Mapping[PrincipalName, str]) -> str:
     """Replaces the names of removed principals in a valid bucket policy by their ids, as AWS does.
 
-    A client that reads the policy, edits it and writes it back thus cannot grant to a namesake by accident.
+    This keeps a client that reads, edits and rewrites the policy from granting to a new principal with the same name.
     """
     if not removed:
         return text

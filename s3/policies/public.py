@@ -1,6 +1,6 @@
-"""Decides whether a bucket policy is public ("The meaning of 'public'", S3 User Guide). Pure.
+"""Decides whether a bucket policy is public ("The meaning of 'public'", S3 User Guide).
 
-A statement that allows something to everybody is public, unless one of its conditions is known to limit it to fixed
+A statement that allows something to everyone is public, unless one of its conditions is known to limit it to fixed
 principals or to narrow networks.
 """
 
@@ -19,7 +19,7 @@ _UNIQUE_LOCAL = IPv6Network("fc00::/7")  # RFC 4193
 
 
 def is_public(statements: Iterable[Statement]) -> bool:
-    """Whether the policy of a bucket allows something to the public."""
+    """Returns whether a bucket policy allows anything to the public."""
     return any(
         statement.allow
         and statement.principals is not None

@@ -51,16 +51,16 @@ class _Crc:
 class Algorithm(msgspec.Struct, frozen=True, kw_only=True):
     """One of S3's checksum algorithms."""
 
-    name: str  # as XML and header values have it: "CRC32"
+    name: str  # as written in XML and header values, such as "CRC32"
     size: int  # bytes
     new: Callable[[], Hasher]
-    types: tuple[str, ...] = (COMPOSITE,)  # those of a multipart object; the first is the default
+    types: tuple[str, ...] = (COMPOSITE,)  # for multipart objects; the first is the default
     # Computes the CRC of a concatenation from the CRCs of its two halves and the size of the second.
     concatenate: Callable[[int, int, int], int] | None = None
 
     @property
     def header(self) -> bytes:
-        """The name of the header that has the checksum."""
+        """The name of the header that carries this checksum."""
         return _PREFIX + self.name.lower().encode()
 
 
@@ -88,19 +88,19 @@ ALGORITHMS: Mapping[str, Algorithm] = {
         Algorithm(name="XXHASH128", size=16, new=xxhash.xxh3_128),
     )
 }  # fmt: skip
-DEFAULT_ALGORITHM = ALGORITHMS["CRC64NVME"]  # of objects whose client chooses none
+DEFAULT_ALGORITHM = ALGORITHMS["CRC64NVME"]  # used if the client chooses no algorithm
 _BY_HEADER = {algorithm.header: algorithm for algorithm in ALGORITHMS.values()}
 
 
 class ExpectedChecksum(msgspec.Struct, frozen=True):
-    """A checksum that the client announced. `value` None: it follows the body, as x-amz-trailer says."""
+    """A checksum that the client announced. `value` is None if it follows the body in a trailer."""
 
     algorithm: Algorithm
     value: bytes | None
 
 
 def algorithm_named(name: str) -> Algorithm:
-    """Finds the algorithm of that name. Raises S3Error."""
+    """Returns the algorithm with this name. Raises S3Error if it is unknown."""
     found = ALGORITHMS.get(name.upper())
     if found is None:
         raise S3Error(
@@ -110,8 +110,8 @@ def algorithm_named(name: str) -> Algorithm:
     return found
 
 
-def wanted_checksum(headers: Headers) -> ExpectedChecksum | None:
-    """Finds the announced checksum of a body. Raises S3Error InvalidRequest for several, or a malformed one."""
+def announced_checksum(headers: Headers) -> ExpectedChecksum | None:
+    """Returns the checksum that the client announced, if any. Raises S3Error for several, or for a malformed one."""
     if headers.are_plain:
         return None
     names = [
@@ -138,7 +138,7 @@ def wanted_checksum(headers: Headers) -> ExpectedChecksum | None:
 
 
 def named_algorithm(headers: Headers) -> Algorithm | None:
-    """Finds the algorithm that a request names, with or without a checksum. Raises S3Error for an unknown one."""
+    """Returns the algorithm that a request selects, with or without a checksum. Raises S3Error if it is unknown."""
     name = headers.get(b"x-amz-checksum-algorithm") or headers.get(b"x-amz-sdk-checksum-algorithm")
     return algorithm_named(name) if name else None
 
@@ -152,7 +152,7 @@ def parse_value(algorithm: Algorithm, text: str) -> bytes:
 
 
 def content_md5(headers: Headers) -> bytes | None:
-    """Parses Content-MD5; None: it was not sent. Raises S3Error InvalidDigest."""
+    """Parses Content-MD5, or returns None if it was not sent. Raises S3Error (InvalidDigest)."""
     text = headers.get(b"content-md5")
     if text is None:
         return None
@@ -170,12 +170,12 @@ def _base64(text: str) -> bytes | None:
 
 
 def encode_value(value: bytes) -> str:
-    """Writes a checksum in base64, as headers and XML have it."""
+    """Encodes a checksum in base64, for headers and XML."""
     return base64.b64encode(value).decode()
 
 
 def combine(algorithm: Algorithm, kind: str, parts: Sequence[tuple[str, int]]) -> str:
-    """Combines the (checksum in base64, size in bytes) of parts to the checksum of their object, as headers have it."""
+    """Computes the checksum of a multipart object from the (base64 checksum, size in bytes) of each part."""
     if kind == COMPOSITE:
         hasher = algorithm.new()
         for value, _ in parts:
@@ -188,13 +188,13 @@ def combine(algorithm: Algorithm, kind: str, parts: Sequence[tuple[str, int]]) -
     return encode_value(total.to_bytes(algorithm.size, "big"))
 
 
-def multipart_type(algorithm: Algorithm, wish: str | None) -> str:
-    """Chooses the checksum type of an upload. Raises S3Error if the algorithm does not have the wanted type."""
-    if wish is None:
+def multipart_type(algorithm: Algorithm, requested: str | None) -> str:
+    """Chooses the checksum type of an upload. Raises S3Error if the algorithm does not support the requested one."""
+    if requested is None:
         return algorithm.types[0]
-    if wish.upper() not in algorithm.types:
+    if requested.upper() not in algorithm.types:
         raise S3Error(
             "InvalidRequest",
-            f"The {wish} checksum type cannot be used with the {algorithm.name.lower()} checksum algorithm.",
+            f"The {requested} checksum type cannot be used with the {algorithm.name.lower()} checksum algorithm.",
         )
-    return wish.upper()
+    return requested.upper()

@@ -1,14 +1,15 @@
-"""Dates in the documents and headers of S3."""
+"""ISO 8601 dates in S3's documents and headers."""
 
 from datetime import UTC, datetime
 
-LAST = 253_402_300_799  # seconds since 1970; a later date has a year of five digits, which no header can tell
+# The end of the year 9999, in seconds since 1970. HTTP dates cannot represent a later time.
+MAX_DATE_SECONDS = 253_402_300_799
 
 
 def parse_date(text: str) -> float:
-    """Parses a date in ISO 8601 to seconds since 1970; it is in UTC if it names no zone. Raises ValueError."""
+    """Converts an ISO 8601 date to seconds since 1970. The time zone defaults to UTC. Raises ValueError."""
     when = datetime.fromisoformat(text)
     seconds = (when if when.tzinfo is not None else when.replace(tzinfo=UTC)).timestamp()
-    if seconds > LAST:
+    if seconds > MAX_DATE_SECONDS:
         raise ValueError(text)
     return seconds

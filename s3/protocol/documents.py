@@ -1,7 +1,7 @@
-"""Checks the XML documents of requests against their schemas, so that no element is accepted and then ignored. Pure.
+"""Validates the XML documents of requests against schemas, so that no element is accepted and then ignored.
 
-A schema lists the elements that an operation honours, and those of S3 that it refuses. Their values, and which of them
-are required, are the business of the operation. Source: the request syntax in the Amazon S3 API Reference.
+A schema lists the elements that an operation honours, and the elements of S3 that it refuses. The operation itself
+checks their values, and that the required ones are present. Source: the request syntax in the Amazon S3 API Reference.
 """
 
 from collections.abc import Mapping
@@ -127,8 +127,3 @@ def parse_boolean(text: str | None, name: str, code: str = "MalformedXML") -> bo
     if text.lower() not in {"true", "false"}:
         raise S3Error(code, f"{name} must be true or false.")
     return text.lower() == "true"
-
-
-def boolean_text(value: bool | None) -> str | None:
-    """Writes what `parse_boolean` reads."""
-    return None if value is None else str(value).lower()

@@ -1,4 +1,4 @@
-"""Translates errors of the object store to S3's errors. No other module does."""
+"""Translates the errors of the object store to S3 errors."""
 
 import msgspec
 
@@ -29,17 +29,17 @@ RETRY_AFTER = ((b"Retry-After", b"1"),)
 
 
 class Subject(msgspec.Struct, frozen=True, kw_only=True):
-    """The bucket, key and other facts that the errors of a request name."""
+    """The bucket, key and other details of a request that its error responses mention."""
 
     bucket: str | None = None
     key: str | None = None
     version: str | None = None
     upload: str | None = None
-    condition: str | None = None  # headers that have preconditions
+    condition: str | None = None  # the names of the request's precondition headers
 
 
 def subject_of(found: Route, headers: Headers) -> Subject:
-    """Makes the subject of a routed request."""
+    """Returns the subject of a routed request."""
     named = [name for name in _CONDITIONS if name.lower().encode() in headers]
     return Subject(
         bucket=found.bucket,
@@ -60,7 +60,7 @@ def translate(error: ClusterError, about: Subject) -> S3Error:
 def _translate(error: ClusterError, about: Subject) -> S3Error:
     match error:
         case DeleteMarkerError():
-            return _marked(error, about)
+            return _delete_marker_error(error, about)
         case NotFoundError(kind=kind, name=name):
             return _not_found(kind, name, about)
         case PreconditionError(absent=True):
@@ -88,8 +88,8 @@ def _translate(error: ClusterError, about: Subject) -> S3Error:
             return S3Error("InternalError")
 
 
-def _marked(error: DeleteMarkerError, about: Subject) -> S3Error:
-    """Makes the error for a delete marker: 404, or 405 if the request names it by its id."""
+def _delete_marker_error(error: DeleteMarkerError, about: Subject) -> S3Error:
+    """Returns the error for reading a delete marker: 404, or 405 if the request names its version id."""
     headers = (DELETE_MARKER, (VERSION_ID, version_text(error.version_id).encode()))
     if not error.asked:
         return S3Error("NoSuchKey", headers=headers, Key=about.key)

@@ -1,4 +1,4 @@
-"""The HTTP messages of the S3 front end: request head, request body, response. Without parser or socket."""
+"""The types of HTTP requests and responses, independent of any parser or socket."""
 
 import functools
 from collections.abc import Callable, Iterable
@@ -11,8 +11,8 @@ import msgspec
 
 from cluster.objects.model import Reader
 
-# They tell how a request is sent and signed, and nothing of an object.
-_OF_TRANSFER = frozenset({
+# These headers describe how a request is transferred and signed, and say nothing about an object.
+_TRANSFER_HEADERS = frozenset({
     b"accept", b"accept-encoding", b"amz-sdk-invocation-id", b"amz-sdk-request", b"authorization", b"connection",
     b"content-length", b"date", b"expect", b"host", b"user-agent", b"x-amz-content-sha256", b"x-amz-date",
 })  # fmt: skip
@@ -35,8 +35,8 @@ class Headers:
             for name, value in self.items:
                 values.setdefault(name, []).append(value)
             self._index = {name: b",".join(parts) for name, parts in values.items()}
-        # Most requests have no condition, metadata, checksum, lock or key: nobody has to look for them then.
-        self.are_plain = self._index.keys() <= _OF_TRANSFER
+        # Most requests have no precondition, metadata, checksum, lock or key, so parsers can skip looking for them.
+        self.are_plain = self._index.keys() <= _TRANSFER_HEADERS
 
     def get(self, name: bytes) -> str | None:
         """Returns the value of a header as text (see decode_header), or None if it was not sent."""
@@ -63,7 +63,7 @@ class Headers:
 
 @functools.lru_cache(maxsize=4096)
 def http_date(seconds: int) -> bytes:
-    """Writes an IMF-fixdate (RFC 9110 5.6.7)."""
+    """Formats seconds since 1970 as an IMF-fixdate (RFC 9110, 5.6.7)."""
     return formatdate(seconds, usegmt=True).encode()
 
 
@@ -122,25 +122,24 @@ class RequestBody(Protocol):
 
     @property
     def length(self) -> int | None:
-        """Content-Length; None: the body is chunked; 0: there is none."""
+        """The Content-Length in bytes: None for a chunked body, and 0 if there is no body."""
         ...
 
     async def readinto(self, buffer: memoryview) -> int:
-        """Reads at least one byte into the buffer; 0: the end.
+        """Reads at least one byte into the buffer and returns the count, or 0 at the end of the body.
 
-        The first call sends "100 Continue" if the client waits for it.
-
-        A cancelled call loses nothing: the next call continues at the same byte. Raises BodyError.
+        The first call sends "100 Continue" if the client is waiting for it. A cancelled call loses no data: the next
+        call continues at the same byte. Raises BodyError.
         """
         ...
 
 
 class EarlyStart(msgspec.Struct, frozen=True, kw_only=True):
-    """How a response begins if its handler takes long: status 200, these headers, the prefix, a space each second."""
+    """The beginning of a slow handler's response: status 200, the headers, the prefix, and then a space each second."""
 
     after_seconds: float
     headers: Callable[[], list[tuple[bytes, bytes]]]
-    prefix: bytes  # with which the body of every result and error begins
+    prefix: bytes  # the common beginning of every result and error body
 
 
 @runtime_checkable
@@ -153,7 +152,7 @@ class CanStartEarly(Protocol):
 
 
 class BodyError(Exception):
-    """The client broke off, sent malformed framing, or was too slow. The connection cannot be used again."""
+    """The client disconnected, sent malformed framing, or was too slow. The connection cannot be reused."""
 
 
 @attrs.define(kw_only=True)
@@ -168,12 +167,12 @@ class Response:
 
 
 class Handler(Protocol):
-    """Answers the requests of an HTTP server, as the gateway does. It raises nothing but Cancelled."""
+    """The application behind the HTTP server. Its methods raise nothing but Cancelled."""
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """Answers a request."""
         ...
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
-        """Makes the answer to a malformed request."""
+        """Returns the response to a request that could not be parsed."""
         ...

@@ -12,9 +12,10 @@ _ADDRESS = re.compile(r"\d{1,3}(\.\d{1,3}){3}")
 
 @memoize(MIB)
 def is_bucket_name(name: str) -> bool:
-    """Accepts 3 to 63 lower-case letters, digits, hyphens and dots, but no IP address.
+    """Returns whether a name consists of 3 to 63 lower-case letters, digits, hyphens and dots.
 
-    Each label between dots must be one that a host name can have.
+    Each label between dots must be valid in a host name. IP addresses, and the prefixes and suffixes that AWS reserves,
+    are not valid names.
     """
     return (
         _BUCKET.fullmatch(name) is not None
@@ -26,7 +27,7 @@ def is_bucket_name(name: str) -> bool:
 
 
 def check_bucket_name(name: str) -> None:
-    """Raises S3Error InvalidBucketName for other names."""
+    """Raises S3Error (InvalidBucketName) unless `is_bucket_name` accepts the name."""
     if not is_bucket_name(name):
         raise S3Error("InvalidBucketName", BucketName=name)
 

@@ -1,4 +1,8 @@
-"""Checks the conditions of reads (RFC 9110 section 13.2.2), and parses those of writes to preconditions."""
+"""Conditional requests (RFC 9110, section 13).
+
+The preconditions of reads are evaluated here. Those of writes are only parsed, because the object store must evaluate
+them atomically with the write.
+"""
 
 import math
 import re
@@ -16,13 +20,13 @@ from cluster.objects.model import (
     ValidatorNotIn,
     Version,
 )
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import Headers, http_date
 
 
 def etags(header: str) -> list[str]:
-    """Splits a list of entity tags, without their quotes and the W/ of weak ones. "*" stays as it is."""
+    """Splits a list of ETags, and removes their quotes and any W/ prefix. "*" is returned unchanged."""
     tags = []
     for item in header.split(","):
         tag = item.strip()
@@ -31,7 +35,7 @@ def etags(header: str) -> list[str]:
 
 
 def http_seconds(header: str) -> float | None:
-    """Parses an HTTP date to seconds since 1970; None: it is malformed, and the header is ignored."""
+    """Converts an HTTP date to seconds since 1970, or returns None if it is malformed."""
     try:
         when = parsedate_to_datetime(header)
     except (ValueError, TypeError, OverflowError):
@@ -40,9 +44,10 @@ def http_seconds(header: str) -> float | None:
 
 
 def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes = b"") -> None:
-    """Raises S3Error PreconditionFailed (412) or NotModified (304).
+    """Evaluates the preconditions of a read in the order of RFC 9110, 13.2.2.
 
-    `prefix` is b"x-amz-copy-source-" for the source of a copy.
+    `prefix` is b"x-amz-copy-source-" for the source of a copy. Raises S3Error: PreconditionFailed (412) or NotModified
+    (304).
     """
     if headers.are_plain:
         return
@@ -64,8 +69,8 @@ def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes 
     else:
         since = headers.get(prefix + b"if-modified-since")
         seconds = http_seconds(since) if since is not None else None
-        # A date in the future is invalid (RFC 2616, 14.25): a wrong clock may have given it to other content.
-        # A copy is refused all the same, which misleads nobody.
+        # A date in the future is invalid (RFC 2616, 14.25), since a wrong clock may have given it to other content.
+        # A copy still honours such a date, because refusing the copy cannot leave stale content in a cache.
         latest = math.inf if prefix else now + MAX_SKEW_MS / 1000
         if seconds is not None and seconds <= latest and not _is_modified(version, seconds):
             changed = "If-Modified-Since"
@@ -89,7 +94,7 @@ def applicable_range(headers: Headers, version: Version) -> str | None:
 
 
 def _is_modified(version: Version, since: float) -> bool:
-    """Whether the version may be newer than content with this date. Headers have a resolution of one second."""
+    """Returns whether the version may be newer than content dated `since`. HTTP dates have whole seconds."""
     modified, misdated = version.mtime_ms // 1000, version.misdated_ms // 1000
     if since == modified != misdated:
         return False
@@ -97,15 +102,15 @@ def _is_modified(version: Version, since: float) -> bool:
 
 
 def last_modified(version: Version, now: float) -> bytes:
-    """The value of Last-Modified. The present time replaces a date far in the future (RFC 9110, 8.8.2.1)."""
+    """Returns the value of Last-Modified. A date far in the future is replaced by now (RFC 9110, 8.8.2.1)."""
     is_future = version.mtime_ms > now * 1000 + MAX_SKEW_MS
     return http_date(int(now) if is_future else version.mtime_ms // 1000)
 
 
 def write_conditions(headers: Headers) -> tuple[Precondition, ...]:
-    """Parses If-Match and If-None-Match of a PUT, copy, CompleteMultipartUpload or DELETE (RFC 9110 section 13.1).
+    """Parses If-Match and If-None-Match of a PUT, copy, CompleteMultipartUpload or DELETE (RFC 9110, 13.1).
 
-    S3 itself takes only some of their forms.
+    All forms are accepted, although AWS accepts only some of them.
     """
     if headers.are_plain:
         return ()
@@ -128,19 +133,19 @@ def match(if_match: str) -> Precondition:
 def size_condition(text: str, name: str) -> Precondition:
     """Parses the size that an object must have to be deleted. Raises S3Error."""
     if not re.fullmatch("[0-9]{1,18}", text):
-        raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=text)
+        raise invalid_argument(name, text)
     return SizeIs(size=int(text))
 
 
 def time_condition(text: str, name: str) -> Precondition:
-    """Parses the time of modification that an object must have to be deleted: a date of HTTP or ISO 8601.
+    """Parses the modification time that an object must have to be deleted, as an HTTP or ISO 8601 date.
 
-    Raises S3Error: to ignore a condition would delete too much.
+    Raises S3Error for a malformed date, because ignoring the condition could delete the wrong object.
     """
     seconds = http_seconds(text)
     if seconds is None:
         try:
             seconds = parse_date(text)
         except ValueError:
-            raise S3Error("InvalidArgument", ArgumentName=name, ArgumentValue=text) from None
+            raise invalid_argument(name, text) from None
     return ModifiedAt(second=int(seconds))

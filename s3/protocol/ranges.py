@@ -1,23 +1,21 @@
-"""Parses Range headers (RFC 9110 section 14). Like S3, it takes one byte range and ignores all other forms."""
+"""Parses Range headers (RFC 9110, section 14). As in S3, anything but a single byte range is ignored."""
 
 import re
 
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 
-_RANGE = re.compile(
-    r"bytes=([0-9]{0,40})-([0-9]{0,40})"
-)  # some clients mean "to the end" by 2**64 - 1
+# Some clients write 2**64 - 1 to mean "to the end".
+_RANGE = re.compile(r"bytes=([0-9]{0,40})-([0-9]{0,40})")
 
 
 def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
-    """Parses a Range header to the bytes start..stop-1; None: the whole object. Raises S3Error InvalidRange (416)."""
+    """Returns the half-open byte range (start, stop), or None for the whole object. Raises S3Error (InvalidRange)."""
     if header is None:
         return None
     found = _RANGE.fullmatch(header.strip().replace(" ", ""))
     if found is None or found[0] == "bytes=-":
-        return (
-            None  # several ranges, other units, or no range at all: status 200 and the whole object
-        )
+        # Several ranges, other units or an empty range get status 200 and the whole object.
+        return None
     first, last = found[1], found[2]
     if not first:
         length = int(last)
@@ -34,7 +32,7 @@ def parse_range(header: str | None, size: int) -> tuple[int, int] | None:
 
 
 def unsatisfiable(header: str, size: int) -> S3Error:
-    """Makes the error 416 with its Content-Range."""
+    """Returns the 416 error with its Content-Range header."""
     return S3Error(
         "InvalidRange",
         headers=((b"Content-Range", b"bytes */%d" % size),),
@@ -44,13 +42,14 @@ def unsatisfiable(header: str, size: int) -> S3Error:
 
 
 def parse_copy_range(header: str, size: int) -> tuple[int, int]:
-    """Parses x-amz-copy-source-range, which must have both ends, inside the source. Raises S3Error."""
+    """Parses x-amz-copy-source-range to (start, stop). Raises S3Error unless both ends lie within the source."""
     found = re.fullmatch(r"bytes=([0-9]{1,19})-([0-9]{1,19})", header)
     if found is None:
-        raise S3Error(
-            "InvalidArgument", "The x-amz-copy-source-range value must be of the form bytes=first-last",
-            ArgumentName="x-amz-copy-source-range", ArgumentValue=header,
-        )  # fmt: skip
+        raise invalid_argument(
+            "x-amz-copy-source-range",
+            header,
+            "The x-amz-copy-source-range value must be of the form bytes=first-last",
+        )
     start, stop = int(found[1]), int(found[2]) + 1
     if start >= stop or stop > size:
         raise S3Error("InvalidRange", RangeRequested=header, ActualObjectSize=size)

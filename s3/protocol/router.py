@@ -1,7 +1,7 @@
-"""Finds the operation that a request names, and decodes its bucket and key, which happens nowhere else.
+"""Routes a request to its operation, and decodes the bucket and key in its URL.
 
-A sub-resource of S3 that is not supported is refused, and never runs the plain operation: `PUT /b?inventory` must not
-create a bucket. Query parameters that S3 does not have (the SDKs' x-id) are ignored.
+An unsupported sub-resource of S3 is refused, and never falls back to the plain operation: `PUT /b?inventory` must not
+create a bucket. Query parameters that S3 does not define, such as the SDKs' x-id, are ignored.
 """
 
 import enum
@@ -11,18 +11,18 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.protocol.messages import Headers, RequestHead
 from s3.protocol.names import check_key
 
 
 class QueryString(msgspec.Struct, frozen=True):
-    """Decoded query parameters. The first of each name counts."""
+    """Decoded query parameters. If a name is repeated, its first value is used."""
 
     pairs: Sequence[tuple[str, str]]
 
     def get(self, name: str) -> str | None:
-        """Returns the value of a parameter ("" if it has none); None: the parameter is missing."""
+        """Returns the value of a parameter, "" if it has no value, or None if it is absent."""
         for known, value in self.pairs:
             if known == name:
                 return value
@@ -90,9 +90,9 @@ class S3Router:
         self._by_address: dict[tuple[ResourceType, str, str], list[Routable]] = {}
         self._of_target = {target: set(names) for target, names in _UNSUPPORTED.items()}
         for one in operations:
-            rivals = self._by_address.setdefault((one.target, one.query, one.method), [])
-            rivals.insert(0, one)
-            rivals.sort(key=lambda rival: rival.when is None)
+            candidates = self._by_address.setdefault((one.target, one.query, one.method), [])
+            candidates.insert(0, one)
+            candidates.sort(key=lambda candidate: candidate.when is None)
             if one.query:
                 self._of_target[one.target].add(one.query)
         self.subresources = frozenset[str]().union(*self._of_target.values())
@@ -141,17 +141,17 @@ class S3Router:
             return ""
         named = sorted(self._of_target[target].intersection(name for name, _ in query.pairs))
         if len(named) > 1:
-            raise S3Error(
-                "InvalidArgument", f"Conflicting query string parameters: {', '.join(named)}",
-                ArgumentName="ResourceType", ArgumentValue=named[0],
-            )  # fmt: skip
+            raise invalid_argument(
+                "ResourceType", named[0], f"Conflicting query string parameters: {', '.join(named)}"
+            )
         return named[0] if named else ""
 
     def _changes_meaning(self, parameter: tuple[str, str]) -> bool:
-        """Decides whether a parameter changes a PUT or DELETE, so that the plain operation could destroy data.
+        """Returns whether a parameter suggests that the client did not mean a plain PUT or DELETE.
 
-        That is a sub-resource of another target (the client's key was empty), a part without an upload, or any
-        parameter without a value, which may be a sub-resource that is newer than the table.
+        Running the plain operation could then destroy data. This applies to a sub-resource of another target (the
+        client's key was empty), to a part number without an upload, and to any parameter without a value, which may be
+        a sub-resource that is newer than the table.
         """
         name, value = parameter
         if name in self.subresources or name == "partNumber":
@@ -160,9 +160,9 @@ class S3Router:
 
 
 def host_bucket(head: RequestHead, base_domains: Sequence[str]) -> str | None:
-    """Finds the bucket that the Host header names (virtual-host style); None: the path names it.
+    """Returns the bucket that the Host header names (virtual-hosted style), or None for a path-style request.
 
-    Where one domain lies below another, the longest counts, and is itself no bucket.
+    If base domains are nested, the longest match applies. A base domain itself never names a bucket.
     """
     if not base_domains:
         return None

@@ -1,10 +1,11 @@
-"""Refuses the headers and query parameters that an operation would otherwise ignore. Pure.
+"""Refuses the headers and query parameters that an operation would otherwise ignore.
 
-A request that changes something may only have those x-amz-* headers and preconditions that its operation accepts, so a
-feature that S3 gains later is refused without a change here. No request may ask for the extension of another server.
+A request that changes something may only have the x-amz-* headers and preconditions that its operation accepts, so a
+feature that S3 gains later is refused without a change here. The proprietary extensions of other servers are refused in
+all requests.
 """
 
-from s3.errors import S3Error
+from s3.errors import S3Error, invalid_argument
 from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.messages import RequestHead
 
@@ -40,22 +41,22 @@ COPY_SOURCE = _amz(
 )  # fmt: skip
 
 _ACCEPTED_EVERYWHERE = _amz(
-    # They sign, frame or trace a request, or every operation honours them.
+    # These sign, frame or trace a request, or are honoured by every operation.
     "algorithm", "api-version", "cf-id", "content-sha256", "credential", "date", "decoded-content-length",
     "expected-bucket-owner", "expires", "region-set", "security-token", "signature", "signedheaders", "te", "trailer",
     "user-agent",
-    # They qualify another header, and ask for nothing without it.
+    # These qualify another header, and have no effect without it.
     "checksum-algorithm", "checksum-mode", "checksum-type", "sdk-checksum-algorithm", "metadata-directive",
     "object-annotation-directive", "tagging-directive",
-    # They consent to something, and ask for nothing.
+    # These give consent, and do not request a feature.
     "bypass-governance-retention", "request-payer",
     # Clients that change metadata send back the headers of a response.
     "bucket-region", "expiration", "id-2", "mp-parts-count", "request-id", "tagging-count", "version-id",
 )  # fmt: skip
-# These restrict a change, so that ignoring one changes too much. RFC 9110, 13.1 and 14.5.
+# These restrict a change, so ignoring one would change too much (RFC 9110, 13.1 and 14.5).
 _RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}
 _RESTRICTING_PARAMETERS = frozenset({"delimiter", "partNumber", "prefix", "versionId"})
-# With these values a header asks for what happens without it.
+# With these values, a header asks for the default behaviour.
 _DEFAULT_VALUES = frozenset({b"", b"false"})
 _DEFAULT_HEADERS = frozenset({(b"x-amz-bucket-namespace", b"global")})
 
@@ -111,10 +112,9 @@ def refuse_unsupported(head: RequestHead, accepted: frozenset[str]) -> None:
         if name in _EXTENSION_PARAMETERS or _is_extension(name.lower()):
             raise S3Error("NotImplemented", f"The query parameter {name} is not supported.")
         if is_change and (name in _RESTRICTING_PARAMETERS or _is_unused_header(name.lower(), head)):
-            raise S3Error(
-                "InvalidArgument", f"This operation does not accept the query parameter {name}.",
-                ArgumentName=name, ArgumentValue=text,
-            )  # fmt: skip
+            raise invalid_argument(
+                name, text, f"This operation does not accept the query parameter {name}."
+            )
 
 
 def _is_extension(name: str) -> bool:
@@ -132,7 +132,7 @@ def _is_default(name: bytes, value: bytes) -> bool:
 
 
 def _is_unused_header(name: str, head: RequestHead) -> bool:
-    """Whether a parameter stands for a header but has not become one, which happens only in presigned URLs."""
+    """Returns whether a parameter stands for a header but was not converted to one, as it is in presigned URLs."""
     if not name.startswith("x-amz-") or name in _ACCEPTED_EVERYWHERE or name in BODY_CHECKSUMS:
         return False
     return name.encode("utf-8", "surrogateescape") not in head.headers

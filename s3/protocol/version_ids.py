@@ -1,9 +1,9 @@
-"""Writes and parses version ids: "null", or the 16 bytes of the store's id in hexadecimal."""
+"""Formats and parses version ids, which are "null" or the store's 16-byte id in hexadecimal."""
 
 import re
 
 from cluster.objects.model import NULL_VERSION, Bucket, Version, Versioning
-from s3.errors import S3Error
+from s3.errors import invalid_argument
 from s3.protocol.router import QueryString
 
 NULL = "null"
@@ -13,7 +13,7 @@ _NAMED = re.compile("[0-9a-f]{32}")
 
 
 def version_text(version_id: bytes | None) -> str:
-    """Writes the id of a version for headers and XML."""
+    """Formats a version id for headers and XML."""
     return version_id.hex() if version_id else NULL
 
 
@@ -23,12 +23,12 @@ def parse_version_id(text: str, name: str = "versionId") -> bytes:
         return NULL_VERSION
     if not _NAMED.fullmatch(text):
         why = "Invalid version id specified" if text else "Version id cannot be the empty string"
-        raise S3Error("InvalidArgument", why, ArgumentName=name, ArgumentValue=text)
+        raise invalid_argument(name, text, why)
     return bytes.fromhex(text)
 
 
-def asked_version(query: QueryString) -> bytes | None:
-    """Parses the version id in the query; None: there is none. Raises S3Error."""
+def requested_version(query: QueryString) -> bytes | None:
+    """Parses the version id in the query, or returns None if there is none. Raises S3Error."""
     text = query.get("versionId")
     return None if text is None else parse_version_id(text)
 
@@ -36,7 +36,7 @@ def asked_version(query: QueryString) -> bytes | None:
 def version_headers(
     bucket: Bucket, version: Version, name: bytes = VERSION_ID
 ) -> list[tuple[bytes, bytes]]:
-    """Makes the header with the id of a version, unless its bucket never had versioning."""
+    """Returns the header with a version's id, or no header if the bucket has never had versioning."""
     if version.version_id is None and bucket.versioning is Versioning.UNVERSIONED:
         return []
     return [(name, version_text(version.version_id).encode())]

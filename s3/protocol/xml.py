@@ -18,10 +18,9 @@ NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
 XML_TYPE = (b"Content-Type", b"application/xml")
 DECLARATION = '<?xml version="1.0" encoding="UTF-8"?>\n'
 MAX_DEPTH = 16
-MAX_ELEMENTS = 60_000  # and as many attributes; the longest list of parts has 40,001 elements
-_MAX_TOKEN_BYTES = (
-    32 * 1024
-)  # a tag or text of this size is always read, one of twice the size never
+MAX_ELEMENTS = 60_000  # also the limit for attributes; a full part list has 40,001 elements
+# A tag or text of this size is always accepted, and one of twice this size never.
+_MAX_TOKEN_BYTES = 32 * 1024
 _SPECIAL = re.compile(r"[&<>\x00-\x08\x0b-\x1f\ufffe\uffff]")
 _ESCAPES = {
     code: f"&#x{code:X};" for code in (*range(0x20), 0xFFFE, 0xFFFF) if chr(code) not in "\t\n"
@@ -35,23 +34,25 @@ def text(value: object) -> str:
 
 
 def element(name: str, value: object) -> str:
-    """Writes `<name>value</name>`; nothing for None."""
+    """Returns `<name>value</name>` with the value escaped and booleans in lower case, or "" for None."""
+    if isinstance(value, bool):
+        value = "true" if value else "false"
     return "" if value is None else f"<{name}>{text(value)}</{name}>"
 
 
 def document(root: str, body: str) -> bytes:
-    """Writes a whole response body."""
+    """Returns a complete XML document with this root element and content."""
     # Text from a query that is not UTF-8 becomes question marks, so that the document stays valid.
     return f'{DECLARATION}<{root} xmlns="{NAMESPACE}">{body}</{root}>'.encode("utf-8", "replace")
 
 
 def xml_response(root: str, body: str, *headers: tuple[bytes, bytes]) -> Response:
-    """Makes a response with status 200 and a document of that root."""
+    """Returns a 200 response whose body is an XML document."""
     return Response(status=200, headers=[XML_TYPE, *headers], body=document(root, body))
 
 
 def timestamp(ms: int) -> str:
-    """Writes a time in ISO 8601, rounded down to the second as on AWS, so that listings agree with Last-Modified."""
+    """Formats milliseconds since 1970 in ISO 8601. As on AWS, they are rounded down to agree with Last-Modified."""
     return _format_second(ms // 1000)
 
 
@@ -61,14 +62,14 @@ def _format_second(seconds: int) -> str:
 
 
 class Element(msgspec.Struct):
-    """An element of a request: its name without namespace, its text, its children."""
+    """A parsed XML element. Its name has no namespace prefix."""
 
     name: str
     text: str = ""
     children: "list[Element]" = []
 
     def all(self, name: str) -> "list[Element]":
-        """Finds all children of that name."""
+        """Returns all children with this name."""
         return [child for child in self.children if child.name == name]
 
     def child(self, name: str) -> "Element":
@@ -76,7 +77,7 @@ class Element(msgspec.Struct):
         return next(iter(self.all(name)), Element(name))
 
     def get(self, name: str) -> str | None:
-        """Returns the text of the first child of that name; None: there is none."""
+        """Returns the stripped text of the first child with this name, or None if there is none."""
         return next((child.text.strip() for child in self.children if child.name == name), None)
 
 

@@ -1,1 +1,1 @@
-"""Verifies who sent a request."""
+"""Authentication of requests by AWS Signature Versions 2 and 4."""

@@ -1,7 +1,7 @@
-"""Writes the canonical request of Signature Version 4. Pure.
+"""Builds the canonical request of Signature Version 4.
 
-Source: "Signature Calculations for the Authorization Header", S3 API reference, task 1. Unlike other services of AWS,
-S3 encodes a path once and does not normalise it.
+Unlike other AWS services, S3 encodes the path only once and does not normalise it. Source: "Signature Calculations for
+the Authorization Header", S3 API Reference, task 1.
 """
 
 import string
@@ -42,7 +42,7 @@ def canonical_variants(head: RequestHead, signed: _Signed) -> Iterator[str]:
 
 
 def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool = True) -> str:
-    """Writes the canonical request. For `sort_values`, see canonical_query."""
+    """Returns the canonical request. For `sort_values`, see `canonical_query`."""
     lines = []
     for name in signed.signed_headers:
         value = head.headers.raw(name.encode("latin-1", "replace"))

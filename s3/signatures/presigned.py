@@ -1,7 +1,7 @@
-"""Turns parameters of a presigned URL to headers: S3 treats them as if the client had sent them as headers.
+"""Converts the parameters of a presigned URL to the headers that they stand for, as S3 does.
 
-The SDK for JavaScript makes such URLs by default, and botocore with Version 2. If one was ignored, metadata would be
-lost, or a copy would become an empty object.
+The SDK for JavaScript creates such URLs by default, and so does botocore with Version 2. Ignoring such a parameter
+would lose metadata, or turn a copy into an empty object.
 """
 
 import re
@@ -16,17 +16,17 @@ _VERSION_2 = re.compile(rf"{_AMZ_HEADER}|content-type|content-md5")
 _VERSION_4 = re.compile(
     rf"(?!x-amz-(algorithm|content-sha256|credential|date|expires|security-token|signature|signedheaders)$){_AMZ_HEADER}"
 )
-_VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # as s3.http.guard allows it
-# The SDK for JavaScript signs without the body, and adds the checksum of an empty one. It is ignored, or the upload
-# would fail.
-_OF_NOTHING = (b"x-amz-checksum-crc32", b"AAAAAA==")
+_VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows in a header
+# The SDK for JavaScript presigns without the body, and adds the checksum of an empty one. That checksum must be
+# ignored, or the upload would fail.
+_EMPTY_BODY_CHECKSUM = (b"x-amz-checksum-crc32", b"AAAAAA==")
 
 
 def with_headers_of_query(head: RequestHead) -> RequestHead:
-    """Adds the headers that a presigned URL has as parameters.
+    """Returns the request with the headers added that its presigned URL carries as parameters.
 
     Raises:
-        S3Error: A value cannot be that of a header, or the request has the header too, with another value.
+        S3Error: A value is not valid in a header, or the request has the same header with a different value.
     """
     names = {name for name, _ in head.parameters}
     by_version_4 = "X-Amz-Signature" in names
@@ -38,8 +38,8 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
         for name, value in sorted(head.parameters)  # the signature does not cover their order
         if known.fullmatch(name.lower())
     ]
-    if by_version_4 and _OF_NOTHING in found:
-        found.remove(_OF_NOTHING)
+    if by_version_4 and _EMPTY_BODY_CHECKSUM in found:
+        found.remove(_EMPTY_BODY_CHECKSUM)
     # Version 2 signs the resulting headers. Version 4 signs the parameters, so no header may override one.
     for name, value in found if by_version_4 else ():
         if name in head.headers and head.headers.get(name) != decode_header(value):
@@ -47,6 +47,7 @@ def with_headers_of_query(head: RequestHead) -> RequestHead:
     found = [(name, value) for name, value in found if name not in head.headers]
     if not all(_VALUE.fullmatch(value) for _, value in found):
         raise S3Error(
-            "InvalidArgument", "A header in the query has characters that no header can have."
+            "InvalidArgument",
+            "A header in the query has characters that are not allowed in headers.",
         )
     return replace(head, headers=Headers((*head.headers.items, *found))) if found else head

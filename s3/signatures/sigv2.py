@@ -1,7 +1,7 @@
-"""Verifies AWS Signature Version 2 in headers and URLs ("Signing and authenticating REST requests", S3 user guide).
+"""Verifies AWS Signature Version 2 in headers and URLs ("Signing and authenticating REST requests", S3 User Guide).
 
-boto3 makes such URLs for every endpoint that is not AWS's own. Pure: `now` and the secret are passed in. The method,
-the path as received, the date, all x-amz-* headers and the parameters of SIGNED_PARAMETERS are signed, the body is not.
+boto3 presigns URLs with this version for every endpoint outside AWS. The signature covers the method, the path as
+received, the date, all x-amz-* headers and the parameters in SIGNED_PARAMETERS, but not the body.
 """
 
 import hmac
@@ -23,8 +23,8 @@ from s3.signatures.sigv4 import (
     hex_bytes,
 )
 
-# The sub-resources that AWS lists, and more that its SDKs sign. The gateway refuses all other sub-resources, except
-# in reads that are signed in a header.
+# The sub-resources that AWS documents as signed, and others that its SDKs sign. All other sub-resources are refused,
+# except in reads that are signed in a header.
 SIGNED_PARAMETERS = frozenset({
     "accelerate", "acl", "analytics", "cors", "defaultObjectAcl", "delete", "inventory", "lifecycle", "location", "logging", "metrics",
     "notification", "object-lock", "partNumber", "policy", "replication", "requestPayment", "restore", "select", "select-type",
@@ -49,7 +49,7 @@ class SignedV2(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_v2(head: RequestHead) -> SignedV2 | None:
-    """Parses the Version 2 signature of a request; None: it has none. Raises S3Error for one that cannot be used."""
+    """Parses a request's Version 2 signature, or returns None if it has none. Raises S3Error if it is malformed."""
     pairs = head.parameters
     in_header = (head.headers.raw(b"authorization") or b"").startswith(b"AWS ")
     in_query = any(name in {"AWSAccessKeyId", "Signature"} for name, _ in pairs)
@@ -66,7 +66,7 @@ def _parse_header(head: RequestHead) -> SignedV2:
     access_key, colon, signature = credential.rpartition(":")
     if not colon or not access_key or not signature:
         raise S3Error("InvalidArgument", "AWS authorization header is invalid: expected AWS KEY:SIGNATURE.")  # fmt: skip
-    # x-amz-date is signed with the other x-amz-* headers, and then the line of the date is empty.
+    # x-amz-date is signed with the other x-amz-* headers. If it is present, the Date line is signed as empty.
     date = "" if b"x-amz-date" in head.headers else head.headers.get(b"date") or ""
     return SignedV2(access_key=access_key, signature=signature, date=date, presigned=False)
 
@@ -103,7 +103,7 @@ def verify_v2(
     payload = head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD
     if payload.startswith("STREAMING-AWS4-"):
         raise S3Error(
-            "InvalidRequest", "SignedV2 chunks need a request that is signed with Version 4."
+            "InvalidRequest", "Signed chunks need a request that is signed with Version 4."
         )
     to_sign = _string_to_sign(head, signed.date, host_bucket)
     expected = sign(DUMMY_SECRET if secret is None else secret, to_sign)
@@ -130,7 +130,7 @@ def _check_time(head: RequestHead, signed: SignedV2, now: float) -> None:
 
 
 def _seconds(text: str) -> float:
-    """Parses a date of HTTP or mail, in any time zone, to seconds since 1970. Raises S3Error."""
+    """Converts an HTTP or email date in any time zone to seconds since 1970. Raises S3Error."""
     try:
         return datetime.strptime(
             _GREENWICH.sub("+0000", text), "%a, %d %b %Y %H:%M:%S %z"
@@ -142,7 +142,7 @@ def _seconds(text: str) -> float:
 
 
 def _string_to_sign(head: RequestHead, date: str, host_bucket: str | None) -> str:
-    """Writes the text that is signed. Raises S3Error if that text would also stand for another request."""
+    """Returns the string to sign. Raises S3Error if a different request would produce the same string."""
     signed_headers: dict[str, list[str]] = {}
     for raw, value in head.headers.items:
         if raw.startswith(b"x-amz-") and raw != CLOUDFRONT_ID:

@@ -1,9 +1,7 @@
 """Verifies AWS Signature Version 4 in headers and URLs.
 
-Source: "Signature Calculations for the Authorization Header", S3 API reference.
-
-Pure: `now` and the secret are passed in. The work is proportional to the size of the request head, because it is done
-before the caller is known.
+Verification runs before the caller is known, so its cost must stay proportional to the size of the request head.
+Source: "Signature Calculations for the Authorization Header", S3 API Reference.
 """
 
 import hmac
@@ -26,13 +24,14 @@ UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
 MAX_SKEW_SECONDS = 15 * 60
 MAX_EXPIRES_SECONDS = 7 * 24 * 3600
 EMPTY_SHA256 = sha256(b"").hexdigest()
-# A URL for an object with a customer's key names only the algorithm: who uses it brings the key ("Presigned URLs and
+# A presigned URL for an SSE-C object signs only the algorithm, and its user supplies the key ("Presigned URLs and
 # SSE-C", S3 User Guide).
 _CUSTOMER_ALGORITHM = "x-amz-server-side-encryption-customer-algorithm"
 _OF_CUSTOMER_KEY = frozenset({
     "x-amz-server-side-encryption-customer-key", "x-amz-server-side-encryption-customer-key-md5",
 })  # fmt: skip
-CLOUDFRONT_ID = b"x-amz-cf-id"  # CloudFront adds it to every request; no client can sign it, and nothing reads it
+# CloudFront adds this header to every request. Clients cannot sign it, and nothing here reads it.
+CLOUDFRONT_ID = b"x-amz-cf-id"
 _UNSIGNED_HEADERS = frozenset({b"x-amz-content-sha256", CLOUDFRONT_ID})
 _AUTHORIZATION = re.compile(
     r"AWS4-HMAC-SHA256\s+Credential=([^,\s]+)\s*,\s*SignedHeaders=([^,\s]+)\s*,\s*Signature=([0-9a-f]{64})\s*"
@@ -40,7 +39,7 @@ _AUTHORIZATION = re.compile(
 _DAY = re.compile(r"[0-9]{8}")
 _DATE = re.compile(r"[0-9]{8}T[0-9]{6}Z")
 _REGION = re.compile(r"[0-9A-Za-z_.-]{0,64}")
-DUMMY_SECRET = "0" * 40  # an unknown key costs the same work as a known one
+DUMMY_SECRET = "0" * 40  # makes an unknown access key take as long as a known one
 
 
 class Scope(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,9 +74,9 @@ class Signed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
-    """The signature of a request after its verification. The first chunk's signature continues from `signature`.
+    """A verified signature. `signature` is also the seed for the signature of the first chunk.
 
-    Version 2 has no region and signs no chunks, so it leaves the last four fields at their defaults.
+    Version 2 has no region and does not sign chunks, so it leaves the last four fields at their defaults.
     """
 
     access_key: str
@@ -92,7 +91,7 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse(head: RequestHead) -> Signed | None:
-    """Parses the signature of a request; None: it has none. Raises S3Error for one that cannot be used."""
+    """Parses a request's signature, or returns None if it has none. Raises S3Error if it is malformed."""
     authorization = head.headers.get(b"authorization")
     presigned = any(name in {"X-Amz-Algorithm", "X-Amz-Signature"} for name, _ in head.parameters)
     if authorization is not None and presigned:
@@ -132,7 +131,7 @@ def _parse_header(head: RequestHead, authorization: str) -> Signed:
 
 
 def _date_of(head: RequestHead) -> str:
-    """Finds the signed time in x-amz-date, or in Date, which may also have the form of HTTP."""
+    """Returns the signing time from x-amz-date, or else from Date, which may be in HTTP format."""
     text = head.headers.get(b"x-amz-date")
     if text is not None:
         return text
@@ -183,8 +182,8 @@ def _parse_query(head: RequestHead) -> Signed:
     names = _parse_signed_headers(
         values["X-Amz-SignedHeaders"], "AuthorizationQueryParametersError"
     )
-    brings_key = _CUSTOMER_ALGORITHM in names
-    _check_signed_headers(head, names, _OF_CUSTOMER_KEY if brings_key else frozenset())
+    is_sse_c = _CUSTOMER_ALGORITHM in names
+    _check_signed_headers(head, names, _OF_CUSTOMER_KEY if is_sse_c else frozenset())
     return Signed(
         scope=parse_scope(values["X-Amz-Credential"], "AuthorizationQueryParametersError"),
         amz_date=values["X-Amz-Date"],
@@ -200,7 +199,7 @@ def _parse_query(head: RequestHead) -> Signed:
 
 def parse_scope(credential: str, code: str) -> Scope:
     """Parses the access key and the scope of a Credential. Raises S3Error with this code."""
-    # An access key may have slashes; the last four members have none.
+    # An access key may contain slashes, but the last four components cannot.
     parts = credential.rsplit("/", 4)
     if (
         len(parts) != 5
@@ -225,13 +224,13 @@ def _parse_signed_headers(text: str, code: str) -> tuple[str, ...]:
 
 
 def _check_signed_headers(
-    head: RequestHead, names: tuple[str, ...], free: frozenset[str] = frozenset()
+    head: RequestHead, names: tuple[str, ...], exempt: frozenset[str] = frozenset()
 ) -> None:
-    """Refuses an unsigned Host or x-amz-* header, because somebody other than the signer may have added it.
+    """Raises S3Error for an unsigned Host or x-amz-* header, which a third party may have added.
 
-    `free`: headers that need not be signed. Raises S3Error.
+    The headers in `exempt` do not have to be signed.
     """
-    signed = free.union(names)
+    signed = exempt.union(names)
     missing = [] if "host" in signed else ["host"]
     for raw, _ in head.headers.items:
         if raw.startswith(b"x-amz-") and raw not in _UNSIGNED_HEADERS:
@@ -253,9 +252,9 @@ def verify(
     region: str,
     now: float,
 ) -> Verified:
-    """Verifies a signature. Raises S3Error with the code and the facts that S3 gives.
+    """Verifies a signature, or raises S3Error with the same code and details as S3.
 
-    `secret` is None for an unknown key; an empty `region` accepts all.
+    `secret` is None for an unknown access key. An empty `region` accepts any region. `now` is in seconds since 1970.
     """
     _check_scope(signed, region)
     _check_time(signed, now)
@@ -300,7 +299,7 @@ def _has_signed(to_sign: str, key: bytes, signed: Signed) -> bool:
 
 
 def hex_bytes(text: str) -> str:
-    """Writes the bytes of a signed text, as error bodies show them."""
+    """Formats a signed string as hexadecimal bytes, for the body of a SignatureDoesNotMatch error."""
     return text.encode("utf-8", "surrogateescape").hex(" ")
 
 
@@ -310,7 +309,7 @@ def _check_scope(signed: Signed, region: str) -> None:
         "AuthorizationQueryParametersError" if signed.presigned else "AuthorizationHeaderMalformed"
     )
     if region and scope.region != region:
-        # SDKs sign again for the region that they find here, or in the header where the answer has no body.
+        # SDKs retry with the region in the error body, or with the one in the header if the response has no body.
         raise S3Error(
             code, f"The region '{scope.region}' is wrong; expecting '{region}'.",
             headers=((b"x-amz-bucket-region", region.encode()),), Region=region,
@@ -318,24 +317,26 @@ def _check_scope(signed: Signed, region: str) -> None:
     if scope.service != "s3":
         raise S3Error(code, f"The service '{scope.service}' is wrong; expecting 's3'.")
     if scope.date != signed.amz_date[:8]:
-        raise S3Error(code, "The date of the credential scope is not that of the request.")
+        raise S3Error(
+            code, "The date of the credential scope does not match the date of the request."
+        )
 
 
 def _check_time(signed: Signed, now: float) -> None:
-    made = _seconds(signed.amz_date)
+    signed_at = parse_amz_date(signed.amz_date)
     if signed.presigned:
         assert signed.expires is not None
-        if made - now > MAX_SKEW_SECONDS:
+        if signed_at - now > MAX_SKEW_SECONDS:
             raise S3Error("AccessDenied", "Request is not valid yet.")
-        if now > made + signed.expires:
+        if now > signed_at + signed.expires:
             raise S3Error("AccessDenied", "Request has expired.")
     else:
-        check_skew(signed.amz_date, made, now)
+        check_skew(signed.amz_date, signed_at, now)
 
 
-def check_skew(text: str, made: float, now: float) -> None:
-    """Refuses a request whose date `text` is too far from now. Raises S3Error."""
-    if abs(now - made) > MAX_SKEW_SECONDS:
+def check_skew(text: str, signed_at: float, now: float) -> None:
+    """Raises S3Error if the signing time `signed_at`, which was sent as `text`, is more than 15 minutes from now."""
+    if abs(now - signed_at) > MAX_SKEW_SECONDS:
         raise S3Error(
             "RequestTimeTooSkewed",
             RequestTime=text,
@@ -345,17 +346,17 @@ def check_skew(text: str, made: float, now: float) -> None:
 
 
 @memoize(MIB)
-def _seconds(amz_date: str) -> float:
-    """Parses YYYYMMDDTHHMMSSZ to seconds since 1970; cached, because many requests have the same. Raises S3Error."""
+def parse_amz_date(amz_date: str) -> float:
+    """Converts YYYYMMDDTHHMMSSZ to seconds since 1970. Raises S3Error."""
     try:
         return datetime.strptime(amz_date, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
-        raise S3Error("AccessDenied", "The request's date is no date.") from None
+        raise S3Error("AccessDenied", "The date of the request is not valid.") from None
 
 
 @memoize(MIB)
 def signing_key(secret: str, date: str, region: str) -> bytes:
-    """Derives the key of a day and region by four HMACs, and caches it."""
+    """Derives the signing key for a date and a region."""
     key = ("AWS4" + secret).encode()
     for part in (date, region, "s3", "aws4_request"):
         key = hmac.digest(key, part.encode(), "sha256")
@@ -363,7 +364,7 @@ def signing_key(secret: str, date: str, region: str) -> bytes:
 
 
 def _string_to_sign(canonical: str, signed: Signed) -> str:
-    """Writes the text that is signed."""
+    """Returns the string to sign for a canonical request."""
     digest = sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
     return f"{ALGORITHM}\n{signed.amz_date}\n{signed.scope.text}\n{digest}"
 
@@ -371,7 +372,7 @@ def _string_to_sign(canonical: str, signed: Signed) -> str:
 def sign_request(
     head: RequestHead, *, access_key: str, secret: str, region: str, amz_date: str, payload: str
 ) -> list[tuple[bytes, bytes]]:
-    """Makes the headers that sign a request, for the clients of tests and benches."""
+    """Returns the headers that sign a request. It is used by the clients in tests and benchmarks."""
     extra = [(b"x-amz-date", amz_date.encode()), (b"x-amz-content-sha256", payload.encode())]
     items: Mapping[bytes, bytes] = dict(head.headers.items) | dict(extra)
     names = tuple(

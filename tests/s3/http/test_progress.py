@@ -26,7 +26,7 @@ async def test_the_servers_time_does_not_count(pair, autojump_clock):
     assert not progress.is_too_slow(30, 1)
     progress.wait()
     await trio.sleep(20)
-    progress.go_on()
+    progress.stop_waiting()
     await trio.sleep(1000)
     assert not progress.is_too_slow(30, 1)
     progress.wait()
