@@ -13,12 +13,11 @@ import time
 import zlib
 from functools import partial
 from pathlib import Path
-from random import Random
 
 import atheris
 import click
 
-from tests.fuzz.harness import BASE_BYTES, BASE_SECONDS, repeat_slices, run_within_budget
+from tests.fuzz.harness import BASE_BYTES, BASE_SECONDS, run_with_repetitions, run_within_budget
 
 # Instrumenting a module is slow, so of the cluster only those are named that decode the bytes of peers.
 INSTRUMENTED = [
@@ -95,7 +94,7 @@ def try_input(target, data, always_measure=False):
     if seems_costly or is_sampled or always_measure:
         run_within_budget(target, data, SLOWDOWN)
     if is_sampled:
-        run_within_budget(target, repeat_slices(data, target.max_bytes, Random(checksum)), SLOWDOWN)
+        run_with_repetitions(target, data, checksum, SLOWDOWN)
 
 
 def peak_bytes():

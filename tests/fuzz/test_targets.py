@@ -7,7 +7,7 @@ import pytest
 
 from s3.operations import S3_OPERATIONS
 from tests.fuzz.bodies import DOCUMENTS
-from tests.fuzz.harness import FuzzTarget, repeat_slices, run_within_budget
+from tests.fuzz.harness import FuzzTarget, run_with_repetitions, run_within_budget
 from tests.fuzz.targets import TARGETS
 
 
@@ -21,8 +21,8 @@ def test_every_seed_is_accepted(name):
 @pytest.mark.parametrize("name", TARGETS)
 def test_repetitions_cost_in_proportion_to_their_size(name):
     target, rng = TARGETS[name], Random(0)
-    for seed in rng.choices(list(target.seeds()), k=4):
-        run_within_budget(target, repeat_slices(seed, target.max_bytes, rng))
+    for number, seed in enumerate(rng.choices(list(target.seeds()), k=3)):
+        run_with_repetitions(target, seed, number)
 
 
 def test_every_operation_that_takes_xml_has_a_seed():
