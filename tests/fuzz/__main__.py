@@ -11,7 +11,6 @@ import resource
 import sys
 import time
 import zlib
-from functools import partial
 from pathlib import Path
 
 import atheris
@@ -75,7 +74,19 @@ def fuzz(name, seconds):
         f"-max_total_time={seconds}", f"-max_len={min(target.max_bytes, MAX_CORPUS_BYTES)}", f"-artifact_prefix={corpus}-",
         f"-dict={dictionary}", "-timeout=120", "-rss_limit_mb=2048", "-verbosity=0", "-print_final_stats=1",
     ]  # fmt: skip
-    atheris.Setup([sys.argv[0], str(corpus), *options], partial(try_input, target))
+
+    def try_and_keep(data):
+        try:
+            try_input(target, data)
+        except Exception:  # libFuzzer would write the input at exit, which a forked child skips
+            path = DIRECTORY / f"{name}-finding-{hashlib.sha1(data).hexdigest()}"
+            path.write_bytes(data)
+            print(
+                f"to reproduce: {sys.executable} -m tests.fuzz {name} --replay {path}", flush=True
+            )
+            raise
+
+    atheris.Setup([sys.argv[0], str(corpus), *options], try_and_keep)
     atheris.Fuzz()
 
 
