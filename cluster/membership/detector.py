@@ -4,7 +4,11 @@ It is a timeout detector (Chandra and Toueg 1996) that each process runs for eac
 may disagree: only speed and the choice of a node for background work depend on it, never safety.
 """
 
+from collections.abc import Collection, Mapping
+
 import attrs
+
+from cluster.base.ids import NodeId
 
 
 @attrs.frozen(kw_only=True)
@@ -13,7 +17,7 @@ class DetectorSettings:
 
     ping_seconds: float = 0.75  # between the answer to a ping and the next ping
     ping_timeout_seconds: float = 1.25
-    offline_seconds: float = 30.0  # that a peer is down before others take over its background work
+    suspect_seconds: float = 30.0  # for which a peer must be down before it is suspected
 
 
 class FailureDetector:
@@ -24,6 +28,9 @@ class FailureDetector:
         self.is_up = False
         self.reason = reason  # why the peer is down; empty while it is up
         self.outages = 0  # how often it has gone down
+        self.suspects: Collection[
+            NodeId
+        ] = ()  # the nodes that the peer suspected at its last answer
         self._down_since = self._silent_since = now
 
     def deadline(self, sent_at: float) -> float:
@@ -32,9 +39,9 @@ class FailureDetector:
         due_at = max(sent_at, silence_begins + self._settings.ping_seconds)
         return due_at + self._settings.ping_timeout_seconds
 
-    def is_offline(self, now: float) -> bool:
-        """Whether the peer has been down without interruption for `offline_seconds`."""
-        return not self.is_up and now - self._down_since >= self._settings.offline_seconds
+    def is_suspect(self, now: float) -> bool:
+        """Whether the peer has been down without interruption for `suspect_seconds`."""
+        return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
 
     def reset_silence(self, now: float) -> None:
         """Notes a reply of the peer, or that this process has been stalled and could not have read one."""
@@ -54,3 +61,18 @@ class FailureDetector:
             self.outages += 1
             self._down_since = now
         return was_up
+
+
+def is_offline(node: NodeId, peers: Mapping[NodeId, FailureDetector], now: float) -> bool:
+    """Returns whether a majority of the members, this one among them, suspects a node.
+
+    Other nodes then take over its background work. A single broken link, or a node that is cut off itself, makes no
+    node offline. Only the reports of peers that are up count, so none is older than a ping.
+
+    Args:
+        node: One of the peers.
+        peers: The detectors of all members other than this one.
+        now: The time in seconds.
+    """
+    votes = 1 + sum(peer.is_up and node in peer.suspects for peer in peers.values())
+    return peers[node].is_suspect(now) and 2 * votes > 1 + len(peers)

@@ -1,4 +1,4 @@
-"""Spreads the layout and the members' addresses in the answers to pings.
+"""Spreads the layout, the members' addresses and each node's suspects in the answers to pings.
 
 Every message carries its sender's epoch. A node that sees a newer one pings the sender at once, and the answer brings
 the layout. A node that has adopted a layout pings all peers, so that they see its epoch.
@@ -24,6 +24,7 @@ class Rumors(Wire, frozen=True):
 
     layout: Annotated[bytes, msgspec.Meta(max_length=MAX_LAYOUT_BYTES)] = b""
     addresses: Annotated[tuple[NodeAddress, ...], msgspec.Meta(max_length=MAX_NODES)] = ()
+    suspects: Annotated[tuple[NodeId, ...], msgspec.Meta(max_length=MAX_NODES)] = ()
 
 
 class LayoutHolder(Protocol):
@@ -56,10 +57,11 @@ class Gossip:
         layouts: LayoutHolder,
         addresses: AddressBook,
         ping_now: Callable[[NodeId], None],
+        list_suspects: Callable[[], tuple[NodeId, ...]],
         emit: Emit,
     ) -> None:
         self._layouts, self._addresses = layouts, addresses
-        self._ping_now, self._emit = ping_now, emit
+        self._ping_now, self._list_suspects, self._emit = ping_now, list_suspects, emit
         self._asked_in: dict[
             NodeId, int
         ] = {}  # our epoch when each peer was last asked for its layout
@@ -70,7 +72,8 @@ class Gossip:
     def rumors_for(self, epoch: int) -> Rumors:
         """Returns the answer for a caller whose layout has this epoch."""
         is_older = epoch < self._layouts.current.epoch
-        return Rumors(self._layouts.encoded if is_older else b"", self._addresses.to_tell())
+        layout = self._layouts.encoded if is_older else b""
+        return Rumors(layout, self._addresses.to_tell(), self._list_suspects())
 
     def receive(self, peer: NodeId, rumors: Rumors) -> None:
         """Takes a peer's answer. Its layout is adopted in the background, so that a slow drive delays no ping."""

@@ -100,7 +100,9 @@ class Coordinator(abc.ABC):
         )  # a peer has said that a forced recovery has shut this node out
         self.addresses = addresses or AddressBook(me, lambda: layout)
         self.addresses.layout = lambda: self.layout
-        self.gossip = Gossip(self.agreement, self.addresses, self._ping_now, runtime.emit)
+        self.gossip = Gossip(
+            self.agreement, self.addresses, self._ping_now, self._list_suspects, runtime.emit
+        )
         self._call_numbers = count()
         self._identity = CallerIdentity(
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch,
@@ -186,6 +188,9 @@ class Coordinator(abc.ABC):
     def _on_layout(self, old: Layout, new: Layout) -> None:
         """Is called when another layout has come into force."""
         del old, new
+
+    def _list_suspects(self) -> tuple[NodeId, ...]:
+        return self.peers.list_suspects()
 
     def _ping_now(self, peer: NodeId) -> None:
         self.peers.ping_now(peer)

@@ -13,7 +13,7 @@ from cluster.membership.monitor import PeerChanged, PeerMonitor
 from cluster.transport.base import PeerDownError
 from tests.transport.pair import HERE, THERE, between_two_nodes
 
-SETTINGS = DetectorSettings(ping_seconds=1, ping_timeout_seconds=2, offline_seconds=30)
+SETTINGS = DetectorSettings(ping_seconds=1, ping_timeout_seconds=2, suspect_seconds=30)
 
 
 @pytest.mark.parametrize(
@@ -34,13 +34,13 @@ def test_the_deadline_of_a_ping(is_up, heard_at, sent_at, deadline):
     assert detector.deadline(sent_at) == deadline
 
 
-def test_a_peer_is_offline_after_one_long_outage():
+def test_a_peer_is_suspected_after_one_long_outage():
     detector = FailureDetector(SETTINGS, 0, "new")
-    assert [detector.is_offline(now) for now in (29, 30)] == [False, True]
+    assert [detector.is_suspect(now) for now in (29, 30)] == [False, True]
     assert [detector.on_answer(now) for now in (40, 41)] == [True, False]
-    assert not detector.is_offline(100)
+    assert not detector.is_suspect(100)
     assert [detector.on_failure(now, "gone") for now in (100, 120)] == [True, False]
-    assert [detector.is_offline(now) for now in (129, 130)] == [False, True]
+    assert [detector.is_suspect(now) for now in (129, 130)] == [False, True]
     assert (detector.outages, detector.reason) == (1, "gone")
 
 

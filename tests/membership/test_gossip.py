@@ -69,6 +69,20 @@ async def test_background_work_leaves_a_node_only_after_a_long_outage(autojump_c
         assert not cores[0].peers.is_routable(77)
 
 
+async def test_only_a_majority_marks_a_node_offline(autojump_clock):
+    def count_routable():
+        return [sum(core.peers.is_routable(other.me) for other in cores) for core in cores]
+
+    async with running(3) as (network, cores):
+        network.partition(cores[0].me, cores[2].me)
+        await trio.sleep(60)
+        assert not cores[0].is_up(cores[2].me)
+        assert count_routable() == [3, 3, 3]
+        network.partition(cores[1].me, cores[2].me)
+        await trio.sleep(35)
+        assert count_routable() == [2, 2, 3]
+
+
 async def test_an_invalid_layout_is_logged_once_and_changes_nothing(autojump_clock):
     async with running(2) as (_, (core, liar)):
         for _ in range(3):

@@ -120,7 +120,7 @@ class Nasty:
                 call_seconds=5.0,
                 ping_seconds=1.0,
                 ping_timeout_seconds=1.0,
-                offline_seconds=3.0,  # within the seconds that faults last
+                suspect_seconds=3.0,  # within the seconds that faults last
                 max_waiting=turn("max_waiting", 4096, 12),
             ),
             server=ServingSettings(max_calls=turn("max_calls", 1024, 8)),

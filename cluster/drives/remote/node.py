@@ -351,6 +351,7 @@ class RemoteNode:
         self._states = {DriveId(drive): state for drive, state in pong.states.items()}
         self._merge_watermarks(pong)
         self._me.on_rumors(self.peer, pong.rumors)
+        self.monitor.detector.suspects = pong.rumors.suspects
         self.monitor.mark_up()
 
     def _after_ping(self, sent_at: float) -> None:

@@ -7,6 +7,7 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.drives.remote.node import RemoteNode
 from cluster.layout.document import Layout
+from cluster.membership.detector import FailureDetector, is_offline
 
 
 class Peers:
@@ -43,8 +44,17 @@ class Peers:
         """Returns whether a node can be assigned background work: it is this node, or a member that is not offline."""
         if node == self._me:
             return True
-        is_member = node in self._layout().members
-        return is_member and not self.node(node).monitor.detector.is_offline(trio.current_time())
+        peers = self._detectors()
+        return node in peers and not is_offline(node, peers, trio.current_time())
+
+    def list_suspects(self) -> tuple[NodeId, ...]:
+        """Returns the members that have been down for so long that this node votes to mark them offline."""
+        now = trio.current_time()
+        return tuple(node for node, peer in self._detectors().items() if peer.is_suspect(now))
+
+    def _detectors(self) -> dict[NodeId, FailureDetector]:
+        others = (node for node in self._layout().members if node != self._me)
+        return {node: self.node(node).monitor.detector for node in others}
 
     async def refresh_drives(self) -> None:
         """Asks all live peers for their drives, in order to see those added since the last ping."""
