@@ -24,7 +24,7 @@ from s3.policies.language import (
     without_effect,
 )
 from s3.policies.patterns import NO_FACTS, compile_pattern
-from s3.policies.principals import ACCOUNT_ID
+from s3.policies.principals import ACCOUNT_ID, PrincipalName
 
 STATEMENT = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::b/*"}
 
@@ -273,13 +273,14 @@ def test_accounts_are_kept_apart_as_by_the_reference(own, of_bucket, caller, own
         own = []
     elif not user:
         own = [{"Effect": "Allow", "Action": "*", "Resource": "*"}]
-    known = {ACCOUNT_ID: account, "aws:username": user, "aws:userid": user or account}
+    ids = {PrincipalName(*one): "/".join(one) for one in CALLERS if one[1]}
+    known = {ACCOUNT_ID: account, "aws:username": user, "aws:userid": ids.get(caller, account)}
     known = Facts({name: value for name, value in known.items() if value})
     grants = attrs.evolve(
         grants_of((policy(*own),) if own and user else ()),
         everything=bool(account and not user),
     )
-    statements = parse_policy(policy(*of_bucket), of_bucket="b")
+    statements = parse_policy(policy(*of_bucket), of_bucket="b", ids=tuple(ids.items()))
     resource = f"arn:aws:s3:::b/{key}"
     wanted = slow_allow(own, of_bucket, account, user, owner, action, resource)
     is_foreign = account not in {"", owner}
