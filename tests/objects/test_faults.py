@@ -62,7 +62,7 @@ async def open_faulty(root: Path, settings: ObjectSettings = PATIENT) -> AsyncIt
         return drives[-1]
 
     async with open_store(root, settings=settings, wrap=wrap) as local:
-        bucket = await local.store.create_bucket("bucket", "me", b"")
+        bucket = await local.store.create_bucket("bucket", "root", b"")
         yield Faulty(local, drives, bucket)
 
 
