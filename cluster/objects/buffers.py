@@ -1,6 +1,7 @@
-"""Memory for bodies: a pool of buffers under one budget, and the share of it that one client may hold.
+"""Memory for object data: a buffer pool with a fixed budget, and a limit on the share that one client may hold.
 
-Requests are served in the order in which they asked. Memory that waits for a slow client goes to other requests.
+Requests for memory are served first come, first served. Memory that is only waiting for a slow client can be reclaimed
+for other requests.
 """
 
 import math
@@ -15,16 +16,14 @@ from cluster.objects.settings import SMALL_WORK
 
 _HUGE_PAGE = 2 * 1024 * 1024
 
-_Offer = tuple[
-    float, Callable[[], None]
-]  # since when the memory may be taken, and the call that frees it
+_Offer = tuple[float, Callable[[], None]]  # `since` and `free`; see BufferPool.offer
 
 
 class BufferPool:
-    """Hands out byte buffers whose sum never exceeds `budget` bytes.
+    """A pool of byte buffers whose total size never exceeds `budget` bytes.
 
-    Free buffers are kept for later requests: at most half of the budget, and within it, except for the buffer that
-    is being handed over.
+    Released buffers are kept for reuse. They take at most half of the budget, and only the part of it that is not
+    reserved, apart from a buffer that is about to be reused.
     """
 
     def __init__(self, budget: int) -> None:
@@ -32,31 +31,32 @@ class BufferPool:
         self._budget = budget
         self._queue = trio.StrictFIFOLock()  # its holder is served next
         self._changed = trio.Event()
-        self._free: dict[int, list[memoryview]] = {}  # by size, in the order of their last use
-        self._kept = 0  # bytes of the free buffers
-        # By holder, oldest first. What the first kind loses is read again; what the second loses costs redundancy.
+        self._free: dict[int, list[memoryview]] = {}  # by size, least recently used first
+        self._kept = 0  # total bytes in `_free`
+        # The cheap and the costly offers, each by holder and oldest first. Reclaiming a cheap offer causes a second
+        # read. Reclaiming a costly one loses a shard until it is repaired.
         self._offers: tuple[dict[object, _Offer], dict[object, _Offer]] = ({}, {})
 
     @property
     def used(self) -> int:
-        """Bytes of the budget that are taken."""
+        """The number of bytes that are reserved."""
         return self._budget - self._left
 
     @property
     def is_short(self) -> bool:
-        """Whether a request waits for memory."""
+        """Whether any request is waiting for memory."""
         return self._queue.locked()
 
     async def lease(self, size: int, beside: int = 0) -> "Lease":
-        """Waits for a buffer of `size` bytes, and `beside` more behind it.
+        """Waits for a buffer of `size` bytes, followed by `beside` extra bytes (`Lease.beside`).
 
-        The caller must hold no other memory meanwhile.
+        To avoid a deadlock, the caller must hold no other memory of the pool while it waits.
         """
         await self._reserve(size + beside, size + beside)
         return Lease(self, self.take_buffer(size + beside), size)
 
     def try_lease(self, size: int, beside: int = 0) -> "Lease | None":
-        """Does the same at once; None: there is no room, or other requests wait."""
+        """Like `lease`, but returns None if the memory is not available at once or other requests are waiting."""
         taken = self._try_reserve(size + beside, size + beside)
         return Lease(self, self.take_buffer(size + beside), size) if taken else None
 
@@ -68,26 +68,28 @@ class BufferPool:
         since: float = 0.0,
         is_costly: bool = False,
     ) -> None:
-        """Offers the holder's memory, from `since` on, to requests that need it: the pool then calls `free`, once.
+        """Allows the pool to reclaim a holder's memory when another request needs it.
 
-        Memory is costly when its content cannot be had again: the pool takes it last. Before the holder uses its memory
-        again, it must `withdraw` the offer.
+        The holder must call `withdraw` before it uses the memory again.
+
+        Args:
+            holder: Identifies the offer.
+            free: Releases the memory. The pool calls it at most once.
+            since: The Trio time from which the memory may be reclaimed.
+            is_costly: Whether the content cannot be read again. Such memory is reclaimed last.
         """
         self._offers[is_costly][holder] = since, free
         self._changed.set()
 
     def withdraw(self, holder: object) -> None:
-        """Ends the holder's offer, if there is one."""
+        """Cancels the holder's offer, if it has one."""
         for offers in self._offers:
             offers.pop(holder, None)
 
     def recycle(self, buffer: memoryview) -> None:
-        """Keeps a buffer for later requests, if the part of the budget that nobody uses has room for it."""
+        """Keeps a buffer for reuse if it fits into the unreserved part of the budget."""
         size = len(buffer)
-        self._free[size] = [
-            *self._free.pop(size, ()),
-            buffer,
-        ]  # the size that was used last is last
+        self._free[size] = [*self._free.pop(size, ()), buffer]  # moves the size to the end
         self._kept += size
         self._drop_free(min(self._budget // 2, self._left))
 
@@ -96,7 +98,7 @@ class BufferPool:
         self._drop_free(0)
 
     def _drop_free(self, most: int) -> None:
-        """Drops free buffers until `most` bytes are left. Those of a size that nobody has used for long go first."""
+        """Drops free buffers, least recently used size first, until at most `most` bytes remain."""
         while self._kept > most:
             size = next(iter(self._free))
             self._kept -= size
@@ -105,7 +107,7 @@ class BufferPool:
                 del self._free[size]
 
     async def reserve(self, size: int) -> None:
-        """Takes bytes of the budget without a buffer."""
+        """Waits until `size` bytes of the budget are reserved, without allocating a buffer."""
         await self._reserve(size, 0)
 
     async def _reserve(self, size: int, reused: int) -> None:
@@ -122,14 +124,14 @@ class BufferPool:
             self._spend(size, reused)
 
     def try_reserve(self, size: int) -> bool:
-        """Takes bytes of the budget if they are free and no request waits. Offered memory stays with its holders."""
+        """Reserves `size` bytes if they are free and no request is waiting. Never reclaims offered memory."""
         if self.is_short or size > self._left:
             return False
         self._spend(size, 0)
         return True
 
     def _try_reserve(self, size: int, reused: int) -> bool:
-        """Takes bytes of the budget at once, if need be from holders that offer their memory."""
+        """Reserves `size` bytes without waiting, and reclaims offered memory if necessary."""
         if self.is_short:
             return False
         while size > self._left:
@@ -139,7 +141,7 @@ class BufferPool:
         return True
 
     def _free_oldest(self) -> float | None:
-        """Frees the memory that was offered first. Otherwise returns the time when to try again."""
+        """Reclaims the oldest offer and returns None, or returns the time at which to try again."""
         for offers in self._offers:
             for holder, (since, free) in offers.items():
                 if since > trio.current_time():
@@ -150,21 +152,21 @@ class BufferPool:
         return math.inf
 
     def unreserve(self, size: int) -> None:
-        """Gives bytes of the budget back."""
+        """Returns `size` reserved bytes to the budget."""
         self._left += size
         assert self._left <= self._budget
         self._changed.set()
 
     def _spend(self, size: int, reused: int) -> None:
-        """Takes bytes of the budget, and drops free buffers to fit in it.
+        """Reserves `size` bytes, and drops free buffers to stay within the budget.
 
-        One of `reused` bytes may stay: it is taken next.
+        A free buffer of `reused` bytes may remain, because the caller is about to take it.
         """
         self._left -= size
         self._drop_free(self._left + reused)
 
     def take_buffer(self, size: int) -> memoryview:
-        """Takes a buffer for bytes of the budget that the caller has reserved. Its content is arbitrary."""
+        """Returns a buffer with arbitrary content. The caller must have reserved `size` bytes."""
         kept = self._free.get(size)
         if not kept:
             return _make_buffer(size)
@@ -176,10 +178,10 @@ class BufferPool:
 
 
 def _make_buffer(size: int) -> memoryview:
-    """Makes a buffer. One of many whole pages begins at a page, as reads past the page cache need it.
+    """Allocates a buffer. Large buffers are page-aligned, as direct I/O requires.
 
-    A large one gets its memory when it is filled, in pages of 2 MiB where the system has them: with usual pages the
-    system takes longer to find the memory than to fill it.
+    They are mapped lazily, with 2 MiB huge pages if the kernel provides them. With ordinary pages, the page faults take
+    longer than filling the buffer.
     """
     if size <= SMALL_WORK or (size < _HUGE_PAGE and size % mmap.PAGESIZE):
         return memoryview(bytearray(size))
@@ -190,7 +192,7 @@ def _make_buffer(size: int) -> memoryview:
 
 
 class Lease:
-    """A buffer with several holders, of which its maker is the first. The pool gets it back from the last one."""
+    """A reference-counted buffer that returns to the pool with its last holder. Its creator is the first holder."""
 
     __slots__ = ("_holders", "_memory", "_pool", "_reusable", "beside", "buffer")
 
@@ -212,16 +214,16 @@ class Lease:
                 self._pool.recycle(self._memory)
 
     def abandon(self) -> None:
-        """Removes a holder that may still read the buffer, as a hanging write does: no other request gets it."""
+        """Removes a holder that may still read the buffer, such as a hung write. The buffer is never reused."""
         self._reusable = False
         self.release()
 
 
 @attrs.define
 class ClientPace:
-    """Decides how many stripes a client may hold in memory: about as many as it moves in `seconds`, 1 to `most`.
+    """An adaptive limit, from 1 to `most`, on the stripes that one client may hold in memory.
 
-    A client gets `most` until it proves slower.
+    The limit starts at `most`, and follows the number of stripes that the client transfers in `seconds`.
     """
 
     most: int
@@ -237,11 +239,11 @@ class ClientPace:
         return self.stripes == self.most
 
     def start_small(self) -> None:
-        """Begins with one stripe, because other requests wait for memory."""
+        """Lowers the limit to one stripe. Used when other requests are waiting for memory."""
         self.stripes = 1
 
     def update(self, moved: int, seconds: float) -> None:
-        """Adapts to a client that has moved so many stripes in so many seconds."""
+        """Adjusts the limit after the client has transferred `moved` stripes in `seconds`."""
         if seconds <= self.seconds:
             self.stripes = min(self.most, 2 * self.stripes)
         else:

@@ -1,4 +1,4 @@
-"""The state that all operations of one object store share: registers, drives, buckets, buffers, the machine."""
+"""The state that all operations of one object store share."""
 
 from collections.abc import Callable, Sequence
 
@@ -26,7 +26,7 @@ from cluster.topology.set_usage import UseSets
 
 
 class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
-    """Shared by all operations of one store."""
+    """The registers, drives, caches, buffers and settings of one object store."""
 
     table: Table
     drives_of: Callable[[int], Sequence[Drive]]
@@ -34,7 +34,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: HybridClock
     runtime: Runtime
     node_id: NodeId
-    nursery: Background  # lives as long as the server: late shards are written in it
+    nursery: Background  # outlives requests, so that late shards can still be written
     settings: ObjectSettings
     buckets: Buckets
     buffers: BufferPool
@@ -47,10 +47,10 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
     stop_notices: StopNotices
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
-        """Names the register of an object key."""
+        """Returns a reference to the register of an object key, in its home set."""
         home = home_set(bucket.bucket_id, key, bucket.generation)
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
 
     def draw_data_id(self) -> DataId:
-        """Draws a data id that was never used."""
+        """Generates a new, unique data id."""
         return new_data_id(self.clock.tick().hlc, self.clock.proposer, self.runtime.rng)

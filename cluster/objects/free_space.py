@@ -1,4 +1,4 @@
-"""Keeps what a node knows about the free space of erasure sets. No PUT waits for a measurement."""
+"""Tracks the free space of erasure sets. Measurements run in the background, so a PUT never waits for one."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -11,27 +11,25 @@ from cluster.drives.drive import FULL, STAGING, Drive, DriveError, DriveState
 from cluster.layout.document import Layout
 from cluster.layout.placement import equally_safe_sets
 
-MEASURED_SECONDS = 5.0  # between two measurements of a set, which only requests for its value start
-REFUSAL_SECONDS = (
-    60.0  # a drive that had no space for a shard is not offered one as large for so long
-)
+MEASURED_SECONDS = 5.0  # minimum interval; a set is measured only on demand
+REFUSAL_SECONDS = 60.0  # how long a drive that refused a shard is not offered one as large
 
 
 class FreeSpaceMeter:
-    """Knows how many bytes are free on the fullest drive of each set, and which drives are full."""
+    """The free space on the fullest drive of each set, and the drives that are full."""
 
     def __init__(self) -> None:
         self._free: dict[int, int | None] = {}
         self._measured_at: dict[int, float] = {}
         self._full: set[DriveId] = set()  # drives that were full when they last answered
-        self._refusals: dict[DriveId, tuple[int, float]] = {}  # bytes of the shard, and Trio time
+        self._refusals: dict[DriveId, tuple[int, float]] = {}  # shard size and Trio time
         self._layout: Layout | None = None
-        self._siblings: dict[int, frozenset[int]] = {}  # under that layout
+        self._siblings: dict[int, frozenset[int]] = {}  # cached for `_layout`
 
     def find_full(self, drives: Sequence[Drive]) -> int:
-        """The bitmap of the drives that are out of space.
+        """Returns a bitmap of the positions whose drives are out of space.
 
-        A full drive still counts while it does not answer: it will be as full when it returns.
+        A full drive that stops responding is still included, because it will be just as full when it returns.
         """
         full = 0
         for position, drive in enumerate(drives):
@@ -45,12 +43,12 @@ class FreeSpaceMeter:
         return full
 
     def note_refusal(self, drive: Drive, shard_bytes: int) -> None:
-        """Remembers that a drive had no space for a shard. It may still take smaller ones."""
+        """Records that a drive had no space for a shard of this size. It may still accept smaller ones."""
         if drive.state in STAGING:
             self._refusals[drive.drive_id] = shard_bytes, trio.current_time()
 
     def find_refusing(self, drives: Sequence[Drive], shard_bytes: int) -> int:
-        """The bitmap of the drives that have lately refused a shard of at most this size."""
+        """Returns a bitmap of the positions whose drives recently refused a shard of at most `shard_bytes`."""
         refusing = 0
         for position, drive in enumerate(drives):
             if (refusal := self._refusals.get(drive.drive_id)) is not None:
@@ -60,7 +58,7 @@ class FreeSpaceMeter:
         return refusing
 
     def siblings(self, layout: Layout, home: int) -> frozenset[int]:
-        """See equally_safe_sets. Computed once for each layout."""
+        """Returns `equally_safe_sets(layout, home)`, cached until the layout changes."""
         if layout is not self._layout:
             self._layout, self._siblings = layout, {}
         if home not in self._siblings:
@@ -68,9 +66,10 @@ class FreeSpaceMeter:
         return self._siblings[home]
 
     def least(self, set_id: int, drives: Sequence[Drive], nursery: Background) -> int | None:
-        """Returns the bytes above the reserve on the fullest of the drives that take shards, as last measured.
+        """Returns the last measured free bytes, above the reserve, of the fullest drive that accepts shards.
 
-        None: there is no measurement yet, or no drive reports a size. Starts a new one in the nursery when it is old.
+        Returns None if there is no measurement yet or no drive reports its size. If the measurement is old, a new one
+        is started in `nursery`.
         """
         now = trio.current_time()
         if now - self._measured_at.get(set_id, -MEASURED_SECONDS) >= MEASURED_SECONDS:
@@ -79,7 +78,7 @@ class FreeSpaceMeter:
         return self._free.get(set_id)
 
     async def _measure(self, set_id: int, drives: Sequence[Drive]) -> None:
-        """Asks all drives at once. Drives that answer too late for the next measurement do not count."""
+        """Queries all drives concurrently, and ignores those that do not respond within MEASURED_SECONDS."""
         found: list[int] = []
 
         async def ask(drive: Drive) -> None:

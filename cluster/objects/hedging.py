@@ -1,7 +1,7 @@
-"""Decides which drives are slow, when a shard read is late, and whether a second read may join it. Pure.
+"""Decides which drives are slow, and when a shard read is hedged. Performs no I/O.
 
-A late read is doubled: a read of another shard joins it (Dean and Barroso, The Tail at Scale, 2013). That costs little
-while it is rare, and a budget keeps it rare when all drives are slow at once.
+When a read is late, a hedged read of another shard is started alongside it (Dean and Barroso, "The Tail at Scale",
+2013). This is cheap as long as it is rare. A token bucket keeps it rare even when all drives are slow at once.
 """
 
 import math
@@ -11,46 +11,51 @@ import attrs
 
 from cluster.base.ids import DriveId
 
-KEPT = 128  # answers from which the percentiles are computed
-RENEWED = 16  # answers after which they are computed again
-_WEIGHT = 1 / 4  # of the newest answer in a drive's mean
-_SLOW_FACTOR, _SLOW_SECONDS = 4, 0.02  # a drive is slow above so many medians, and so many seconds
-_FORGOTTEN_SECONDS = 10.0  # a slow drive is tried again after so long without a read
-_FIRST_DELAY = 0.1  # before anything is known
-_BURST = 10.0  # reads that may be doubled at once
+KEPT = 128  # latency samples from which the percentiles are computed
+_RECOMPUTE_AFTER = 16  # new samples after which the percentiles are recomputed
+_WEIGHT = 1 / 4  # of the newest sample in a drive's moving average
+# A drive is slow if its mean latency exceeds both this multiple of the median and this many seconds.
+_SLOW_FACTOR, _SLOW_SECONDS = 4, 0.02
+_RETRY_SLOW_SECONDS = 10.0  # a slow drive is tried again after this long without a read
+_FIRST_DELAY = 0.1  # the hedging delay until there are enough samples
+_BURST = 10.0  # capacity of the token bucket, in hedged reads
 
 
 @attrs.define
 class _Drive:
     mean: float  # seconds
-    read_at: float  # time of the last answer
+    read_at: float  # time of the last sample
 
 
 class ReadTimes:
-    """The times of one node's shard reads. `share` of the reads may be doubled: 0.03 is three of a hundred."""
+    """Latency statistics of one process's shard reads, and its budget for hedged reads.
+
+    At most the fraction `share` of all reads is hedged. A read is late after 1.5 times the 95th percentile, but never
+    before `least_seconds`.
+    """
 
     def __init__(self, share: float, least_seconds: float) -> None:
         self._share, self._least = share, least_seconds
         self._tokens = _BURST if share else 0.0
         self._recent: deque[float] = deque(maxlen=KEPT)
-        self._fresh = 0  # answers since the percentiles were computed
+        self._fresh = 0  # samples since the percentiles were computed
         self._median = 0.0
         self._drives: dict[DriveId, _Drive] = {}
         self._slow: set[DriveId] = set()
         self._stalled: dict[DriveId, float] = {}
-        self.delay = max(_FIRST_DELAY, least_seconds)  # after which a read is late
-        self.started = self.doubled = 0
+        self.delay = max(_FIRST_DELAY, least_seconds)  # seconds after which a read is late
+        self.started = self.hedged = 0
 
     def note_start(self) -> None:
-        """Counts a read that begins."""
+        """Counts a new read, which adds to the budget for hedged reads."""
         self.started += 1
         self._tokens = min(self._tokens + self._share, _BURST)
 
     def note(self, drive: DriveId, seconds: float, now: float) -> None:
-        """Records how long a read took until its answer."""
+        """Records the latency of a completed read."""
         self._recent.append(seconds)
         self._fresh += 1
-        if self._fresh >= RENEWED:
+        if self._fresh >= _RECOMPUTE_AFTER:
             self._fresh = 0
             ordered = sorted(self._recent)
             self._median = ordered[len(ordered) // 2]
@@ -58,9 +63,9 @@ class ReadTimes:
         self._update_drive(drive, seconds, now)
 
     def note_given_up(self, drive: DriveId, seconds: float, now: float) -> None:
-        """Records a read that was given up after so long.
+        """Records a read that was cancelled after `seconds`.
 
-        The percentiles leave it out: they set the time after which reads are given up.
+        It is left out of the percentiles, because these determine when reads are cancelled.
         """
         known = self._drives.get(drive)
         if known is None or seconds > known.mean:
@@ -82,30 +87,30 @@ class ReadTimes:
 
     @property
     def are_alike(self) -> bool:
-        """Whether no drive has been slow."""
+        """Whether no drive is marked as slow."""
         return not self._slow
 
     def is_slow(self, drive: DriveId, now: float) -> bool:
-        """Whether other drives are to be read from first."""
-        return drive in self._slow and now - self._drives[drive].read_at <= _FORGOTTEN_SECONDS
+        """Returns whether other drives should be preferred to this one."""
+        return drive in self._slow and now - self._drives[drive].read_at <= _RETRY_SLOW_SECONDS
 
     def note_stalled(self, drive: DriveId, now: float) -> None:
-        """Records that a read of the page cache waited for the drive's disk."""
+        """Records that a read from the page cache blocked on the drive's disk."""
         self._stalled[drive] = now
 
     def has_stalled(self, drive: DriveId, now: float) -> bool:
-        """Whether the drive's files are to be read by threads of its own for a while."""
-        return now - self._stalled.get(drive, -math.inf) <= _FORGOTTEN_SECONDS
+        """Returns whether the drive stalled recently, in which case only its own threads should read its files."""
+        return now - self._stalled.get(drive, -math.inf) <= _RETRY_SLOW_SECONDS
 
     @property
-    def may_double(self) -> bool:
-        """Whether the budget has room for another doubled read."""
+    def can_hedge(self) -> bool:
+        """Whether the budget allows another hedged read."""
         return self._tokens >= 1
 
     def try_double(self) -> bool:
-        """Takes one read from the budget for doubling; False: the budget is used up."""
-        if not self.may_double:
+        """Takes one hedged read from the budget. Returns False if the budget is exhausted."""
+        if not self.can_hedge:
             return False
         self._tokens -= 1
-        self.doubled += 1
+        self.hedged += 1
         return True

@@ -17,7 +17,7 @@ from cluster.objects.spill.listing import read_versions, versions_behind
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.records import KeyState, decode_outline
 
-_PAGE_ROWS = 128  # each with all its versions
+_PAGE_ROWS = 128  # keys per scan, each with all its versions
 
 
 async def list_objects(
@@ -29,7 +29,7 @@ async def list_objects(
     start: bytes,
     limit: int,
 ) -> Listing:
-    """Lists a page of live keys. The drives join keys to common prefixes."""
+    """Lists a page of live keys. The drives roll keys up into common prefixes."""
     low = object_row(bucket.bucket_id, max(start, prefix))
     stop = successor(object_row(bucket.bucket_id, prefix))
     span = Span(
@@ -57,47 +57,47 @@ async def list_versions(
     start: VersionPlace,
     limit: int,
 ) -> VersionListing:
-    """Lists a page of versions and delete markers, the newest of each key first.
+    """Lists a page of versions and delete markers, newest first within each key.
 
-    Drives join to common prefixes only what is live, but a prefix that holds nothing but markers must show, too. So the
-    keys are joined here, and when a page of rows ends inside a common prefix, the next one begins behind it.
+    Drives roll up only live keys, but this listing must also show a common prefix that holds nothing but delete
+    markers. Keys are therefore rolled up here. If a page of rows ends inside a common prefix, the next page starts
+    after that prefix.
     """
     end = successor(object_row(bucket.bucket_id, prefix))
     assert end is not None  # an object's row begins with a bucket id and a kind
     stop = RowKey(end)
-    place = start if start.key >= prefix else VersionPlace(prefix)
-    cursor: RowKey | None = object_row(bucket.bucket_id, place.key)
+    position = start if start.key >= prefix else VersionPlace(prefix)
+    cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []
     scanner = Scanner(context.table)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch)
         rows = min(_PAGE_ROWS, limit - len(entries) + 1)
         found, cursor = await scanner.scan(bucket.generation, span, rows, only_live=False)
-        past: bytes | None = (
-            b""  # end of the common prefix that was listed last; None: no key follows it
-        )
+        # The first key after the common prefix that was listed last, or None if no key can follow it.
+        after_prefix: bytes | None = b""
         for item in found:
             key = object_key(item.row)
             state = item.state
-            if state is None or not state.versions or past is None or key < past:
+            if state is None or not state.versions or after_prefix is None or key < after_prefix:
                 continue
             cut = key.find(delimiter, len(prefix)) if delimiter else -1
             if cut >= 0:
                 name = key[: cut + len(delimiter)]
-                past = successor(name)
+                after_prefix = successor(name)
                 row: Iterator[VersionEntry] = iter((VersionEntry(key=name),))
             else:
-                behind = place.behind if key == place.key else None
+                behind = position.behind if key == position.key else None
                 missing = limit + 1 - len(entries)
                 row = await _entries(context, bucket, key, state, behind, missing)
             for entry in row:
                 if len(entries) == limit:
                     return VersionListing(entries=tuple(entries), resume=resume_behind(entries[-1]))
                 entries.append(entry)
-        if past is None:
+        if after_prefix is None:
             break
-        if past and cursor is not None:
-            cursor = max(cursor, object_row(bucket.bucket_id, past))
+        if after_prefix and cursor is not None:
+            cursor = max(cursor, object_row(bucket.bucket_id, after_prefix))
     return VersionListing(entries=tuple(entries), resume=None)
 
 
@@ -109,7 +109,7 @@ async def _entries(
     behind: bytes | None,
     count: int,
 ) -> Iterator[VersionEntry]:
-    """The versions of a key behind a place: at least `count` of them, if there are so many."""
+    """Returns at least `count` versions of a key that follow the position `behind`, or all if there are fewer."""
     current, versions = state.versions[0].stamp, versions_behind(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)
@@ -118,7 +118,7 @@ async def _entries(
 
 
 def resume_behind(last: VersionEntry) -> VersionPlace | None:
-    """Names the place behind an entry, where the next page begins; None: nothing can follow."""
+    """Returns the position after an entry, at which the next page starts, or None if nothing can follow it."""
     if last.version is None:
         end = successor(last.key)
         return VersionPlace(end) if end is not None else None

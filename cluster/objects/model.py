@@ -23,29 +23,27 @@ from cluster.register.records import Part, Upload, Version, VersionOutline
 
 _Blob = bytes | bytearray | memoryview
 
-__all__ = [  # S3 knows the store only through this module, also the types that are defined further down
+__all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
     "NULL_VERSION", "Absent", "AttributesAre", "Bucket", "Digest", "Entry", "HeadIs", "HeadIsNot", "Listing", "ModifiedAt", "Object", "Objects", "Part", "PartChoice",
     "PartInfo", "Precondition", "Present", "PutRequest", "Quota", "Reader", "Seal", "SealParts", "SizeIs", "Source", "Upload", "UploadInfo",
     "ValidatorIn", "ValidatorNotIn", "Version", "VersionEntry", "VersionListing", "VersionOutline", "VersionPlace",
     "Versioning",
 ]  # fmt: skip
 
-# Names the version that has no id. Every other version is named by the 16 bytes of its Version.version_id.
+# Identifies the null version. Every other version is identified by its 16-byte Version.version_id.
 NULL_VERSION = b""
 
 
 class Versioning(enum.Enum):
-    """Decides what a PUT does to the current version. A bucket that has left UNVERSIONED never returns to it."""
+    """The versioning mode of a bucket. A bucket that has left UNVERSIONED never returns to it."""
 
     UNVERSIONED = "unversioned"  # a PUT replaces the version; a deletion removes it
     ENABLED = "enabled"  # a PUT adds a version with an id; a deletion adds a marker
-    SUSPENDED = (
-        "suspended"  # a PUT replaces the version without an id; so does the marker of a deletion
-    )
+    SUSPENDED = "suspended"  # a PUT or a delete marker replaces the null version
 
 
 class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The most that a bucket, an account or the buckets of a user may hold; 0: no limit."""
+    """The storage limits of a bucket, an account or a user's buckets. Zero means no limit."""
 
     bytes: int = 0
     objects: int = 0
@@ -55,44 +53,44 @@ class Quota(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
 
 class Bucket(msgspec.Struct, frozen=True, kw_only=True):
-    """A bucket as its register has it. `epoch` rises with every fence; `generation` never changes."""
+    """A snapshot of a bucket's record. `epoch` increases with every fence."""
 
     name: str
     bucket_id: BucketId
     epoch: int
-    generation: tuple[int, ...]  # set ids, ordered: where the keys' registers live
+    generation: tuple[int, ...]  # placement sets, which hold the keys' registers; immutable
     created_ms: int
     owner: str
     attributes: bytes  # opaque to the cluster: S3's bucket settings
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None  # None: its objects are not counted
-    creator: str = ""  # the user whose quota it counts for; "": the account itself has created it
+    creator: str = ""  # the user whose quota it counts towards; "" if the account created it
 
     @property
     def names_versions(self) -> bool:
-        """Whether a new version gets an id, and leaves the older versions as they are."""
+        """Whether a new version gets an id and is added to the older versions, instead of replacing one."""
         return self.versioning is Versioning.ENABLED
 
 
 class Source(Protocol):
-    """Yields the bytes of a PUT."""
+    """The byte stream of a PUT."""
 
     @property
     def size_hint(self) -> int | None:
-        """Bytes of the body, if known beforehand."""
+        """The size of the body in bytes, if it is known in advance."""
         ...
 
     async def readinto(self, buffer: memoryview) -> int:
-        """Fills the buffer from its start with the bytes that are there, at least one; 0: the body has ended.
+        """Reads at least one byte into the start of `buffer`, and returns the count, or 0 at the end of the body.
 
-        A cancelled call loses nothing: the next call continues at the same byte. Raises the S3 layer's own errors for a
-        broken body; the PUT then fails, and nothing becomes visible.
+        Cancellation loses no data: the next call continues at the same byte. A malformed or truncated body raises one
+        of the S3 layer's own errors. The PUT then fails, and nothing becomes visible.
         """
         ...
 
 
 class Digest(Protocol):
-    """Hashes a body (MD5, SHA-256, CRC32C). Updates come in order, from worker threads, never concurrently."""
+    """A running hash of a body, such as MD5. It is updated in order, from worker threads, but never concurrently."""
 
     def update(self, data: _Blob, /) -> object:
         """Adds the next bytes."""
@@ -100,24 +98,25 @@ class Digest(Protocol):
 
 
 class Seal(msgspec.Struct, frozen=True, kw_only=True):
-    """The ETag and attributes that the S3 layer gives to a body once its last byte is hashed and checked."""
+    """The ETag and attributes that the S3 layer assigns to a body after it has hashed and verified the last byte."""
 
     validator: str  # the ETag, without quotes
     attributes: bytes
 
 
-# Makes the seal of a multipart object from its upload and its parts in order; raises to refuse them.
+# Computes the Seal of a multipart object from the upload and its ordered parts, or raises to reject them.
 SealParts = Callable[[Upload, Sequence[Part]], Seal]
 
 
 class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """One body to store under a key."""
+    """A body to store, with the digests to compute and the preconditions of the write.
+
+    `seal` is called with the body's size after the last byte. It can raise an error to reject the body.
+    """
 
     source: Source
-    digests: Sequence[Digest] = ()  # the slowest one first: it gets a thread of its own
-    seal: Callable[
-        [int], Seal
-    ]  # called with the size after the last byte; raises to refuse the body
+    digests: Sequence[Digest] = ()  # slowest first, because the first gets its own thread
+    seal: Callable[[int], Seal]
     expect: tuple[Precondition, ...] = ()
 
 
@@ -155,7 +154,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Listing(msgspec.Struct, frozen=True, kw_only=True):
-    """A page of keys and common prefixes in byte order. The next page starts at `resume`; None: there is none."""
+    """A page of keys and common prefixes in byte order. `resume` is where the next page starts, or None at the end."""
 
     entries: tuple[Entry, ...]
     resume: bytes | None
@@ -170,10 +169,13 @@ class VersionEntry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VersionPlace(msgspec.Struct, frozen=True):
-    """The place where a listing of versions continues: at a key, behind one of its versions (None: at the newest).
+    """The position at which a listing of versions continues.
 
-    `behind` is the packed stamp of that version (its id, if it has one), which gives the place even when the version is
-    gone. NULL_VERSION stands for the current version without an id; a key that has none begins at its newest.
+    Attributes:
+        key: The first key to list.
+        behind: The packed version ballot after which the key's versions continue, or None to start at the newest. This
+            equals the version's id if it has one, and remains a valid position after the version is deleted.
+            NULL_VERSION stands for the key's null version; if there is none, the listing starts at the newest version.
     """
 
     key: bytes
@@ -181,58 +183,58 @@ class VersionPlace(msgspec.Struct, frozen=True):
 
 
 class VersionListing(msgspec.Struct, frozen=True, kw_only=True):
-    """A page of keys in byte order, each with its newest version first. `resume` None: there is no next page."""
+    """A page of versions, by key and then newest first. `resume` is where the next page starts, or None at the end."""
 
     entries: tuple[VersionEntry, ...]
     resume: VersionPlace | None
 
 
 class Reader(Protocol):
-    """Reads a range of one version, and verifies it before it is handed out."""
+    """A stream over a byte range of one version. It returns only verified bytes (I13)."""
 
     async def next(self) -> Sequence[memoryview] | None:
-        """Returns the next verified buffers (at most one chunk); None: the end. The next call empties the list.
+        """Returns the next buffers, at most one chunk, or None at the end. The next call clears the returned list.
 
-        A cancelled call loses nothing. Raises CorruptError or UnavailableError: if bytes have been sent by then, the
-        caller must break off the connection, never end the body cleanly.
+        Cancellation loses no data. Raises CorruptError or UnavailableError. If the caller has already sent bytes by
+        then, it must abort the connection, so that the client cannot mistake the body for complete.
         """
         ...
 
     def give_back(self, unsent: list[memoryview]) -> None:
-        """Returns the buffers of the last `next` that the client cannot take yet, maybe none: `next` gives them again.
+        """Hands back the buffers, possibly none, that the client cannot accept yet.
 
-        Until then the memory may go to other requests. So the caller keeps no reference to it, and calls `next` only
-        when the client is ready.
+        `next` will return their bytes again. Until then, the memory may be reclaimed for other requests. The caller
+        must therefore keep no reference to it, and should call `next` only when the client is ready.
         """
         ...
 
     async def aclose(self) -> None:
-        """Gives the buffers back. Idempotent."""
+        """Releases the buffers. Idempotent."""
         ...
 
 
 class Object(Protocol):
-    """One version of a key, found and ready to be read."""
+    """One version of a key, ready to be read."""
 
     @property
     def version(self) -> Version:
-        """The record of the version. It may lack the part list: call `parts`."""
+        """The version's metadata. It may lack the part list, which `parts` returns."""
         ...
 
     async def parts(self) -> tuple[Part, ...]:
-        """Returns the part list, which may have to be fetched; () for inline and empty objects."""
+        """Returns the part list, fetching it if necessary. Inline and empty objects have no parts."""
         ...
 
     async def open(self, start: int, stop: int) -> Reader:
-        """Opens a reader of bytes start..stop-1, 0 <= start <= stop <= size, with the first chunk verified."""
+        """Opens a reader for the bytes [start, stop) of the object, and verifies the first chunk."""
         ...
 
 
 class Objects(Protocol):
-    """The operations of the object store. Errors: cluster.base.errors.
+    """The operations of the object store. The errors are defined in cluster.base.errors.
 
-    Bucket arguments are as `get_bucket` returned them. Every operation raises NotFoundError("bucket") when the bucket
-    was deleted meanwhile.
+    A `bucket` argument is a result of `get_bucket`. Every operation raises NotFoundError("bucket") if that bucket has
+    since been deleted.
     """
 
     async def create_bucket(
@@ -244,49 +246,54 @@ class Objects(Protocol):
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket. `quota`: as `first_quota` returns it for its creator. Raises ExistsError."""
+        """Creates a bucket. `quota` should be the result of `first_quota`. Raises ExistsError."""
         ...
 
     async def first_quota(self, owner: str, creator: str) -> Quota | None:
-        """Returns the quota of a new bucket: one without limits where it counts for those of its account or creator."""
+        """Returns the quota with which a new bucket starts.
+
+        This is an unlimited Quota if the bucket must be counted for a quota of its account or creator, and otherwise
+        None.
+        """
         ...
 
     async def get_bucket(self, name: str) -> Bucket:
-        """Finds a bucket, linearizable; a miss is never cached. Raises NotFoundError("bucket"), BucketDeletedError."""
+        """Looks up a bucket, linearizably. Raises NotFoundError("bucket") or BucketDeletedError."""
         ...
 
     def known_bucket(self, name: str) -> Bucket | None:
-        """Returns a bucket as it was when it was last looked up here; None: it never was."""
+        """Returns this process's cached copy of a bucket, which may be stale, or None."""
         ...
 
     async def list_buckets(self) -> Sequence[Bucket]:
-        """Lists all buckets by name."""
+        """Lists all buckets, sorted by name."""
         ...
 
     async def delete_bucket(self, bucket: Bucket) -> None:
         """Deletes a bucket and its open uploads.
 
-        Raises NotEmptyError where it has versions or delete markers, BucketDeletedError where another request had begun
-        to delete it.
+        Raises:
+            NotEmptyError: The bucket has versions or delete markers.
+            BucketDeletedError: Another request had already begun to delete it.
         """
         ...
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         """Enables or suspends versioning, and returns the changed bucket. No write that begins later uses the old mode.
 
-        Raises UnavailableError: the new mode may be in force then, and repeating the call completes the change.
+        After an UnavailableError the new mode may already be in effect. Repeating the call completes the change.
         """
         ...
 
     async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
-        """Replaces the attributes of a bucket by what `change` makes of them; it may be called several times.
+        """Replaces the attributes of a bucket with `change(attributes)`. Raises UnavailableError.
 
-        Raises UnavailableError.
+        `change` is called again after each conflicting write.
         """
         ...
 
     async def recount(self, bucket: Bucket) -> None:
-        """Counts the objects of a bucket again for its quotas, by a slow walk. Raises UnavailableError."""
+        """Recounts a bucket's usage for its quotas with a throttled scan. Raises UnavailableError."""
         ...
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
@@ -297,9 +304,9 @@ class Objects(Protocol):
         ...
 
     async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> Object:
-        """Finds the current version, or the one of that id.
+        """Finds the version `version_id`, or the current version if that is None.
 
-        Raises NotFoundError("key"), NotFoundError("version"), DeleteMarkerError.
+        Raises NotFoundError("key"), NotFoundError("version") or DeleteMarkerError.
         """
         ...
 
@@ -311,19 +318,24 @@ class Objects(Protocol):
         *,
         version_id: bytes | None = None,
     ) -> Version | None:
-        """Removes the version of that id.
+        """Deletes the version `version_id`, or the object if that is None.
 
-        Without an id: removes the object, or inserts a marker in a bucket with versions.
+        In a versioned bucket, deleting the object inserts a delete marker. `expect` is checked against the current
+        version. If there is none, the call succeeds without effect, as in S3, unless `version_id` names an existing
+        version.
 
-        `expect` is checked against the current version; where there is none the deletion succeeds, as in S3, unless it
-        names a version that exists. Returns the marker that was inserted, or the version that was removed; None where
-        nothing was removed, or where a repeated proposal met its own effect. Raises PreconditionError,
-        TooManyVersionsError.
+        Returns:
+            The inserted marker or the removed version. None if nothing was removed, or if a retried proposal found that
+                it had already taken effect.
+
+        Raises:
+            PreconditionError: `expect` does not hold.
+            TooManyVersionsError: The key cannot take another marker.
         """
         ...
 
     async def check(self, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]) -> None:
-        """Checks preconditions against the key's state now. Raises PreconditionError."""
+        """Checks preconditions against the key's current state. Raises PreconditionError."""
         ...
 
     async def change_attributes(
@@ -333,24 +345,27 @@ class Objects(Protocol):
         version_id: bytes | None,
         change: Callable[[bytes], bytes],
     ) -> Version:
-        """Replaces the attributes of a version by what `change` makes of them; it may be called several times.
+        """Replaces the attributes of a version with `change(attributes)`.
 
-        Raises as `get` does, and UnavailableError.
+        `change` is called again after each conflicting write. Raises UnavailableError and the errors of `get`.
         """
         ...
 
     async def list(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: bytes, limit: int
     ) -> Listing:
-        """Lists live keys >= start (byte order) that begin with prefix. Common prefixes count like keys. limit >= 1."""
+        """Lists the live keys from `start` on that begin with `prefix`, in byte order.
+
+        `limit` must be at least 1, and counts keys and common prefixes alike.
+        """
         ...
 
     async def list_versions(
         self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPlace, limit: int
     ) -> VersionListing:
-        """Lists versions and delete markers from `start` on, of keys that begin with prefix.
+        """Lists the versions and delete markers, from `start` on, of the keys that begin with `prefix`.
 
-        Common prefixes count. limit >= 1.
+        `limit` must be at least 1, and also counts common prefixes.
         """
         ...
 
@@ -365,13 +380,13 @@ class Objects(Protocol):
     async def put_part(
         self, bucket: Bucket, key: bytes, upload: UploadId, number: int, request: PutRequest
     ) -> Part:
-        """Stores a part. Of several with one number the last to finish wins. Raises NotFoundError("upload")."""
+        """Stores a part. Of several with the same number, the last to finish wins. Raises NotFoundError("upload")."""
         ...
 
     async def list_parts(
         self, bucket: Bucket, key: bytes, upload: UploadId, *, after: int, limit: int
     ) -> tuple[Sequence[PartInfo], bool]:
-        """Lists parts with number > after, and whether there are more. Raises NotFoundError("upload")."""
+        """Returns the parts numbered above `after`, and whether more follow. Raises NotFoundError("upload")."""
         ...
 
     async def complete_upload(
@@ -383,21 +398,23 @@ class Objects(Protocol):
         seal: SealParts,
         expect: tuple[Precondition, ...] = (),
     ) -> Version:
-        """Makes the listed parts the object. Idempotent: a repeated call returns the same version.
+        """Assembles the object from the chosen parts. A repeated call returns the same version.
 
-        Raises NotFoundError("upload"), NotFoundError("part") (missing, or another validator), PreconditionError.
+        Raises:
+            NotFoundError: The upload is not open ("upload"), or a part is missing or has a different ETag ("part").
+            PreconditionError: `expect` does not hold.
         """
         ...
 
     async def abort_upload(self, bucket: Bucket, key: bytes, upload: UploadId) -> None:
-        """Closes an upload and gives up its parts. Raises NotFoundError("upload")."""
+        """Aborts an upload and discards its parts. Raises NotFoundError("upload")."""
         ...
 
     async def list_uploads(
         self, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
     ) -> tuple[Sequence[UploadInfo], bool]:
-        """Lists open uploads by (key, creation) with key >= start, and whether there are more.
+        """Returns the open uploads of the keys from `start` on, by key and creation time, and whether more follow.
 
-        Never splits a key's uploads.
+        The uploads of one key are never split across pages, so a page may exceed `limit`.
         """
         ...

@@ -1,4 +1,4 @@
-"""Multipart uploads: each part has a register of its own; one compare-and-set on the key completes an upload."""
+"""Multipart uploads. Each part has its own register, and one compare-and-set on the key completes the upload."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -44,7 +44,7 @@ from cluster.register.records import (
 )
 
 MAX_NUMBER = 10_000
-_AT_ONCE = 500  # parts that are looked at in one step
+_BATCH_PARTS = 500  # parts that are processed without yielding to other tasks
 
 
 async def create_upload(
@@ -79,7 +79,7 @@ async def put_part(
     number: int,
     request: PutRequest,
 ) -> Part:
-    """Stores a part. The upload must be open before the part's data id is drawn, and again after its commit."""
+    """Stores a part. The upload must be open both before the part's data id is generated and after its commit."""
 
     async def require_open(current: Bucket) -> Bucket:
         await get_upload(context, current, key, upload)
@@ -94,7 +94,7 @@ async def put_part(
 async def list_stored_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId, *, after: int, limit: int
 ) -> tuple[Sequence[PartInfo], bool]:
-    """Lists parts with numbers above `after`; also returns whether there are more."""
+    """Returns the parts numbered above `after`, and whether more follow."""
     await get_upload(context, bucket, key, upload)
     found, cursor = await _scan_parts(context, bucket, key, upload, after + 1, limit + 1)
     infos = [
@@ -113,10 +113,10 @@ async def complete_upload(
     seal: SealParts,
     expect: tuple[Precondition, ...] = (),
 ) -> Version:
-    """Makes the listed parts the object by one compare-and-set. A repeated call finds the result of the first one.
+    """Assembles the object from the chosen parts with one compare-and-set. Idempotent.
 
-    The key's register remembers its last completions, also when the object was overwritten or deleted since: then the
-    repeated call returns the first answer's validator and stamp, and changes nothing.
+    The key's register records its most recent completions. Even if the object has since been overwritten or deleted, a
+    repeated call therefore changes nothing and returns the original ETag and version ballot.
     """
     ref = context.key_ref(bucket, key)
     state = (await context.table.read(ref)).state
@@ -133,16 +133,16 @@ async def complete_upload(
             return await _find_completed(context, bucket, ref, again, upload)
         raise NotFoundError("part", str(error.args[0][0])) from None
     work = partial(seal, opened, parts)
-    sealed = work() if len(parts) <= _AT_ONCE else await context.runtime.offload(work)
+    sealed = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
     version, bodies = _make_version(context, upload, parts, sealed)
     named = bucket.names_versions
-    room = (RoomForVersion(),) if named else ()
+    limit = (RoomForVersion(),) if named else ()
     mutation = CompleteUpload(upload_id=upload, version=version, named=named)
     write = partial(
         context.table.commit,
         ref,
         mutation,
-        expect=(UploadOpen(upload_id=upload), *expect, *room),
+        expect=(UploadOpen(upload_id=upload), *expect, *limit),
         bodies=bodies,
     )
     try:
@@ -181,7 +181,7 @@ async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload
 async def list_uploads(
     context: StoreContext, bucket: Bucket, *, prefix: bytes, start: bytes, limit: int
 ) -> tuple[Sequence[UploadInfo], bool]:
-    """Lists open uploads by key and creation; also returns whether there are more."""
+    """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.table).scan_uploads(
         bucket.generation, bucket.bucket_id, bucket.epoch, max(start, prefix), limit
     )
@@ -213,11 +213,11 @@ async def _scan_parts(
 async def _stored_parts(
     context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId
 ) -> Sequence[Part]:
-    """Finds all parts of an upload. Thousands are decoded in several steps, so that no other request waits for long."""
+    """Returns all parts of an upload. They are decoded in batches, so that other requests are not held up."""
     found, _ = await _scan_parts(context, bucket, key, upload, 1, MAX_NUMBER)
     parts: list[Part] = []
-    for start in range(0, len(found), _AT_ONCE):
-        parts += [_live(item).parts[0] for item in found[start : start + _AT_ONCE]]
+    for start in range(0, len(found), _BATCH_PARTS):
+        parts += [_live(item).parts[0] for item in found[start : start + _BATCH_PARTS]]
         await trio.lowlevel.checkpoint()
     return parts
 
@@ -232,7 +232,7 @@ def _live(item: ScannedRow) -> Version:
 async def _find_completed(
     context: StoreContext, bucket: Bucket, ref: RegisterRef, state: KeyState, upload_id: UploadId
 ) -> Version:
-    """Finds the result of an earlier completion. `state`: that of the key. Raises NotFoundError("upload")."""
+    """Returns the result of an earlier completion, given the key's `state`. Raises NotFoundError("upload")."""
     done = next((done for done in state.done if done.upload_id == upload_id), None)
     if done is None:
         raise NotFoundError("upload")
@@ -240,7 +240,7 @@ async def _find_completed(
     for version in holder.versions:
         if version.upload_id == upload_id:
             return version
-    # The object was overwritten or deleted since: only what the first answer said of it is left.
+    # The object has since been overwritten or deleted. Only its ETag and version ballot are still known.
     version_id = done.stamp.pack() if bucket.names_versions else None
     return Version(
         version_id=version_id, delete_marker=False, stamp=done.stamp, op_hlc=0, size=0,

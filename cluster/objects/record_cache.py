@@ -15,23 +15,25 @@ import trio
 
 from cluster.base.ids import RowKey
 from cluster.metadata.table import Reading, RegisterRef
-from cluster.objects.write_counts import Stamp
+from cluster.objects.write_counts import WriteCounters
 
-_HOT = 3  # reads in a row without a write
+_HOT = 3  # consecutive reads without a write that make a key hot
 _COUNTER_BYTES = 200  # for a key that is not hot yet
 _VERSION_BYTES = 1000  # for a version without its inline data, roughly
 
 
 class ReadRegister(Protocol):
-    """Reads a register from a quorum: Table.read."""
+    """A quorum read of a register, such as Table.read."""
 
     async def __call__(self, ref: RegisterRef, *, bodies: bool = False) -> Reading:
-        """With `bodies`, the inline data of the newest version comes along."""
+        """Reads the register. With `bodies`, the result includes the inline data of the newest version."""
         ...
 
 
 class _Entry(msgspec.Struct, frozen=True):
-    stamp: Stamp | None  # the write counters from before the read; None: writes are not counted
+    counters: (
+        WriteCounters | None
+    )  # the write counters from before the read; None: writes are not counted
     reading: Reading
     cost: int
 
@@ -40,32 +42,33 @@ class _Entry(msgspec.Struct, frozen=True):
 class _SharedRead:
     has_begun: bool = False
     done: trio.Event = attrs.field(factory=trio.Event)
-    result: Reading | None = None  # None: it has failed, or was cancelled
+    result: Reading | None = None  # None if the read failed or was cancelled
 
 
 class RecordCache:
-    """An LRU cache of at most `budget` bytes. All reads raise like Table.read."""
+    """An LRU cache of records, limited to `budget` bytes. All reads raise the errors of Table.read."""
 
     def __init__(
         self,
         read: ReadRegister,
         budget: int = 0,
-        stamp_of: Callable[[RegisterRef], Stamp | None] = lambda _: None,
+        counters_of: Callable[[RegisterRef], WriteCounters | None] = lambda _: None,
     ) -> None:
-        """`stamp_of`: see WriteCounts.read."""
-        self._read, self._left, self._stamp_of = read, budget, stamp_of
-        self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()  # int: the reads so far
-        self._shared: dict[RowKey, _SharedRead] = {}  # the latest of each register
+        """Creates an empty cache. `counters_of` returns the write counters of a register; see WriteCounts.read."""
+        self._read, self._left, self._counters_of = read, budget, counters_of
+        # An int counts the reads of a key that is not cached yet.
+        self._entries: OrderedDict[RowKey, _Entry | int] = OrderedDict()
+        self._shared: dict[RowKey, _SharedRead] = {}  # the latest shared read of each register
 
     async def read_object(self, ref: RegisterRef) -> Reading:
         """Reads the register of an object key, usually with the inline data of its newest version."""
-        stamp, entry = self._stamp_of(ref), self._find(ref.row)
-        if entry is not None and stamp is not None and entry.stamp == stamp:
+        counters, entry = self._counters_of(ref), self._find(ref.row)
+        if entry is not None and counters is not None and entry.counters == counters:
             return entry.reading
-        if entry is None or stamp is not None:
+        if entry is None or counters is not None:
             reading = await self._read(ref, bodies=True)
-            if stamp is not None or reading.bodies:
-                self._admit(ref.row, _new_entry(stamp, reading))
+            if counters is not None or reading.bodies:
+                self._admit(ref.row, _new_entry(counters, reading))
             return reading
         reading = await self._read(ref)
         if reading.ballot == entry.reading.ballot:
@@ -79,7 +82,7 @@ class RecordCache:
         Concurrent callers share a read. Each gets one that began after its call, so that it misses no earlier write.
         """
         entry = self._find(ref.row)
-        if entry is not None and entry.stamp == self._stamp_of(ref):
+        if entry is not None and entry.counters == self._counters_of(ref):
             return entry.reading
         earlier = self._shared.get(ref.row)
         if earlier is not None and not earlier.has_begun:
@@ -89,10 +92,10 @@ class RecordCache:
         try:
             if earlier is not None:
                 await earlier.done.wait()  # other callers join meanwhile
-            own.has_begun, stamp = True, self._stamp_of(ref)
+            own.has_begun, counters = True, self._counters_of(ref)
             own.result = await self._read(ref)
-            if stamp is not None:
-                self._put(ref.row, _new_entry(stamp, own.result))
+            if counters is not None:
+                self._put(ref.row, _new_entry(counters, own.result))
             return own.result
         finally:
             own.done.set()
@@ -118,7 +121,7 @@ class RecordCache:
             self._put(row, entry)
             return
         self._put(row, known + 1)
-        if entry.stamp is not None and _cost_of(row, entry) <= self._left:
+        if entry.counters is not None and _cost_of(row, entry) <= self._left:
             self._put(row, entry)
             self._entries.move_to_end(row, last=False)  # the first to be evicted
 
@@ -131,12 +134,12 @@ class RecordCache:
             self._left += _cost_of(*self._entries.popitem(last=False))
 
 
-def _new_entry(stamp: Stamp | None, reading: Reading) -> _Entry:
+def _new_entry(counters: WriteCounters | None, reading: Reading) -> _Entry:
     state = reading.state
     cost = _VERSION_BYTES + sum(map(len, reading.bodies.values()))
     cost += sum(_VERSION_BYTES + len(version.attributes) for version in state.versions)
     cost += sum(_VERSION_BYTES + len(upload.attributes) for upload in state.uploads)
-    return _Entry(stamp, reading, cost)
+    return _Entry(counters, reading, cost)
 
 
 def _cost_of(row: RowKey, entry: _Entry | int) -> int:

@@ -1,42 +1,54 @@
-"""Settings of object storage: memory for bodies, and how long a request waits for drives and clients."""
+"""Settings of the object store: its memory budgets, and how long a request waits for drives and clients."""
 
 from typing import Literal
 
 import attrs
 
-# Below this many bytes hashing and coding run in line: to hand them to a thread, which has to wait for the
-# interpreter's lock, costs more.
+# Up to this many bytes are hashed and encoded on the Trio thread. Handing them to a worker thread, which has to wait
+# for the GIL, would cost more.
 SMALL_WORK = 64 * 1024
 
-# Which shards a PUT waits for: "shards" any D of them, "node" also enough to survive the loss of any one machine.
+# Which shards a PUT waits for. "shards" is satisfied by any D durable shards (I4). "node" also waits for enough shards
+# to survive the loss of any one machine.
 AckPolicy = Literal["shards", "node"]
 
 
 @attrs.frozen(kw_only=True)
 class ObjectSettings:
-    """Seconds and bytes, unless a comment says otherwise."""
+    """The tuning parameters of an object store. D is the number of shards that must be durable (I4).
+
+    Attributes:
+        ack: Which shards a PUT waits for.
+        buffer_budget: The size of the buffer pool in bytes.
+        record_cache_bytes: The size of the record cache.
+        straggler_min_seconds: The minimum wait for the remaining shards once D are durable.
+        straggler_max_seconds: The maximum of that wait, including the wait that `ack="node"` adds.
+        straggler_feed_seconds: How long late shards continue to be written in the background.
+        queue_chunks: How many chunks of one body may be queued for one drive.
+        overflow_seconds: How long a drive's queue may stay full before the drive is dropped from the PUT.
+        stage_seconds: How long a PUT waits for D durable shards, and a GET for k shards, before it fails.
+        retry_seconds: The limit of a PUT while the body can still be re-encoded for fewer drives.
+        admission_seconds: How long a streamed PUT waits to learn whether a late drive is full.
+        client_seconds: A client may hold as much memory as it fills or drains in this time.
+        hedge_share: The fraction of shard reads that may be hedged. Zero disables hedging of late reads.
+        hedge_min_seconds: The minimum time before a read counts as late.
+        cached_seconds: A read from the page cache that takes longer is assumed to be blocked on a disk.
+        stall_seconds: A shard read that takes longer is hedged regardless of the budget.
+    """
 
     ack: AckPolicy = "shards"
     buffer_budget: int = 64 * 1024 * 1024
     record_cache_bytes: int = 8 * 1024 * 1024
-    straggler_min_seconds: float = 0.05  # late shards are waited for at least so long
-    straggler_max_seconds: float = (
-        1.0  # and at most so long, also for the spread that `ack` asks for
-    )
-    straggler_feed_seconds: float = 30.0  # afterwards they are written in the background
-    queue_chunks: int = 4  # chunks that may wait for one drive
-    overflow_seconds: float = 1.0  # a drive whose queue stays full for so long is left out
-    stage_seconds: float = 30.0  # a PUT without D durable shards by then fails
-    retry_seconds: float = (
-        3.0  # the same limit while the body can still be coded anew for fewer drives
-    )
-    admission_seconds: float = (
-        0.25  # a streamed PUT waits so long to hear whether a late drive is full
-    )
-    client_seconds: float = (
-        0.25  # a client may hold the memory that it fills or empties in this time
-    )
-    hedge_share: float = 0.03  # of the shard reads may be doubled because they are late; 0: none
-    hedge_min_seconds: float = 0.02  # no read counts as late before
-    cached_seconds: float = 0.25  # a read of the page cache that takes longer waits for a disk
-    stall_seconds: float = 2.0  # a shard read that takes longer is joined by a read of parity
+    straggler_min_seconds: float = 0.05
+    straggler_max_seconds: float = 1.0
+    straggler_feed_seconds: float = 30.0
+    queue_chunks: int = 4
+    overflow_seconds: float = 1.0
+    stage_seconds: float = 30.0
+    retry_seconds: float = 3.0
+    admission_seconds: float = 0.25
+    client_seconds: float = 0.25
+    hedge_share: float = 0.03
+    hedge_min_seconds: float = 0.02
+    cached_seconds: float = 0.25
+    stall_seconds: float = 2.0

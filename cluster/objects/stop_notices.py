@@ -1,7 +1,8 @@
-"""Remembers which nodes are about to stop, and which uploads began before this node heard of it. Pure.
+"""Tracks which nodes have announced a stop, and which uploads began before each notice arrived.
 
-New uploads leave the drives of such nodes out where their set can do without them. Earlier uploads may depend on these
-drives, so a node waits for them before it stops (see cluster.node.maintenance). Times are seconds of a monotonic clock.
+New uploads avoid the drives of these nodes if the erasure set can do without them. Earlier uploads may depend on those
+drives, so a node waits for them before it stops (see cluster.node.maintenance and ADR 23). This module performs no I/O.
+Times are in seconds on a monotonic clock.
 """
 
 from collections import Counter
@@ -11,18 +12,19 @@ import attrs
 
 from cluster.base.ids import NodeId
 
-NOTICE_SECONDS = 8.0  # a notice lapses unless its sender repeats it
-# So long after an upload the drives know of the shards that it left out: the commit has ended, and hints were sent.
+NOTICE_SECONDS = 8.0  # a notice expires unless its sender renews it
+# This long after an upload, its commit has ended and its hints are delivered, so the drives know which of its shards
+# they are missing.
 SETTLE_SECONDS = 3.0
 
 
 @attrs.define
 class _Notice:
     nodes: Collection[NodeId]
-    number: int  # uploads that began before the notice have a lower one
-    settled_at: float  # as StopNotices._settled_at, for these uploads alone
+    number: int  # uploads that began before the notice have a lower ticket
+    settled_at: float  # like StopNotices._settled_at, but only for those uploads
     in_maintenance: bool = False
-    lapses_at: float = 0.0
+    expires_at: float = 0.0
 
 
 @attrs.frozen
@@ -41,17 +43,17 @@ class StopNotices:
         self._notices: dict[NodeId, _Notice] = {}
         self._number = 0  # of the last notice
         self._uploads = Counter[int]()  # in flight, by the number that was current when they began
-        self._settled_at = 0.0  # when the drives know of all shards that uploads have left out
+        self._settled_at = 0.0  # when the drives will know of all shards that uploads skipped
 
     def add(
         self, sender: NodeId, nodes: Collection[NodeId], now: float, *, in_maintenance: bool
     ) -> None:
         """Adds a notice, or renews it for NOTICE_SECONDS."""
         notice = self._notices.get(sender)
-        if notice is None or notice.lapses_at <= now or not set(nodes) <= set(notice.nodes):
+        if notice is None or notice.expires_at <= now or not set(nodes) <= set(notice.nodes):
             self._number += 1
             notice = self._notices[sender] = _Notice(nodes, self._number, self._settled_at)
-        notice.in_maintenance, notice.lapses_at = in_maintenance, now + NOTICE_SECONDS
+        notice.in_maintenance, notice.expires_at = in_maintenance, now + NOTICE_SECONDS
 
     def drop(self, sender: NodeId) -> None:
         """Forgets the sender's notice, if there is one."""
@@ -62,7 +64,7 @@ class StopNotices:
         return tuple(
             NoticeCopy(sender, tuple(one.nodes), one.in_maintenance)
             for sender, one in self._notices.items()
-            if now < one.lapses_at
+            if now < one.expires_at
         )
 
     def replace_all(self, copies: Sequence[NoticeCopy], now: float) -> None:
@@ -73,13 +75,15 @@ class StopNotices:
             self.add(copy.sender, copy.nodes, now, in_maintenance=copy.in_maintenance)
 
     def leaving(self, now: float) -> set[NodeId]:
-        """The nodes that are about to stop, or in maintenance."""
-        return {node for one in self._notices.values() if now < one.lapses_at for node in one.nodes}
+        """Returns the nodes that are about to stop or are in maintenance."""
+        return {
+            node for one in self._notices.values() if now < one.expires_at for node in one.nodes
+        }
 
     def is_in_maintenance(self, node: NodeId, now: float) -> bool:
-        """Whether an operator has put the node into maintenance."""
+        """Returns whether an operator has put the node into maintenance."""
         return any(
-            one.in_maintenance and now < one.lapses_at and node in one.nodes
+            one.in_maintenance and now < one.expires_at and node in one.nodes
             for one in self._notices.values()
         )
 
@@ -89,7 +93,7 @@ class StopNotices:
         return self._number
 
     def end_upload(self, ticket: int, now: float, *, lacks_shards: bool) -> None:
-        """Ends the count of an upload. `lacks_shards`: it has succeeded with fewer than all its shards."""
+        """Records the end of an upload. `lacks_shards` means that it succeeded with fewer than n shards."""
         self._uploads[ticket] -= 1
         if not self._uploads[ticket]:
             del self._uploads[ticket]
@@ -100,11 +104,14 @@ class StopNotices:
                     notice.settled_at = self._settled_at
 
     def count_earlier_uploads(self, sender: NodeId) -> int:
-        """The uploads in flight that began before the sender's notice. Raises KeyError if there is no such notice."""
+        """Counts the running uploads that began before the sender's notice. Raises KeyError if it has no notice."""
         number = self._notices[sender].number
         return sum(count for ticket, count in self._uploads.items() if ticket < number)
 
     def seconds_to_settle(self, sender: NodeId | None, now: float) -> float:
-        """How long until the drives know what ended uploads have left out; with a sender, those before its notice."""
+        """Returns the time until the drives know of all shards that finished uploads have skipped.
+
+        If `sender` is given, only uploads that began before its notice are considered.
+        """
         settled_at = self._settled_at if sender is None else self._notices[sender].settled_at
         return max(0.0, settled_at - now)

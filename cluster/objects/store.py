@@ -1,4 +1,4 @@
-"""The object store of a node: every operation on buckets, objects, uploads and listings that S3 may call."""
+"""The object store of a process, which implements every operation that the S3 layer calls."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -47,7 +47,7 @@ from cluster.objects.write.attributes import change_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
-from cluster.objects.write_counts import Stamp, WriteCounts
+from cluster.objects.write_counts import WriteCounters, WriteCounts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 from cluster.topology.set_usage import UseSets, find_used_sets
@@ -57,7 +57,7 @@ _T = TypeVar("_T")
 
 
 class ObjectStore:
-    """Implements `Objects`, whose docstrings hold here. `nursery` lives as long as the server."""
+    """The implementation of `Objects`, which documents the operations. `nursery` must outlive all requests."""
 
     def __init__(
         self, *, table: Table, drives_of: Callable[[int], Sequence[Drive]],
@@ -68,12 +68,12 @@ class ObjectStore:
         settings = settings if settings is not None else ObjectSettings()
         use_sets = use_sets or partial(find_used_sets, layout)
 
-        def stamp_of(ref: RegisterRef) -> Stamp | None:
+        def counters_of(ref: RegisterRef) -> WriteCounters | None:
             return None if writes is None else writes.read(layout(), ref.set_id, ref.row)
 
-        records = RecordCache(table.read, settings.record_cache_bytes, stamp_of)
+        records = RecordCache(table.read, settings.record_cache_bytes, counters_of)
         self._buckets = Buckets(table, runtime, layout, use_sets, records)
-        self.requests = 0  # of clients, so far: each finds its bucket first
+        self.requests = 0  # client requests so far, counted by their bucket lookups
         self.context = StoreContext(
             table=table, drives_of=drives_of, layout=layout, clock=clock, runtime=runtime,
             node_id=node_id, nursery=nursery, settings=settings, buckets=self._buckets,
@@ -86,16 +86,16 @@ class ObjectStore:
         )  # fmt: skip
 
     def check_put(self, set_id: int) -> None:
-        """Raises the error that a PUT of a key of this set would meet now: StorageFullError, UnavailableError."""
+        """Raises StorageFullError or UnavailableError if a PUT whose home set is `set_id` would fail now."""
         members_of = self.context.table.members_of
         for members in (members_of(SYSTEM), members_of(set_id)):  # the system set has the bucket
             if members.electorate.cannot_accept(members.unable()):
-                raise UnavailableError("too few drives vote")
+                raise UnavailableError("too few drives are available for a write quorum")
         members_of(set_id).require_room()
         SetChoice(self.context, set_id).first()
 
     def drop_caches(self) -> None:
-        """Frees the memory that only makes requests faster."""
+        """Frees the cached records and the unused buffers."""
         self.context.records.clear()
         self.context.buffers.drop_free_buffers()
         self.context.slow_uploads.drop_free_buffers()
@@ -107,7 +107,7 @@ class ObjectStore:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> _T:
-        """Runs an operation on a bucket, and again after each fence that it meets."""
+        """Runs an operation on a bucket, and retries it if a fence refuses it."""
         return await self._buckets.retry_after_fence(
             bucket, lambda current: operation(self.context, current, *args, **kwargs)
         )
@@ -168,24 +168,24 @@ class ObjectStore:
         await self._set_quotas([bucket], quota or without)
 
     async def set_account_quota(self, owner: str, quota: Quota) -> None:
-        """Sets the quota of all buckets of an account together. Raises UnavailableError."""
+        """Sets the combined quota of an account's buckets. Raises UnavailableError."""
         await self._change_ledger(owner, lambda ledger: replace(ledger, quota=quota))
 
     async def set_user_quota(self, owner: str, user: str, quota: Quota) -> None:
-        """Sets the quota of all buckets together that a user of an account has created. Raises UnavailableError."""
+        """Sets the combined quota of the buckets that a user has created. Raises UnavailableError."""
         await self._change_ledger(owner, lambda ledger: ledger.with_user_quota(user, quota))
 
     async def _change_ledger(self, owner: str, change: Callable[[Ledger], Ledger]) -> None:
-        """Changes the quotas in a ledger, and begins or stops to count the buckets for which they are."""
+        """Changes the quotas in a ledger, then starts or stops counting the affected buckets."""
         ledger = await self.context.quotas.change(owner, change)
         free = [b for b in await self.list_buckets() if b.owner == owner and not b.quota]
         counted = [b for b in free if b.quota is None and ledger.counts_for(b.creator)]
         await self._set_quotas(counted, Quota())
-        given_up = [b for b in free if b.quota is not None and not ledger.counts_for(b.creator)]
-        await self._set_quotas(given_up, None)
+        uncounted = [b for b in free if b.quota is not None and not ledger.counts_for(b.creator)]
+        await self._set_quotas(uncounted, None)
 
     async def _set_quotas(self, buckets: Sequence[Bucket], quota: Quota | None) -> None:
-        """Sets the quota of each of these buckets, and counts those that were not counted, in the background."""
+        """Sets the quota of each bucket, and starts a background count of those that were not counted before."""
         changed = [await self._buckets.set_quota(bucket, quota) for bucket in buckets]
         if quota is None:
             for bucket in changed:
@@ -197,7 +197,7 @@ class ObjectStore:
 
         async def count() -> None:
             for bucket in new:
-                with suppress(ClusterError):  # the daily walk counts it
+                with suppress(ClusterError):  # the daily recount makes up for it
                     await self.recount(bucket)
 
         if new:
@@ -206,7 +206,8 @@ class ObjectStore:
     async def recount(self, bucket: Bucket) -> None:
         """See Objects.
 
-        A bucket that was created while its account or creator got a quota, or lost it, follows here.
+        This also starts or stops counting a bucket that was created while the quota of its account or creator was being
+        set or removed.
         """
         wanted = bucket.quota or await self.first_quota(bucket.owner, bucket.creator)
         if wanted != bucket.quota:

@@ -11,7 +11,7 @@ from cluster.base.ids import SYSTEM_BUCKET, NodeId, RowKey
 from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 
-Stamp = tuple[int, int]  # the counters that concern one register: the system's, and its row's
+WriteCounters = tuple[int, int]  # the counters of the system registers and of one row's slot
 
 _SLOTS = 4096  # counters over which rows are hashed; one more follows for all system registers
 COUNTER_BYTES = (_SLOTS + 1) * 8
@@ -21,7 +21,7 @@ class WriteCounts:
     """The write counters of one node. Only the process that owns the drives may call `add`."""
 
     def __init__(self, node: NodeId, memory: mmap.mmap | None = None) -> None:
-        """`memory`: COUNTER_BYTES that the node's processes share; None: the counters are private."""
+        """Uses `memory`, COUNTER_BYTES shared by the node's processes, or private counters if it is None."""
         self._node = node
         self._counts = memoryview(bytearray(COUNTER_BYTES) if memory is None else memory).cast("Q")
         self._layout: Layout | None = None
@@ -31,12 +31,12 @@ class WriteCounts:
         """Counts a write to a drive of this node. Must be called before any read shows the write."""
         self._counts[_SLOTS if row.startswith(SYSTEM_BUCKET) else crc32(row) % _SLOTS] += 1
 
-    def read(self, layout: Layout, set_id: int, row: RowKey) -> Stamp | None:
-        """Returns the counters that concern a register; None: other nodes have drives of it, so writes may be missed.
+    def read(self, layout: Layout, set_id: int, row: RowKey) -> WriteCounters | None:
+        """Returns the counters that cover a register, or None if other nodes have drives of it or of the system set.
 
-        What a read quorum answers after this call stays true as long as the counters are the same: whatever replaces it
-        must first be accepted by a quorum of the same drives. A new layout is a write to a system register, and so
-        changes all stamps.
+        The result of a quorum read that begins after this call stays current as long as the counters are unchanged,
+        because any newer state must first be accepted by a quorum of the same drives. A layout change is a write to a
+        system register, so it invalidates every cached record.
         """
         if layout is not self._layout:
             self._layout = layout

@@ -75,17 +75,17 @@ def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
     times = ReadTimes(0.03, 0.02)
     while times.try_double():
         pass
-    assert times.doubled == 10
+    assert times.hedged == 10
     for _ in range(1000):
         times.note_start()
         times.try_double()
-    assert 29 <= times.doubled - 10 <= 30
+    assert 29 <= times.hedged - 10 <= 30
     for _ in range(1000):
         times.note_start()
-    before = times.doubled
+    before = times.hedged
     while times.try_double():
         pass
-    assert times.doubled - before == 10
+    assert times.hedged - before == 10
 
 
 def test_without_a_share_nothing_is_doubled():

@@ -113,7 +113,7 @@ def test_a_node_that_becomes_slow_does_not_make_reads_slow(objects):
             assert sum(after) / len(after) < usual + 0.01
         else:
             assert max(after) > 0.4
-        assert times.doubled <= 10 + 0.03 * (times.started - begun)
+        assert times.hedged <= 10 + 0.03 * (times.started - begun)
 
     run(work, Plan(objects=objects))
 
@@ -138,11 +138,11 @@ def test_when_everything_is_slow_reads_are_not_doubled_for_long():
         times = store.context.read_times
         for node in world.nodes:
             slow_disks(world, node, 1.0)
-        begun, doubled = times.started, times.doubled
+        begun, hedged = times.started, times.hedged
         for _ in range(60):
             await timed(store, bucket)
-        assert times.doubled - doubled <= 10 + 0.03 * (times.started - begun) + 1
-        assert times.doubled > doubled
+        assert times.hedged - hedged <= 10 + 0.03 * (times.started - begun) + 1
+        assert times.hedged > hedged
 
     run(work)
 

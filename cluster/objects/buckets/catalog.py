@@ -1,4 +1,4 @@
-"""Creates, finds, lists, changes and deletes buckets, each of which is a record in a register of its own."""
+"""Creates, finds, lists, changes and deletes buckets. Each bucket is a record in its own system register."""
 
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
@@ -42,15 +42,15 @@ from cluster.register.mutations import Absent, HeadIs
 from cluster.topology.set_usage import UseSets
 
 _CACHE_BYTES = 64 * MIB
-_BUCKET_BYTES = 1000  # of a cached bucket without its attributes, roughly
-MAX_FENCES = 8  # refused deletions, one after the other, that one operation gets past
+_BUCKET_BYTES = 1000  # approximate size of a cached bucket, without its attributes
+MAX_FENCES = 8  # how many consecutive fences one operation retries past
 _MAX_TRIES = 8
 _T = TypeVar("_T")
 
 
 @attrs.frozen
 class _KnownBucket:
-    """A bucket as it was decoded from the version of its record that has this ballot."""
+    """A cached bucket, with the version ballot of the record from which it was decoded."""
 
     stamp: Ballot
     bucket: Bucket
@@ -58,7 +58,7 @@ class _KnownBucket:
 
 
 class Buckets:
-    """The buckets as this node knows them."""
+    """The bucket catalog of one process, with a cache that is validated on every lookup."""
 
     def __init__(
         self,
@@ -72,22 +72,23 @@ class Buckets:
         self._use_sets, self._records = use_sets, records or RecordCache(table.read)
         self._deletions = Deletions(table)
         self._known: SizedCache[str, _KnownBucket] = SizedCache(_CACHE_BYTES)  # by name
-        self._era = 0  # in force before any record is read from now on
+        self._era = 0  # an era that began before any later read of a record
 
     async def retry_after_fence(
         self, bucket: Bucket, operation: Callable[[Bucket], Awaitable[_T]]
     ) -> _T:
-        """Runs an operation on the bucket. After a fence the bucket is looked up again, and the operation repeated.
+        """Runs an operation on a bucket. If a fence refuses it, looks the bucket up again and retries.
 
-        A fence outlives a deletion that was refused. An operation that meets one has changed nothing. Raises what
-        `operation` and `renew` raise, but UnavailableError in place of StaleBucketError when the fences do not end.
+        A fence remains after a change of the versioning mode, and after a deletion that found the bucket not empty.
+        Retrying is safe because an operation that a fence refused has changed nothing. Errors of `operation` and
+        `renew` propagate, except that UnavailableError is raised after MAX_FENCES fences.
         """
         for _ in range(MAX_FENCES):
             try:
                 return await operation(bucket)
             except StaleBucketError:
                 bucket = await self.renew(bucket)
-        raise UnavailableError(f"deletions of bucket {bucket.name} are refused without end")
+        raise UnavailableError(f"bucket {bucket.name} keeps being changed by other requests")
 
     async def create(
         self,
@@ -98,17 +99,21 @@ class Buckets:
         quota: Quota | None = None,
         creator: str = "",
     ) -> Bucket:
-        """Creates a bucket, whose keys have their registers on today's sets that have room. Raises ExistsError."""
+        """Creates a bucket. Raises ExistsError or UnavailableError.
+
+        The bucket's placement sets are the current erasure sets that have space for records, or all of them if none
+        has.
+        """
         sets = tuple(s.set_id for s in self._layout().sets if s.is_used or self._is_up(s.set_id))
-        with_room = tuple(s for s in sets if self._table.members_of(s).takes_records)
+        with_space = tuple(s for s in sets if self._table.members_of(s).takes_records)
         if not all(one.is_used for one in self._layout().sets):
-            # Many programs create their bucket at each start: that must not take new sets into use.
+            # Many programs create their bucket at every start. That must not mark new sets as used.
             with contextlib.suppress(NotFoundError):
                 await self._find(name)
                 raise ExistsError(f"bucket {name} exists")
-        generation = await self._use_sets(with_room or sets)
+        generation = await self._use_sets(with_space or sets)
         if not generation:
-            raise UnavailableError(f"the sets for bucket {name} were removed meanwhile")
+            raise UnavailableError(f"the erasure sets chosen for bucket {name} have been removed")
         record = BucketRecord(
             BucketId(self._runtime.rng.randbytes(16)), 1, False, generation,
             self._runtime.wall_ms(), owner, attributes, versioning, quota,
@@ -121,17 +126,19 @@ class Buckets:
         return _bucket(name, record, self._era)
 
     def _is_up(self, set_id: int) -> bool:
-        """Whether most drives of a set answer. A new set whose nodes were stopped again stays unused, and removable."""
+        """Returns whether most drives of a set respond. A new set whose nodes are down stays unused and removable."""
         drives = self._table.members_of(set_id).drives
         return 2 * sum(drive.state in ANSWERING for drive in drives) > len(drives)
 
     async def get(self, name: str) -> Bucket:
-        """Finds a bucket, linearizable.
+        """Looks up a bucket, linearizably.
 
-        Each call asks for the record's ballot, unless no system register was written since the last one, and for its
-        content only after a change.
+        Each call checks the record's ballot with a quorum, unless the write counters show that no system register has
+        been written since the last check. The record's content is fetched only if it has changed.
 
-        Raises NotFoundError("bucket"), BucketDeletedError.
+        Raises:
+            NotFoundError: The bucket does not exist.
+            BucketDeletedError: A deletion was in progress, and has removed the bucket.
         """
         known = self._known.get(name)
         if known is not None:
@@ -153,12 +160,12 @@ class Buckets:
         raise UnavailableError(f"bucket {name} is being deleted")
 
     def find_known(self, name: str) -> Bucket | None:
-        """Finds a bucket as it was when it was last looked up here."""
+        """Returns the cached bucket, which may be stale, or None."""
         known = self._known.get(name)
         return None if known is None else known.bucket
 
     async def renew(self, bucket: Bucket) -> Bucket:
-        """Looks up a bucket again whose epoch or era a drive has refused as too old. Raises NotFoundError("bucket")."""
+        """Looks a bucket up again after a drive refused its epoch or era. Raises NotFoundError("bucket")."""
         self._era = max(self._era, await read_era(self._table))
         self._known.discard(bucket.name)
         found = await self.get(bucket.name)
@@ -167,7 +174,7 @@ class Buckets:
         return found
 
     async def list(self) -> Sequence[Bucket]:
-        """Lists all buckets by name."""
+        """Lists all buckets, sorted by name."""
         buckets: list[Bucket] = []
         for name, stamp in await recorded_names(self._table):
             known = self._known.get(name)
@@ -179,11 +186,16 @@ class Buckets:
         return buckets
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
-        """Changes the versioning mode of a bucket. Raises NotFoundError("bucket"), UnavailableError (repeat it).
+        """Changes the versioning mode of a bucket.
 
-        The record is written first, and the fence raised before the answer. So a request that is refused at the old
-        epoch finds the new mode, and a crash between the two steps leaves no fence that requests cannot get past. The
-        fence is raised even where the mode is the wanted one already: an earlier change may have left it out.
+        The record is written first, and the fence is raised before the call returns. A request that is refused at the
+        old epoch therefore finds the new mode, and a crash between the two steps leaves no fence that blocks requests
+        permanently. The fence is raised even if the mode is already the requested one, because an earlier call may have
+        failed before raising it.
+
+        Raises:
+            NotFoundError: The bucket has been deleted.
+            UnavailableError: The change may be incomplete. Repeating the call completes it.
         """
         assert versioning is not Versioning.UNVERSIONED
         for _ in range(_MAX_TRIES):
@@ -222,7 +234,7 @@ class Buckets:
     async def _change_record(
         self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
     ) -> Bucket:
-        """Changes a record. No fence: requests that look the bucket up from now on find the change."""
+        """Updates a bucket's record without a fence, so only requests that look the bucket up later see the change."""
         for _ in range(_MAX_TRIES):
             await self.renew(bucket)  # finishes a deletion that it meets
             era = self._era
@@ -241,8 +253,11 @@ class Buckets:
     async def delete(self, bucket: Bucket) -> None:
         """Deletes an empty bucket.
 
-        Raises NotEmptyError, OutcomeUnknownError, NotFoundError("bucket") where another request has deleted it first,
-        BucketDeletedError where another request had begun to.
+        Raises:
+            NotEmptyError: The bucket has versions or delete markers.
+            NotFoundError: Another request has already deleted the bucket.
+            BucketDeletedError: Another request had begun the deletion, which is now complete.
+            OutcomeUnknownError: The bucket may or may not have been deleted.
         """
         for _ in range(_MAX_TRIES):
             record, stamp = await self._find(bucket.name)
@@ -251,15 +266,17 @@ class Buckets:
             if record.deleting:
                 if await self._deletions.finish(bucket.name, record, stamp):
                     raise BucketDeletedError(bucket.name)
-                continue  # that deletion was refused
+                continue  # that deletion found the bucket not empty
             record = msgspec.structs.replace(record, deleting=True)
             try:
                 stamp = await write_bucket(self._table, bucket.name, record, HeadIs(stamp=stamp))
             except PreconditionError:
-                continue  # another request deletes or changes the bucket
+                continue  # another request is deleting or changing the bucket
             is_gone = await self._deletions.finish(bucket.name, record, stamp)
             if is_gone is None:
-                raise OutcomeUnknownError(f"how the deletion of {bucket.name} ended is not known")
+                raise OutcomeUnknownError(
+                    f"the outcome of deleting bucket {bucket.name} is unknown"
+                )
             if not is_gone:
                 raise NotEmptyError(f"bucket {bucket.name} is not empty")
             return
@@ -274,7 +291,7 @@ class Buckets:
 
 
 def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
-    """Makes a bucket of its record, which was read or written after `era` had begun."""
+    """Builds a Bucket from its record, which must have been read or written after `era` began."""
     return Bucket(
         name=name, bucket_id=record.bucket_id, epoch=pack_bucket_epoch(era, record.epoch), generation=record.generation,
         created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,

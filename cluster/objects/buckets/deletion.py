@@ -1,8 +1,8 @@
-"""Finishes the deletion of a bucket: fences it, so that no write can follow, and removes its record if it is empty.
+"""Finishes the deletion of a bucket: fences it against further writes, then removes its record if it is empty.
 
-Every request that meets an unfinished deletion finishes it, because the client that began it may be gone. Several nodes
-may do so at once: they carry out the same operation, which the record's register remembers, so each of them can tell
-how the deletion ended.
+Any request that finds an unfinished deletion finishes it, because the request that began it may have died. Several
+nodes can do so concurrently. They all use the same operation id, which the register's op ring records, so each of them
+can determine the outcome.
 """
 
 import contextlib
@@ -33,27 +33,27 @@ from cluster.register.records import decode_outline
 
 @attrs.define
 class _Running:
-    """A deletion that a task of this node is finishing."""
+    """A deletion that a task of this process is finishing."""
 
     ended: trio.Event = attrs.field(factory=trio.Event)
-    has_result: bool = False  # False after the end: the task was cancelled
+    has_result: bool = False  # still False after `ended` if the task was cancelled
     is_gone: bool | None = None
     error: ClusterError | None = None
 
 
 class Deletions:
-    """Finishes deletions: one task at a time for each, whose result all waiting requests get."""
+    """The deletions in progress. One task finishes each of them, and concurrent requests share its result."""
 
     def __init__(self, table: Table) -> None:
         self._table = table
         self._running: dict[Ballot, _Running] = {}
 
     async def finish(self, name: str, record: BucketRecord, stamp: Ballot) -> bool | None:
-        """Finishes the deletion whose record was written at `stamp`.
+        """Finishes the deletion that marked the bucket's record at the ballot `stamp`. Raises ClusterError.
 
-        True: it has removed the bucket; False: that was not empty.
-
-        None: it ended so long ago that the register has forgotten how. Raises ClusterError.
+        Returns:
+            True if the bucket was removed, False if it was not empty, and None if the deletion ended so long ago that
+                the op ring no longer shows its outcome.
         """
         while (running := self._running.get(stamp)) is not None:
             await running.ended.wait()
@@ -91,7 +91,7 @@ class Deletions:
             set_id: await fence_set(table.members_of(set_id), fence, table.timer)
             for set_id in record.generation
         }
-        # Any read quorum of fenced drives meets every accept quorum that a write at the old epoch can have had.
+        # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
         return await _is_empty(table.with_members(fenced), record)
 
     async def _remove(self, name: str, record: BucketRecord, stamp: Ballot) -> None:
@@ -105,9 +105,9 @@ class Deletions:
                 await fence_set(table.members_of(set_id), dead, table.timer)
 
     async def _read_result(self, name: str, stamp: Ballot) -> bool | None:
-        """Reads from the register's last operations how a deletion ended.
+        """Reads the outcome of a deletion from the register's op ring.
 
-        They go back far enough if its begin is among them.
+        If the ring still contains the write that began the deletion, it would also contain the removal.
         """
         ring = (await self._table.read(record_ref(self._table, name))).state.ring
         if any(applied.op_id == _removal_of(stamp) for applied in ring):
@@ -116,7 +116,7 @@ class Deletions:
 
 
 def _removal_of(stamp: Ballot) -> OpId:
-    """Names the operation that removes a record written at this ballot: the same on every node."""
+    """Returns the id of the operation that removes the record written at `stamp`. It is the same on every node."""
     return OpId(stamp.pack())
 
 

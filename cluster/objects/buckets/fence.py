@@ -1,4 +1,4 @@
-"""Raises a bucket's fence on the drives of a set: afterwards they refuse writes that began at an older epoch."""
+"""Raises a bucket's fence on the drives of a set, so that they refuse writes from older epochs of the bucket."""
 
 import attrs
 import trio
@@ -9,14 +9,15 @@ from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import Done, Fence, Reply
 
 FENCE_SECONDS = 5.0
-REFUSED_SECONDS = 0.05
-LATECOMER_SECONDS = 0.1  # for the drives above the quorum: each one that is fenced may answer reads
+_RETRY_SECONDS = 0.05
+_STRAGGLER_SECONDS = 0.1  # extra wait for drives beyond the quorum; only fenced drives may be read
 
 
-async def fence_set(members: Members, fence: Fence, watch: RoundTimer) -> Members:
-    """Fences enough drives to refuse every write; the same members, read only through the fenced drives.
+async def fence_set(members: Members, fence: Fence, timer: RoundTimer) -> Members:
+    """Fences enough drives that no write from an older epoch can be chosen. Raises QuorumError.
 
-    The other drives may still accept such a write, so what they hold of the bucket proves nothing. Raises QuorumError.
+    Returns `members` with reads restricted to the fenced drives. The other drives may still accept such a write, so
+    their rows of the bucket prove nothing.
     """
     done = refused = wanted = 0
     drives, electorate = members.drives, members.electorate
@@ -30,23 +31,23 @@ async def fence_set(members: Members, fence: Fence, watch: RoundTimer) -> Member
         enough = electorate.have_accepted(done) and done.bit_count() >= wanted
         return enough or electorate.cannot_accept(refused)
 
-    asking = Round(drives, count_reply, watch)
-    again = (1 << len(drives)) - 1
+    fencing = Round(drives, count_reply, timer)
+    to_ask = (1 << len(drives)) - 1
     until = trio.current_time() + FENCE_SECONDS
     while (left := until - trio.current_time()) > 0:
         for index in range(len(drives)):
-            if again >> index & 1:
-                asking.ask(index, fence)
-        if not await asking.wait(left) or electorate.have_accepted(done):
+            if to_ask >> index & 1:
+                fencing.ask(index, fence)
+        if not await fencing.wait(left) or electorate.have_accepted(done):
             break
-        await trio.sleep(REFUSED_SECONDS)  # an overloaded node refuses at once
-        again, refused = refused, 0
-        asking.reopen()
+        await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
+        to_ask, refused = refused, 0
+        fencing.reopen()
     if electorate.have_accepted(done) and done.bit_count() < len(drives):
         wanted = len(drives)
-        asking.reopen()
-        await asking.wait(LATECOMER_SECONDS)
-    asking.close()
+        fencing.reopen()
+        await fencing.wait(_STRAGGLER_SECONDS)
+    fencing.close()
     if not electorate.have_accepted(done):
         raise QuorumError(electorate.accept[0].needed, done.bit_count(), "were fenced")
     return attrs.evolve(members, readers=[i for i in members.readers if done >> i & 1])

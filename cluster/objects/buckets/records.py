@@ -1,4 +1,4 @@
-"""Reads and writes the records of buckets: one register of the system set for each name."""
+"""Reads and writes bucket records. Each bucket name has one register in the system set."""
 
 from contextlib import suppress
 
@@ -15,7 +15,7 @@ from cluster.register.keys import successor, system_row
 from cluster.register.mutations import Absent, HeadIs
 
 _PREFIX = b"bucket/"
-_ERA = b"bucket-era"  # a number in digits; see register.eras
+_ERA = b"bucket-era"  # holds the era as a decimal number; see cluster.register.eras
 
 
 class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -34,7 +34,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
 
 
 def record_ref(table: Table, name: str) -> RegisterRef:
-    """Names the register of a bucket."""
+    """Returns a reference to the register of a bucket."""
     return table.system_ref(_PREFIX + name.encode())
 
 
@@ -47,7 +47,7 @@ def decode_bucket(data: bytes) -> BucketRecord:
 
 
 def bucket_name(row: RowKey) -> str:
-    """The name of the bucket whose register this is; empty: it is another register."""
+    """Returns the name of the bucket whose record is in `row`, or "" for any other row."""
     prefix = system_row(_PREFIX)
     return row[len(prefix) :].decode() if row.startswith(prefix) else ""
 
@@ -72,10 +72,10 @@ async def write_bucket(
 
 
 async def recorded_buckets(table: Table) -> set[BucketId]:
-    """Lists the ids of all buckets that have a record, also of those under deletion. Raises QuorumError.
+    """Returns the ids of all buckets that have a record, including those being deleted. Raises QuorumError.
 
-    A bucket that was fenced before this call and is not in the answer is gone: a bucket's record is written before its
-    first fence, and its id is never used again.
+    A bucket that was fenced before this call and is not in the result has been deleted, because a bucket's record is
+    written before its first fence and its id is never reused.
     """
     ids: set[BucketId] = set()
     for name, _ in await recorded_names(table):
@@ -86,7 +86,7 @@ async def recorded_buckets(table: Table) -> set[BucketId]:
 
 
 async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
-    """Lists the names of all records with their stamps; None: the scan did not show the stamp."""
+    """Lists the name of every bucket with its record's version ballot, or None if the scan did not return that."""
     low = system_row(_PREFIX)
     high = successor(low)
     assert high is not None
@@ -103,15 +103,15 @@ async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
 
 
 async def read_era(table: Table) -> int:
-    """Reads the era in force, or a later one."""
+    """Reads the current era."""
     found = await table.read_document(_ERA)
     return int(found[0]) if found is not None else 0
 
 
 async def begin_era(table: Table) -> int:
-    """Begins a new era, or finds one that another node has begun meanwhile.
+    """Begins a new era and returns it. If another node has just begun that era, the result is the same.
 
-    Requests of this era look their buckets up after this call.
+    Every request that carries the new era has looked up its bucket after this call began.
     """
     found = await table.read_document(_ERA)
     era = 1 + (int(found[0]) if found is not None else 0)

@@ -41,7 +41,7 @@ class _Account:
 
     ledger: Ledger = attrs.field(factory=Ledger)
     total: Usage = NO_USAGE  # of the ledger
-    of_users: dict[str, Usage] = attrs.field(factory=dict)  # of the ledger, for users with a quota
+    of_users: dict[str, Usage] = attrs.field(factory=dict)  # usage of each user with a quota
     read_at: float = -math.inf  # when the last read of the ledger began
     used_at: float = -math.inf
     # Reservations and committed changes that the ledger lacks: by bucket, by creator, and in total.
@@ -71,7 +71,7 @@ class _Account:
             self.local[scope] = self.local.get(scope, NO_USAGE) + change
 
     def learn(self, ledger: Ledger, read_at: float, changes: Mapping[BucketId, Usage]) -> None:
-        """Adopts a ledger that includes these pending changes."""
+        """Adopts a newer ledger that already includes the pending `changes`."""
         self.ledger, self.total, self.read_at = ledger, ledger.total(), read_at
         self.of_users = {name: ledger.total_of(name) for name in ledger.users}
         for bucket, change in changes.items():
@@ -100,7 +100,7 @@ class _Reservation:
         self.account.add_local(self.bucket.bucket_id, added)
 
     def release(self) -> None:
-        """Gives back all that was reserved."""
+        """Releases the whole reservation."""
         self.account.add_local(self.bucket.bucket_id, NO_USAGE - self.held)
         self.held = NO_USAGE
 
@@ -125,7 +125,7 @@ class _MeteredSource:
 
 
 class Quotas:
-    """The quotas as this process enforces them. Buckets that no quota applies to cost nothing."""
+    """The quota enforcement of one process. It adds no cost to buckets to which no quota applies."""
 
     def __init__(self, table: Table, nursery: Background) -> None:
         self._table, self._nursery = table, nursery
@@ -153,9 +153,10 @@ class Quotas:
     async def count_part(
         self, bucket: Bucket, ref: RegisterRef, upload: UploadId, added_bytes: int
     ) -> None:
-        """Adds bytes to an open upload in the register `ref` of its key, and counts them. See CountPart.
+        """Adds bytes to an open upload in its key's register `ref`, and counts them. See CountPart.
 
-        Raises NotFoundError("upload") if the upload has ended, in which case nothing counts, and like Table.commit.
+        Raises NotFoundError("upload"), and counts nothing, if the upload has ended. Also raises the errors of
+        Table.commit.
         """
         mutation = CountPart(upload_id=upload, added_bytes=added_bytes)
         write = partial(self._table.commit, ref, mutation, expect=(UploadOpen(upload_id=upload),))
@@ -209,7 +210,7 @@ class Quotas:
         )
 
     async def forget(self, bucket: Bucket) -> None:
-        """Removes a bucket from the ledger. Without a quorum its entry stays, which does no harm."""
+        """Removes a bucket from the ledger. If there is no quorum, the entry remains, which is harmless."""
         with suppress(UnavailableError):
             await self.change(bucket.owner, lambda ledger: ledger.without(bucket.bucket_id))
 

@@ -1,6 +1,6 @@
-"""The ledger of an account: its quotas, those of its users, and the usage of each bucket that is counted. Pure.
+"""The ledger of an account: its quota, its users' quotas, and the usage of each counted bucket.
 
-The ledger is a system document, to which every process adds what it has written.
+The ledger is a system document, to which every process adds what it has written. This module performs no I/O.
 """
 
 from collections.abc import Mapping
@@ -14,46 +14,46 @@ from cluster.objects.quotas.usage import Usage
 
 
 class BucketCount(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The usage of a bucket. `moved` adds up all changes since it is counted, without their signs."""
+    """The ledger entry of a bucket. `moved` is the sum of the absolute values of all changes to `usage`."""
 
     usage: Usage = Usage()
     moved: Usage = Usage()
-    is_complete: bool = False  # the objects that were there before have been counted, too
-    creator: str = ""  # the user who has created the bucket; "": the account itself
+    is_complete: bool = False  # whether objects that predate the quota have been counted
+    creator: str = ""  # the user who created the bucket, or "" for the account itself
 
 
 class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The usage of an account."""
+    """The quotas and the usage of an account."""
 
     quota: Quota = Quota()
     buckets: dict[BucketId, BucketCount] = {}
     users: dict[str, Quota] = {}  # each applies to the buckets that the user has created
 
     def total(self) -> Usage:
-        """Adds up all buckets."""
+        """Returns the usage of all buckets."""
         return sum((entry.usage for entry in self.buckets.values()), Usage())
 
     def total_of(self, creator: str) -> Usage:
-        """Adds up the buckets that a user has created."""
+        """Returns the usage of the buckets that a user has created."""
         own = (entry.usage for entry in self.buckets.values() if entry.creator == creator)
         return sum(own, Usage())
 
     def is_complete(self, creator: str | None = None) -> bool:
-        """Whether all buckets have been counted whole. `creator`: those of that user."""
+        """Returns whether all buckets, or all buckets of `creator`, have been counted completely."""
         entries = self.buckets.values()
         return all(e.is_complete for e in entries if creator in {None, e.creator})
 
     def counts_for(self, creator: str) -> bool:
-        """Whether a bucket of this creator counts for a quota that is not its own."""
+        """Returns whether a bucket of this creator counts towards the quota of the account or of that user."""
         return bool(self.quota) or creator in self.users
 
     def with_user_quota(self, name: str, quota: Quota) -> "Ledger":
-        """Returns the ledger with the quota of a user."""
+        """Returns the ledger with a user's quota replaced. An unlimited quota removes the user's entry."""
         users = {other: has for other, has in self.users.items() if other != name}
         return msgspec.structs.replace(self, users=users | ({name: quota} if quota else {}))
 
     def with_changes(self, changes: Mapping[BucketId, Usage]) -> "Ledger":
-        """Returns the ledger with changes of some buckets; those of buckets that it lacks were too late."""
+        """Returns the ledger with usage changes added. Changes to buckets that are no longer counted are ignored."""
         buckets = dict(self.buckets)
         for bucket, change in changes.items():
             entry = buckets.get(bucket)
@@ -63,7 +63,7 @@ class Ledger(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
         return msgspec.structs.replace(self, buckets=buckets)
 
     def with_bucket(self, bucket: BucketId, *, is_new: bool, creator: str = "") -> "Ledger":
-        """Returns the ledger with an entry for a bucket. `is_new`: it holds nothing yet."""
+        """Returns the ledger with an entry for a bucket. `is_new` means that the bucket is still empty."""
         entry = BucketCount(is_complete=is_new, creator=creator)
         return msgspec.structs.replace(self, buckets={bucket: entry} | self.buckets)
 
@@ -98,7 +98,7 @@ def _clamp(value: int, middle: int, distance: int) -> int:
 
 
 def check_quota(kind: str, name: str, quota: Quota, used: Usage, added: Usage) -> None:
-    """Raises QuotaExceededError where a quota does not allow more. What adds nothing is never refused."""
+    """Raises QuotaExceededError if `added` would exceed the quota. A write that adds nothing is never refused."""
     size = used.bytes + added.bytes
     if quota.bytes and added.bytes > 0 and size > quota.bytes:
         raise QuotaExceededError(

@@ -17,9 +17,9 @@ from cluster.objects.quotas.ledger import BucketCount, Ledger
 from cluster.objects.quotas.usage import NO_USAGE, Usage, counted_bytes, upload_usage, version_usage
 
 _PAGE = 1000
-_DELAY = 3  # seconds for each second of work, which leaves most of the time to clients
+_DELAY = 3  # seconds of delay per second of work, to leave most of the time to clients
 _SETTLE_SECONDS = 3 * EXCHANGE_SECONDS  # until all processes have added their earlier writes
-_FIRST_SCANS = 3  # of a bucket that was never counted, in search of one without concurrent writes
+_FIRST_SCANS = 3  # attempts to count a new bucket without concurrent writes
 
 
 async def recount(
@@ -34,7 +34,7 @@ async def recount(
         found += await _count_versions(objects, bucket)
         await trio.sleep(_SETTLE_SECONDS)
         if (await objects.get_bucket(bucket.name)).quota is None:
-            return  # it was removed meanwhile
+            return  # the quota has been removed
         correct = partial(
             Ledger.with_count, bucket=name, found=found, before=before, is_last=scan == _FIRST_SCANS
         )

@@ -1,4 +1,4 @@
-"""Defines how much a version, a part and an open upload count towards a quota. Pure.
+"""Defines how much a version, a part and an open upload count towards a quota.
 
 Each of them counts with the size of its data, or with the size of its metadata if that is larger. The usage of ordinary
 objects is therefore the sum of their sizes, and data and metadata together never exceed twice the usage. As in S3's

@@ -1,6 +1,6 @@
-"""Divides a buffer of the pool among the shard reads of one chunk.
+"""Divides one pooled buffer among the shard reads of a chunk.
 
-The heap would keep their memory after the reads, beside that of the pool.
+If the reads allocated from the heap, the allocator would retain that memory in addition to the pool's.
 """
 
 from collections.abc import Sequence
@@ -9,8 +9,8 @@ from cluster.drives.drive import ANSWERING, Drive, ShardMissingError
 from cluster.erasure.shard_format import ShardHeader
 
 
-class ShardRooms:
-    """Equal parts of a buffer, one for each read. Further reads get new memory."""
+class BufferSlices:
+    """Equal slices of a buffer, one for each shard read. Reads beyond `count` allocate their own memory."""
 
     def __init__(self, buffer: memoryview | None = None, count: int = 0) -> None:
         self._buffer = buffer
@@ -18,25 +18,25 @@ class ShardRooms:
         if buffer is not None:
             size = len(buffer) // count
             self._free = [buffer[at : at + size] for at in range(0, count * size, size)]
-        self._unsettled = 0  # reads that are under way, were cancelled or have failed
+        self._unsettled = 0  # reads that are in flight, were cancelled or have failed
 
     @property
     def reusable(self) -> memoryview | None:
-        """The buffer, if no drive will write there any more. Otherwise no other request must get it."""
+        """The buffer, or None if a drive may still write into it, in which case it must not be reused."""
         return None if self._unsettled else self._buffer
 
     async def read(
         self, drive: Drive, header: ShardHeader, first: int, lengths: Sequence[int]
     ) -> Sequence[memoryview]:
-        """Reads blocks into a free part, if there is one. See Drive.read_blocks."""
+        """Reads blocks into a free slice, if there is one. See Drive.read_blocks."""
         if not self._free or drive.state not in ANSWERING:
             return await drive.read_blocks(header, first, lengths)
-        room = self._free.pop()
+        target = self._free.pop()
         self._unsettled += 1
         try:
-            blocks = await drive.read_blocks(header, first, lengths, room)
+            blocks = await drive.read_blocks(header, first, lengths, target)
         except ShardMissingError:
-            self._free.append(room)
+            self._free.append(target)
             self._unsettled -= 1
             raise
         self._unsettled -= 1

@@ -1,7 +1,7 @@
-"""Reads a chunk whose data shards lie in the page cache: all of them by one thread, into one buffer of the pool.
+"""The fast path for a chunk whose data shards are all in the local page cache.
 
-That costs half of what ChunkRead costs. Everything else is left to ChunkRead: shards that are on the disk alone, on
-other nodes, missing, damaged or late.
+One thread reads all the shards into one pooled buffer, at half the cost of ChunkRead. If a shard is uncached, remote,
+missing, corrupt or slow, the caller falls back to ChunkRead.
 """
 
 from collections.abc import Sequence
@@ -19,42 +19,45 @@ from cluster.objects.settings import SMALL_WORK
 
 
 class CachedChunk(msgspec.Struct, frozen=True):
-    """The plaintext of a piece's stripes. `buffer` belongs to the caller, who gives it back to the pool."""
+    """The plaintext of a piece's stripes. The caller owns `buffer`, and must return it to the pool."""
 
     buffer: memoryview
-    digests: bytes | None  # of all stripes of the part, where they were needed or given
+    digests: bytes | None  # of all stripes of the part, if they were given or had to be read
 
 
 async def read_cached_chunk(
     context: StoreContext, owner: RowKey, piece: Piece, digests: bytes | None
 ) -> CachedChunk | None:
-    """Reads and verifies a chunk, for which the caller has reserved `held_bytes`; None: ChunkRead has to read it."""
+    """Reads and verifies a chunk, or returns None if ChunkRead must be used instead.
+
+    The caller must have reserved `piece.held_bytes` in the buffer pool.
+    """
     drives = context.drives_of(piece.part.set_id)[: piece.part.k]
     shards = _find_shards(context, drives, owner, piece)
     if len(shards) < piece.part.k:
         return None
     times, settings = context.read_times, context.settings
     times.note_start()
-    filling = _Filling(piece, shards, context.buffers.take_buffer(piece.held_bytes), digests)
-    patience = settings.cached_seconds if times.may_double else settings.stall_seconds
-    with trio.move_on_after(patience):
-        if await context.runtime.offload_io(filling.run):
-            return CachedChunk(filling.buffer, filling.digests)
-        context.buffers.recycle(filling.buffer)
+    job = _FillJob(piece, shards, context.buffers.take_buffer(piece.held_bytes), digests)
+    timeout = settings.cached_seconds if times.can_hedge else settings.stall_seconds
+    with trio.move_on_after(timeout):
+        if await context.runtime.offload_io(job.run):
+            return CachedChunk(job.buffer, job.digests)
+        context.buffers.recycle(job.buffer)
         return None
     times.try_double()
-    # The thread may write into the buffer at any time, even if it has not begun yet: nobody else may get that.
-    if filling.has_begun:
-        times.note_stalled(drives[filling.position].drive_id, trio.current_time())
+    # The buffer is not recycled, because the thread may still write into it, even if it has not started yet.
+    if job.has_begun:
+        times.note_stalled(drives[job.position].drive_id, trio.current_time())
     return None
 
 
 def _find_shards(
     context: StoreContext, drives: Sequence[Drive], owner: RowKey, piece: Piece
 ) -> list[LocalShard]:
-    """Finds the data shards, up to the first one that has to be read in another way."""
+    """Returns the local data shards, up to the first one that the fast path cannot read."""
     part, times, shards = piece.part, context.read_times, list[LocalShard]()
-    if piece.held_bytes <= SMALL_WORK:  # these are rows of the index
+    if piece.held_bytes <= SMALL_WORK:  # shards this small are stored in the index
         return shards
     now = trio.current_time()
     for position, drive in enumerate(drives):
@@ -68,18 +71,18 @@ def _find_shards(
 
 
 @attrs.define
-class _Filling:
-    """The work of the thread."""
+class _FillJob:
+    """The job of the worker thread, which fills the buffer from the page cache."""
 
     _piece: Piece
     _shards: Sequence[LocalShard]
     buffer: memoryview
     digests: bytes | None
     has_begun: bool = False
-    position: int = 0  # whose shard is being read
+    position: int = 0  # of the shard that is being read
 
     def run(self) -> bool:
-        """Fills the buffer; False: some shard is not in the page cache, or something is wrong."""
+        """Fills the buffer. Returns False if a shard is not in the page cache or fails verification."""
         self.has_begun = True
         piece, shape = self._piece, self._piece.shape
         blocks: list[list[memoryview]] = [[] for _ in self._shards]

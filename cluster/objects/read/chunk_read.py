@@ -1,7 +1,7 @@
-"""Reads one chunk of a body from any k of its n shards, and checks each block's CRC and each stripe's digest.
+"""Reads one chunk of a body from any k of its n shards, and verifies each block's CRC and each stripe's digest.
 
-The nearest drives are read first, slow ones last. A read that is late is joined by a second one if the budget allows
-it; a read that stalls is joined in any case.
+The nearest drives are read first, and slow drives last. A late read is hedged if the budget allows it. A stalled read
+is hedged regardless of the budget.
 """
 
 import math
@@ -23,16 +23,16 @@ from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import DIGEST_BYTES, ShardHeader, digest_root
 from cluster.objects.context import StoreContext
-from cluster.objects.read.buffer_slices import ShardRooms
+from cluster.objects.read.buffer_slices import BufferSlices
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
-Plain = list[list[memoryview]]  # per stripe, its plaintext in pieces
+Plain = list[list[memoryview]]  # for each stripe, the buffers that make up its plaintext
 
 
 class Piece(msgspec.Struct, frozen=True):
-    """At most one chunk of one part, and the bytes of the part that are wanted (low..high-1)."""
+    """A run of stripes of one part, at most a chunk long, and the requested byte range [low, high) of that part."""
 
     part: Part
     shape: Geometry
@@ -42,33 +42,33 @@ class Piece(msgspec.Struct, frozen=True):
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of memory that its stripes take. All but small ones count as whole, so that buffers have few sizes."""
+        """The bytes to reserve. Unless the piece is small, this is rounded up to whole stripes for buffer reuse."""
         size = self.stop - self.run.start * self.shape.stripe_bytes
         return size if size <= SMALL_WORK else len(self.run) * self.shape.stripe_bytes
 
     @property
     def is_whole(self) -> bool:
-        """Whether the piece is the whole part: then the record has the root over all its digests."""
+        """Whether the piece is the whole part, so that the digest root in the record suffices to verify it."""
         return self.run == range(self.shape.stripes)
 
     @property
     def stop(self) -> int:
-        """The byte of the part behind its last stripe."""
+        """The offset in the part at which the piece's last stripe ends."""
         return self.shape.stripe_range(self.run[-1])[1]
 
     def split(self, stripes: int) -> "tuple[Piece, Piece | None]":
-        """Splits off the first stripes; None: there are no others."""
+        """Returns the first `stripes` stripes, and the remainder or None."""
         if len(self.run) <= stripes:
             return self, None
         return replace(self, run=self.run[:stripes]), replace(self, run=self.run[stripes:])
 
     def last(self, size: int) -> "Piece":
-        """Cuts out the stripes that hold the last `size` wanted bytes."""
+        """Returns the piece that covers only the last `size` requested bytes."""
         low = min(self.high, self.stop) - size
         return replace(self, low=low, run=range(low // self.shape.stripe_bytes, self.run.stop))
 
     def shard(self, owner: RowKey, position: int) -> ShardHeader:
-        """Names the shard of a position."""
+        """Returns the header that identifies the part's shard at a position."""
         part = self.part
         return ShardHeader(
             data_id=part.data_id, owner=owner, position=position, k=part.k, m=part.m,
@@ -76,27 +76,30 @@ class Piece(msgspec.Struct, frozen=True):
         )  # fmt: skip
 
     def is_right(self, found: bytes, digests: bytes | None) -> bool:
-        """Decides whether the digests of its stripes are the right ones. `digests`: those of the part, if known."""
+        """Returns whether the computed stripe digests `found` are correct.
+
+        `digests` are the digests of all stripes of the part. They may be None only if the piece is the whole part.
+        """
         if digests is None:
             return digest_root(found) == self.part.digest_root
         return found == digests[DIGEST_BYTES * self.run.start : DIGEST_BYTES * self.run.stop]
 
 
 class ChunkRead:
-    """Reads k shards, data first; parity joins when a shard is missing, damaged or slow."""
+    """One read of a piece. Further shards are read if one of the first k is missing, corrupt or slow."""
 
     def __init__(
         self, context: StoreContext, owner: RowKey, piece: Piece, lost: Collection[int] = ()
     ) -> None:
-        """`lost`: positions that probably have no shard. They are asked last."""
+        """Prepares the read. The positions in `lost` probably have no shard, and are tried last."""
         part = piece.part
         self._context, self._piece = context, piece
         self._drives = context.drives_of(part.set_id)
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
-        self._times, self._rooms = context.read_times, ShardRooms()
-        self._left = self._by_nearness(lost)  # positions whose blocks were not asked for yet
+        self._times, self._slices = context.read_times, BufferSlices()
+        self._left = self._by_distance(lost)  # positions whose blocks have not been requested
         self._left_digests = list(self._left)
         self._open: set[int] = set()  # positions whose blocks are being read
         self._open_digests: set[int] = set()
@@ -106,7 +109,7 @@ class ChunkRead:
         self._changed = trio.Event()
         self._scopes: list[trio.CancelScope] = []
 
-    def _by_nearness(self, lost: Collection[int]) -> list[int]:
+    def _by_distance(self, lost: Collection[int]) -> list[int]:
         staged, drives, times = self._piece.part.staged, self._drives, self._times
         nearest = order_by_distance(drives, range(len(drives)))
         if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
@@ -120,27 +123,33 @@ class ChunkRead:
         return [p for _, _, p in ranked]
 
     async def read_in_turn(self) -> None:
-        """Reads the first k shards one after the other, before `run`: that takes longer, and needs no task for each."""
+        """Reads the first k shards sequentially, before `run` is called. This is slower, but spawns no tasks."""
         with trio.move_on_after(self._context.settings.stall_seconds):
             for _ in range(self._piece.part.k):
-                self._left.append(self._left.pop(0))  # if it stalls, `run` asks it last
+                self._left.append(self._left.pop(0))  # if it stalls, `run` tries it last
                 await self._read(self._left[-1])
                 self._left.pop()
 
     async def read_digests(self) -> bytes:
-        """Reads only the digests of all stripes of the part, of which the piece is not all. Raises UnavailableError."""
+        """Reads only the part's stripe digests. The piece must not be the whole part. Raises UnavailableError."""
         await self._gather(0)
         assert self._digests is not None
         return self._digests
 
     async def run(
-        self, digests: bytes | None, rooms: ShardRooms | None = None
+        self, digests: bytes | None, slices: BufferSlices | None = None
     ) -> tuple[Plain, bytes]:
-        """Reads and verifies the plaintext; also returns the digests of all stripes of the part.
+        """Returns the verified plaintext, and the digests of all stripes of the part.
 
-        `rooms`: memory for k shards, in which the plaintext may lie then. Raises UnavailableError, CorruptError.
+        Args:
+            digests: The part's stripe digests, if they are already known.
+            slices: Buffer slices for k shards. The returned plaintext may refer to them.
+
+        Raises:
+            UnavailableError: Fewer than k shards, or no copy of the digests, could be read.
+            CorruptError: No combination of shards that was tried matches the digests.
         """
-        self._digests, self._rooms = digests, rooms or self._rooms
+        self._digests, self._slices = digests, slices or self._slices
         k = self._piece.part.k
         await self._gather(k)
         work = partial(self._assemble, sorted(self._got)[:k])
@@ -154,7 +163,7 @@ class ChunkRead:
         return plain, self._digests
 
     async def _search(self) -> Plain:
-        """Finds k shards that match the digests, after some shard had wrong bytes with right CRCs."""
+        """Searches for k shards that match the digests, after a shard had valid CRCs but wrong content."""
         await self._gather(len(self._headers))
         for chosen in islice(
             combinations(sorted(self._got), self._piece.part.k), MOST_COMBINATIONS
@@ -166,12 +175,12 @@ class ChunkRead:
                 for position in wrong:
                     self._drives[position].report_bad_shard(self._headers[position], "wrong bytes")
                 return plain
-        raise CorruptError("the object's shards do not give its bytes")
+        raise CorruptError("the object is corrupt: its shards do not match its checksums")
 
     async def _gather(self, wanted: int) -> None:
-        """Reads the blocks of `wanted` positions, or of fewer, but at least k; and the digests.
+        """Reads the blocks of up to `wanted` positions, and the digests if they are needed.
 
-        Raises UnavailableError.
+        Raises UnavailableError if it gets fewer than min(wanted, k) shards, or lacks the digests.
         """
         settings, needed = self._context.settings, min(wanted, self._piece.part.k)
         now = trio.current_time()
@@ -197,7 +206,7 @@ class ChunkRead:
             for scope in self._scopes:
                 scope.cancel()
             self._scopes.clear()
-            self._left += sorted(self._open)  # another call may read them after all
+            self._left += sorted(self._open)  # a later call may retry them
             self._open.clear()
             self._open_digests.clear()
         if len(self._got) < needed or self._lacks_digests:
@@ -222,7 +231,7 @@ class ChunkRead:
             self._start_digests()
 
     def _start_more(self) -> bool:
-        """Starts one more read of each kind that has stalled; False: no position is left to read from."""
+        """Starts one more read of each kind that has stalled. Returns False if no position is left to try."""
         started = False
         if self._open and self._left:
             self._start_blocks()
@@ -233,17 +242,17 @@ class ChunkRead:
         return started
 
     def _hedge(self) -> None:
-        """Joins a late read by a second one, from another node if possible."""
+        """Starts a hedged read if the budget allows it, on another node if possible."""
         if self._open and self._left:
             if self._times.try_double():
-                self._start_blocks(self._elsewhere(self._left, self._open))
+                self._start_blocks(self._prefer_other_node(self._left, self._open))
         elif self._lacks_digests and self._left_digests and self._times.try_double():
-            self._start_digests(self._elsewhere(self._left_digests, self._open_digests))
+            self._start_digests(self._prefer_other_node(self._left_digests, self._open_digests))
 
-    def _elsewhere(self, choices: list[int], asked: set[int]) -> int:
-        places = self._context.layout().erasure_set(self._piece.part.set_id).positions
-        nodes = {places[position].node for position in asked}
-        return next((i for i, p in enumerate(choices) if places[p].node not in nodes), 0)
+    def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:
+        positions = self._context.layout().erasure_set(self._piece.part.set_id).positions
+        nodes = {positions[position].node for position in asked}
+        return next((i for i, p in enumerate(choices) if positions[p].node not in nodes), 0)
 
     def _start_blocks(self, choice: int = 0) -> None:
         position = self._left.pop(choice)
@@ -257,8 +266,8 @@ class ChunkRead:
         self._spawn(partial(self._read_digests, position))
 
     def _spawn(self, work: Callable[[], Awaitable[None]]) -> None:
-        # Runs in the server's nursery: a read that hangs in a worker thread cannot be cancelled, and no request may
-        # wait for it.
+        # The read runs in the server's nursery, because a read that hangs in a worker thread cannot be cancelled, and
+        # the request must not wait for it.
         scope = trio.CancelScope()
         self._scopes.append(scope)
 
@@ -271,7 +280,7 @@ class ChunkRead:
     async def _read(self, position: int) -> None:
         drive, begun = self._drives[position], trio.current_time()
         try:
-            self._got[position] = await self._rooms.read(
+            self._got[position] = await self._slices.read(
                 drive, self._headers[position], self._piece.run.start, self._lengths
             )
             now = trio.current_time()
@@ -283,7 +292,7 @@ class ChunkRead:
         except ShardMissingError:
             self._missing.append(position)
             self._failures[position] = "the shard is missing"
-        except DriveError as error:  # the drive itself has recorded the damage
+        except DriveError as error:  # the drive has already recorded any corruption
             self._failures[position] = str(error)
         self._open.discard(position)
         self._changed.set()
@@ -324,7 +333,7 @@ class ChunkRead:
 
 
 def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[Plain, bytes]:
-    """Makes the plaintext from the blocks of k positions, and its digests, which the caller has to check."""
+    """Decodes the blocks of k positions. Returns the plaintext and its stripe digests, which the caller must verify."""
     part = piece.part
     codec = codec_for(part.k, part.m, part.codec)
     stripes: Plain = []
@@ -338,7 +347,7 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
 
 
 def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:
-    """The first `size` bytes: the last stripe's blocks are padded to equal length."""
+    """Returns the first `size` bytes of the blocks, which removes the padding of the last stripe."""
     pieces: list[memoryview] = []
     for block in blocks:
         pieces.append(block[:size])

@@ -1,4 +1,4 @@
-"""Finds a version and reads it: every block's CRC and every stripe's digest is checked before a byte is handed out."""
+"""Finds a version and streams its bytes. No byte is returned before its CRC and stripe digest are verified (I13)."""
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -21,7 +21,7 @@ from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientPace
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Reader
-from cluster.objects.read.buffer_slices import ShardRooms
+from cluster.objects.read.buffer_slices import BufferSlices
 from cluster.objects.read.cached_chunk import read_cached_chunk
 from cluster.objects.read.chunk_read import ChunkRead, Piece
 from cluster.objects.settings import SMALL_WORK
@@ -37,12 +37,12 @@ _Content = tuple[int, bytes, int, int, int]
 async def find_object(
     context: StoreContext, bucket: Bucket, key: bytes, version_id: bytes | None
 ) -> "StoredObject":
-    """Finds a version of a key. Raises as Objects.get."""
+    """Finds a version of a key. See Objects.get."""
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_READS):
         reading = await context.records.read_object(ref)
-        place, state = await find_register(context.table, ref, reading.state, version_id)
-        found = StoredObject(context, place, choose_version(state, version_id), reading.bodies)
+        holder, state = await find_register(context.table, ref, reading.state, version_id)
+        found = StoredObject(context, holder, choose_version(state, version_id), reading.bodies)
         try:
             await found.fetch_inline()
         except SupersededError:
@@ -52,9 +52,9 @@ async def find_object(
 
 
 def choose_version(state: KeyState, version_id: bytes | None) -> Version:
-    """Chooses the current version (None), or the one of that id.
+    """Returns the version `version_id`, or the current version if that is None.
 
-    Raises NotFoundError("key"), NotFoundError("version"), DeleteMarkerError.
+    Raises NotFoundError("key"), NotFoundError("version") or DeleteMarkerError.
     """
     found = state.head if version_id is None else find_version(state, version_id or None)
     if found is None:
@@ -75,15 +75,15 @@ class StoredObject:
         version: Version,
         bodies: Mapping[BodyId, bytes],
     ) -> None:
-        """`ref`: the register that has the version. `bodies`: body rows that were read with it."""
+        """Wraps a version from the register `ref`. `bodies` are the body rows that were read along with it."""
         self._context, self._ref, self.version = context, ref, version
         self._bodies = bodies
         self._parts = version.parts if version.body is None else None
 
     async def fetch_inline(self) -> None:
-        """Fetches the bytes of an inline object now, because a later write removes them at once.
+        """Fetches the bytes of an inline object now, because an overwrite removes them without a grace period.
 
-        Raises SupersededError.
+        Raises SupersededError if that has already happened.
         """
         body = self.version.body
         if body is not None and not body.count and body.id not in self._bodies:
@@ -126,12 +126,12 @@ class StoredObject:
         return reader
 
     async def _require_current(self) -> Version:
-        """Finds the version again. Raises SupersededError if it is gone, which explains why a read has failed."""
+        """Looks the version up again after a failed read. Raises SupersededError if it no longer exists."""
         try:
             table, version_id = self._context.table, self.version.version_id
             self._ref, state = await locate_version(table, self._ref, version_id)
         except StaleBucketError:
-            # The bucket may still exist: another get of the version finds that out.
+            # The bucket may still exist. The caller finds out when it retries the lookup.
             raise SupersededError("the bucket was fenced while the version was read") from None
         for version in state.versions:
             if version.stamp == self.version.stamp:
@@ -146,13 +146,13 @@ class StoredObject:
                 data = await self._context.table.read_body(self._ref, body)
             if data is not None:
                 return data
-            # A version may move to another register, and gets another part list when its parts move.
+            # The version may have moved to another register, or have a new part list because its parts moved.
             tried, body = (self._ref, body), (await self._require_current()).body
-        raise UnavailableError("no drive that answers has the record's body")
+        raise UnavailableError("no reachable drive has the object's inline data or part list")
 
 
 class ReadyBytes:
-    """Implements model.Reader for a small object, whose bytes came with its record."""
+    """A model.Reader over bytes that are already in memory, such as those of an inline object."""
 
     def __init__(self, data: bytes | memoryview) -> None:
         self._left = [memoryview(data)] if data else []
@@ -172,10 +172,10 @@ class ReadyBytes:
 
 
 class PartsReader:
-    """Reads the pieces of a version in order. While one run is sent the next is read, if the budget has room for both.
+    """A model.Reader over the erasure-coded pieces of a version. It reads one run ahead if memory is available.
 
-    Bytes that a client cannot take at once are kept until another request needs the memory, and then read again. A slow
-    client gets one stripe at a time.
+    Bytes that the client cannot accept yet are kept until another request needs the memory, and are then read again. A
+    slow client is served one stripe at a time.
     """
 
     def __init__(
@@ -183,25 +183,25 @@ class PartsReader:
     ) -> None:
         self._version_id = version_id
         self._context, self._ref, self._owner = context, ref, owner_row(ref.row)
-        self._copies: dict[_Content, Part] = {}  # of parts that have moved to another set
+        self._copies: dict[_Content, Part] = {}  # parts that have moved to another set
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
         self._next: _Run | None = None  # being read
         self._given: list[memoryview] = []  # the buffers that the caller has
         self._unsent: list[memoryview] = []
-        self._pace = ClientPace(pieces[0].shape.stripes_per_chunk, context.settings.client_seconds)
+        self._window = ClientPace(
+            pieces[0].shape.stripes_per_chunk, context.settings.client_seconds
+        )
         self._offered_from = 0.0  # time from which other requests may take the memory
         self._waits_since = math.inf
-        self._waited = 0.0  # seconds for the client, since it got the run
-        self._digests: tuple[bytes, bytes | None] = (
-            b"",
-            None,
-        )  # a part's data id, and its stripe digests
+        self._waited = 0.0  # seconds spent waiting for the client during this run
+        # The data id of the current part, and its stripe digests.
+        self._digests: tuple[bytes, bytes | None] = (b"", None)
 
     async def load_first(self) -> None:
-        """Reads and verifies the first chunk, or only the first stripe while other requests wait for memory."""
+        """Reads and verifies the first chunk, or only the first stripe if other requests are waiting for memory."""
         if self._context.buffers.is_short:
-            self._pace.start_small()
+            self._window.start_small()
         try:
             self._next = await self._begin()
             await self._next.load()
@@ -212,13 +212,13 @@ class PartsReader:
             raise
 
     async def next(self) -> Sequence[memoryview] | None:
-        """See Reader. If it is cancelled, the next call goes on where it stood."""
+        """See Reader."""
         self._context.buffers.withdraw(self)
         self._waited += max(0.0, trio.current_time() - self._waits_since)
         self._waits_since = math.inf
         if not self._unsent:
             self._release()
-            self._update_pace()
+            self._update_window()
             if self._next is None:
                 if not self._pieces:
                     return None
@@ -272,14 +272,14 @@ class PartsReader:
             self._pieces.append(run.piece)
             run.free(self._context.buffers)
 
-    def _update_pace(self) -> None:
+    def _update_window(self) -> None:
         if self._waited:
-            self._pace.update(self._pace.stripes, self._waited)
+            self._window.update(self._window.stripes, self._waited)
             self._waited = 0.0
 
     async def _begin(self) -> "_Run":
-        """Reserves memory for the next run, which is as long as the client's pace allows."""
-        piece, rest = self._pieces[-1].split(self._pace.stripes)
+        """Reserves memory for the next run, whose length is limited by the client's speed."""
+        piece, rest = self._pieces[-1].split(self._window.stripes)
         await self._context.buffers.reserve(piece.held_bytes)
         self._pieces.pop()
         if rest is not None:
@@ -289,12 +289,12 @@ class PartsReader:
     async def _finish(self, run: "_Run") -> None:
         self._unsent = await run.result()
         self._held, self._next = run, None
-        # One stripe is soon read again. More are read only for clients that have taken them in time: they get that time
-        # again.
-        self._offered_from = trio.current_time() + self._pace.seconds * (len(run.piece.run) > 1)
+        # A single stripe is cheap to read again, so it is offered at once. Longer runs are read only for clients that
+        # have kept up so far, which get the same time for this run.
+        self._offered_from = trio.current_time() + self._window.seconds * (len(run.piece.run) > 1)
 
     def _read_ahead(self) -> None:
-        if self._next is None and self._pieces and self._pace.is_full:
+        if self._next is None and self._pieces and self._window.is_full:
             piece = self._pieces[-1]
             if self._context.buffers.try_reserve(piece.held_bytes):
                 self._pieces.pop()
@@ -314,7 +314,7 @@ class PartsReader:
             return await self._read(replace(piece, part=self._copies[content]))
 
     async def _find_copies(self, part: Part) -> bool:
-        """Finds the same bytes under another data id: parts may have moved to another set during a long download."""
+        """Looks for a copy of the part under another data id. Parts can move to another set during a long download."""
         ref, state = await locate_version(self._context.table, self._ref, self._version_id)
         for version in state.versions:
             with suppress(ClusterError):  # another version may have the copy
@@ -333,10 +333,10 @@ class PartsReader:
             self._digests = (data_id, cached.digests)
             stop = min(piece.high, piece.stop) - base
             return _Loaded([cached.buffer[max(piece.low - base, 0) : stop]], cached.buffer)
-        rooms = ShardRooms()
+        slices = BufferSlices()
         if piece.held_bytes > SMALL_WORK:
-            rooms = ShardRooms(self._context.buffers.take_buffer(piece.held_bytes), piece.part.k)
-        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, rooms)
+            slices = BufferSlices(self._context.buffers.take_buffer(piece.held_bytes), piece.part.k)
+        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, slices)
         self._digests = (data_id, digests)
         buffers: list[memoryview] = []
         at = base
@@ -346,18 +346,18 @@ class PartsReader:
                 if low < high:
                     buffers.append(block[low:high])
                 at += len(block)
-        return _Loaded(buffers, rooms.reusable)
+        return _Loaded(buffers, slices.reusable)
 
 
 class _Loaded(msgspec.Struct, frozen=True):
-    """The wanted bytes of a piece, and the pool's buffer in which they lie, if they lie in one."""
+    """The requested bytes of a piece, and the pooled buffer that holds them, if any."""
 
     buffers: list[memoryview]
     pooled: memoryview | None = None
 
 
 class _Run:
-    """Some stripes that are being read, or were, into memory that was reserved before."""
+    """A run of stripes that is being read, or has been read, into reserved memory."""
 
     def __init__(self, piece: Piece, load: Callable[[Piece], Awaitable[_Loaded]]) -> None:
         self.piece = piece
@@ -368,7 +368,7 @@ class _Run:
         self._error: Exception | None = None
 
     async def load(self) -> None:
-        """Reads the stripes. Errors go to the caller of `result`, because this may run in the server's nursery."""
+        """Reads the stripes. Errors are saved for `result`, because this may run in the server's nursery."""
         with self.scope:
             try:
                 self._loaded = await self._load(self.piece)
@@ -377,17 +377,17 @@ class _Run:
             self._done.set()
 
     async def result(self) -> list[memoryview]:
-        """Waits for the buffers, which the caller may read until `free`. Raises what `load` met."""
+        """Waits for the buffers, which remain valid until `free`. Raises the error of `load`, if any."""
         if not self._done.is_set():
             await self._done.wait()
         if self._error is not None:
             raise self._error
         loaded = self._loaded
-        self._loaded = _Loaded([], loaded.pooled)  # other buffers go with their last reader
+        self._loaded = _Loaded([], loaded.pooled)  # unpooled buffers are freed with their last user
         return loaded.buffers
 
     def free(self, pool: BufferPool) -> None:
-        """Gives the memory back to the pool. Nobody reads the buffers any more."""
+        """Returns the memory to the pool. The buffers must not be used afterwards."""
         pooled, self._loaded = self._loaded.pooled, _Loaded([])
         pool.unreserve(self.piece.held_bytes)
         if pooled is not None:
@@ -395,5 +395,5 @@ class _Run:
 
 
 def _content_of(part: Part) -> _Content:
-    """What a copy has in common with its original."""
+    """Returns the fields that a moved copy of a part shares with its original."""
     return part.number, part.digest_root, part.size, part.k, part.block

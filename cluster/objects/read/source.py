@@ -1,4 +1,4 @@
-"""Reads an object as the source of a PUT: a server-side copy."""
+"""Reads an object as the source of a PUT, for server-side copies."""
 
 import msgspec
 
@@ -6,16 +6,13 @@ from cluster.objects.model import Object, Reader
 
 
 class ObjectSource(msgspec.Struct, frozen=True):
-    """A Source over bytes of an object. Close it in every case: it holds buffers."""
+    """A Source over a byte range of an object. It holds buffers, so it must always be closed."""
 
     size_hint: int | None
     reader: Reader
 
     async def readinto(self, buffer: memoryview) -> int:
-        """See Source.
-
-        While the copy waits for a buffer to write into, other requests may take the buffers of its object.
-        """
+        """See Source. Between calls, the pool may reclaim the reader's buffers for other requests."""
         pieces = await self.reader.next()
         if pieces is None:
             return 0
@@ -29,11 +26,11 @@ class ObjectSource(msgspec.Struct, frozen=True):
         return filled
 
     async def aclose(self) -> None:
-        """Gives the buffers back. Idempotent."""
+        """Releases the buffers. Idempotent."""
         await self.reader.aclose()
 
 
 async def object_source(source: Object, start: int = 0, stop: int | None = None) -> ObjectSource:
-    """Opens a Source over bytes start..stop-1 of an object."""
+    """Opens a Source over the bytes [start, stop) of an object."""
     end = source.version.size if stop is None else stop
     return ObjectSource(end - start, await source.open(start, end))

@@ -1,4 +1,4 @@
-"""Lists the versions of one key from its record and its spill registers, as they were at one moment."""
+"""Lists a consistent snapshot of one key's versions from its record and its spill registers."""
 
 from collections.abc import Sequence
 
@@ -13,7 +13,7 @@ from cluster.register.keys import spill_oldest, spills_from
 from cluster.register.records import KeyState, Version
 from cluster.register.spill import KEPT_VERSIONS
 
-_MAX_TRIES = 16  # while other requests delete old versions of the key
+_MAX_TRIES = 16  # retries are needed if other requests delete old versions of the key
 
 
 class _Spills(msgspec.Struct, frozen=True):
@@ -21,17 +21,17 @@ class _Spills(msgspec.Struct, frozen=True):
 
     rows: list[ScannedRow]
     versions: list[Version]
-    has_more: bool  # there may be older versions in others
+    has_more: bool  # further spill registers may hold older versions
 
 
 async def read_versions(
     table: Table, ref: RegisterRef, state: KeyState, behind: bytes | None, count: int
 ) -> tuple[Ballot, Sequence[Version]]:
-    """Reads the versions behind a place in the listing of a key: at least `count` of them, if there are so many.
+    """Returns the current version's ballot, and the versions of a key that follow the position `behind`.
 
-    Returns the stamp of the current version, too. Several registers show one moment if they are the same before and
-    after it: so the spill registers are read until they have not changed while the key's own register was read. Raises
-    UnavailableError.
+    At least `count` versions are returned if that many exist. To get a consistent snapshot of several registers, the
+    spill registers are read before and after the key's own register, until both reads agree. Raises UnavailableError if
+    they keep changing.
     """
     before: _Spills | None = None
     for _ in range(_MAX_TRIES):
@@ -43,8 +43,8 @@ async def read_versions(
         recent = [version for version in own if version.stamp >= below]
         if len(recent) >= count:
             return current, recent
-        place = _stamp_behind(state.versions, behind)
-        spills = await _read_spills(table, ref, below, place, count)
+        position = _stamp_behind(state.versions, behind)
+        spills = await _read_spills(table, ref, below, position, count)
         if spills == before:
             return current, _merge(own, spills)
         again = (await table.read(ref)).state
@@ -54,9 +54,9 @@ async def read_versions(
 
 
 async def _read_spills(
-    table: Table, ref: RegisterRef, below: Ballot, place: bytes | None, count: int
+    table: Table, ref: RegisterRef, below: Ballot, position: bytes | None, count: int
 ) -> _Spills:
-    newest = below if place is None else min(below, Ballot.unpack(place))
+    newest = below if position is None else min(below, Ballot.unpack(position))
     cursor, stop = spills_from(ref.row, newest)
     rows: list[ScannedRow] = []
     versions: list[Version] = []
@@ -65,10 +65,10 @@ async def _read_spills(
         limit = 1 + (count - len(versions)) // KEPT_VERSIONS
         page, following = await Scanner(table).scan([ref.set_id], span, limit, only_live=False)
         for row in page:
-            # The record itself has the versions of a register that is being filled or emptied.
+            # While a spill register is being filled or emptied, the key's record holds its versions.
             if spill_oldest(row.row) < below and (state := row.state) is not None:
                 rows.append(row)
-                versions += versions_behind(state.versions, place)
+                versions += versions_behind(state.versions, position)
         if following is None:
             return _Spills(rows, versions, has_more=False)
         cursor = following
@@ -84,13 +84,13 @@ def _merge(own: Sequence[Version], spills: _Spills) -> Sequence[Version]:
 
 
 def versions_behind(versions: Sequence[Version], behind: bytes | None) -> Sequence[Version]:
-    """Selects the versions of a key that a listing has yet to show, after those down to `behind`."""
+    """Returns the versions that follow the position `behind` in a listing. See VersionPlace."""
     stamp = _stamp_behind(versions, behind)
     return versions if stamp is None else [v for v in versions if v.stamp.pack() < stamp]
 
 
 def _stamp_behind(versions: Sequence[Version], behind: bytes | None) -> bytes | None:
-    """The stamp of the place, which may be named as the null version; None: list from the first version on."""
+    """Resolves `behind`, which may be NULL_VERSION, to a packed version ballot, or to None for the newest version."""
     if behind != NULL_VERSION:
         return behind
     return next((v.stamp.pack() for v in versions if v.version_id is None), None)

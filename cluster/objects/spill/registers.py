@@ -32,23 +32,23 @@ from cluster.register.spill import (
     leaving_versions,
 )
 
-_MAX_TRIES = 16  # while other requests move versions of the same key
+_MAX_TRIES = 16  # retries are needed if other requests move versions of the same key
 
 
 async def find_register(
     table: Table, ref: RegisterRef, state: KeyState, version_id: bytes | None
 ) -> tuple[RegisterRef, KeyState]:
-    """Finds the register that has a version, and its state. `ref`, with the `state` that was read, is the key's own.
+    """Returns the register that holds a version, and its state. Raises UnavailableError.
 
-    The answer is the key's own register, too, where no register has the version. Its state may be newer than `state`:
-    the version may have moved back into it. Raises UnavailableError.
+    `ref` is the key's own register, and `state` is what was read from it. If no register holds the version, the key's
+    own register is returned. Its returned state may be newer than `state`, and the version may have moved back into it.
     """
     for _ in range(_MAX_TRIES):
         if version_id is None or state.spilled is None or not is_spilled(version_id, state):
             return ref, state
         found = await _newest_spill(table, ref, Ballot.unpack(version_id))
-        # The move to a register that is newer than `state` may be unfinished. Until it ends, that register only holds
-        # a copy, and readers would not see a change to it.
+        # A move into a spill register that is newer than `state` may be unfinished. Until it finishes, that register
+        # holds only a copy, and readers would not see a change to it.
         if (
             found is not None
             and spill_ballot(found[0].row) < state.spilled.changed
@@ -57,7 +57,7 @@ async def find_register(
             return found
         again = (await table.read(ref)).state
         if again.spilled == state.spilled:
-            return ref, again  # nothing has moved meanwhile: so no register had it
+            return ref, again  # nothing moved during the search, so no register has it
         state = again
     raise UnavailableError("the versions of the key move faster than they can be found")
 
@@ -65,7 +65,7 @@ async def find_register(
 async def locate_version(
     table: Table, ref: RegisterRef, version_id: bytes | None
 ) -> tuple[RegisterRef, KeyState]:
-    """Like find_register, but reads the key's record first. `ref` is any register of the key, such as a spill register."""
+    """Like find_register, but reads the key's record first. `ref` may also be one of the key's spill registers."""
     own = replace(ref, row=owner_row(ref.row))
     return await find_register(table, own, (await table.read(own)).state, version_id)
 
@@ -73,7 +73,7 @@ async def locate_version(
 async def _newest_spill(
     table: Table, ref: RegisterRef, stamp: Ballot
 ) -> tuple[RegisterRef, KeyState] | None:
-    """Finds the newest spill register with versions among those that were made for this stamp, or older ones."""
+    """Returns the newest non-empty spill register among those created for the version ballot `stamp` or older ones."""
     start, stop = spills_from(ref.row, stamp)
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch)
     found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
@@ -88,10 +88,10 @@ async def change_version(
     mutation: DeleteVersion | SetAttributes,
     expect: tuple[Precondition, ...],
 ) -> Committed:
-    """Changes a version in the register that has it. `ref` is the key's own register.
+    """Applies a mutation to a version, in whichever register holds it. `ref` is the key's own register.
 
-    `expect` is checked against the key's own register, but for attributes, which are those of the version. A result
-    without a write means that the version does not exist. Raises like Table.commit.
+    AttributesAre conditions in `expect` are checked against the version, and all others against the key's own register.
+    If the result reports no write, the version does not exist. Raises the errors of Table.commit.
     """
     with suppress(MovedError):
         return await table.commit(ref, mutation, expect=expect)
@@ -103,19 +103,19 @@ async def change_version(
             if check_place(mutation, state) is None:
                 return await table.commit(ref, mutation, expect=expect)
             if not is_spilled(version_id, state):
-                if isinstance(mutation, SetAttributes):  # of a null version that is gone
+                if isinstance(mutation, SetAttributes):  # the null version no longer exists
                     return _no_such_version(state)
                 await _begin_return(table, ref, state)
                 continue
             refused = check_preconditions(of_key, state)
             if refused is not None:
                 raise refusal_error(refused)
-            place, state = await find_register(table, ref, state, version_id)
+            spill, state = await find_register(table, ref, state, version_id)
             if find_version(state, version_id) is None:
                 return _no_such_version(state)
-            if place == ref:
+            if spill == ref:
                 continue  # it has just moved back into the record, where all of `expect` applies
-            done = await table.commit(place, mutation, expect=of_version)
+            done = await table.commit(spill, mutation, expect=of_version)
             if done.wrote:
                 return done  # otherwise the version has just been deleted there, or has moved
     raise UnavailableError("the versions of the key move faster than one can be changed")
@@ -129,7 +129,10 @@ def _no_such_version(state: KeyState) -> Committed:
 
 
 def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None:
-    """Carries out the move that a write began, in the background. Later writes remind of a move that was given up."""
+    """Finishes, in the background, the move of versions that the write `done` began.
+
+    If an earlier move was abandoned, every MOST_VERSIONS-th later version restarts it.
+    """
     spilled = done.state.spilled
     if spilled is not None and spilled.move is not Move.NONE:
         is_own, versions = spilled.changed == done.stamp, len(done.state.versions)
@@ -143,9 +146,9 @@ async def _try_to_finish(table: Table, ref: RegisterRef) -> None:
 
 
 async def finish_move(table: Table, ref: RegisterRef) -> KeyState:
-    """Finishes the move of versions that is under way, if any, and returns the key's record. Raises ClusterError.
+    """Finishes the move of versions that is in progress, if any, and returns the key's record.
 
-    Several callers may do so at once.
+    Concurrent calls are safe. Raises ClusterError.
     """
     reading = await table.read(ref)
     for _ in range(_MAX_TRIES):
@@ -157,24 +160,28 @@ async def finish_move(table: Table, ref: RegisterRef) -> KeyState:
         else:
             done = await _move_back(table, ref, spilled)
         reading = await table.read(ref) if done is None else Reading(done.ballot, done.state, {})
-    raise UnavailableError("the versions of the key move without end")
+    raise UnavailableError("the versions of the key keep moving between registers")
 
 
 async def _move_out(
     table: Table, ref: RegisterRef, reading: Reading, spilled: Spilled
 ) -> Committed | None:
-    """Writes the leaving versions to their register, and drops them from the record; None: read the record again."""
+    """Copies the outgoing versions to their spill register, then drops them from the record.
+
+    Returns None if the caller must read the record again.
+    """
     if table.clock.tick().hlc > reading.ballot.hlc + table.op_ttl_ms // 2:
-        await table.confirm(ref, rewrite=True)  # a spill register is written soon after the record
+        # The spill register must be filled within the op TTL of the record's ballot, so renew that ballot.
+        await table.confirm(ref, rewrite=True)
         return None
     leaving = leaving_versions(reading.state)
     bodies = await table.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
         return None
-    place = replace(ref, row=spill_row(ref.row, leaving[-1].stamp, spilled.changed))
+    spill = replace(ref, row=spill_row(ref.row, leaving[-1].stamp, spilled.changed))
     fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + table.op_ttl_ms)
-    if not (await table.commit(place, fill, bodies=bodies)).state.ring:
-        return None  # it was too late for that
+    if not (await table.commit(spill, fill, bodies=bodies)).state.ring:
+        return None  # the fill arrived after `until_ms`
     after = Spilled(below=spilled.edge, edge=spilled.edge, changed=BALLOT_ZERO)
     return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
 
@@ -189,14 +196,14 @@ async def _begin_return(table: Table, ref: RegisterRef, state: KeyState) -> None
 
 
 async def _move_back(table: Table, ref: RegisterRef, spilled: Spilled) -> Committed | None:
-    """Takes the next step of a move back; None: read the record again."""
-    place = replace(ref, row=spilled.row)
+    """Performs the next step of a move back into the record. Returns None if the record must be read again."""
+    spill = replace(ref, row=spilled.row)
     if spilled.move is Move.DROP:
-        await table.commit(place, CloseSpill(empty=True))
+        await table.commit(spill, CloseSpill(empty=True))
         after = replace(spilled, move=Move.NONE, row=RowKey(b""))
         return await table.commit(ref, MoveVersions(since=spilled.changed, spilled=after))
-    closed = (await table.commit(place, CloseSpill())).state
-    bodies = await table.read_bodies(place, closed, {})
+    closed = (await table.commit(spill, CloseSpill())).state
+    bodies = await table.read_bodies(spill, closed, {})
     if bodies is None:
         return None
     below = spill_oldest(spilled.row)

@@ -1,4 +1,4 @@
-"""Changes the attributes of a version, such as its tags. Its data, its ETag and its time stay as they are."""
+"""Changes the attributes of a version, such as its tags, but not its data, ETag or modification time."""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,7 +13,7 @@ from cluster.objects.spill.registers import change_version, locate_version
 from cluster.register.mutations import AttributesAre, HeadIs, SetAttributes
 from cluster.register.records import Version
 
-_MAX_TRIES = 8  # while other requests change the same version
+_MAX_TRIES = 8  # retries are needed if other requests change the same version
 
 
 async def change_attributes(

@@ -1,4 +1,4 @@
-"""Deletes a version, or the object: in a bucket that keeps versions, that inserts a delete marker."""
+"""Deletes a version or an object. In a versioned bucket, deleting an object inserts a delete marker."""
 
 from functools import partial
 
@@ -48,7 +48,7 @@ async def delete_key(
 async def _insert_marker(
     context: StoreContext, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
 ) -> Version:
-    """Inserts a marker as the newest version, also for a key that never had one, as S3 does."""
+    """Inserts a delete marker as the newest version. As in S3, the key need not exist."""
     named = bucket.names_versions
     marker = Version(
         version_id=None, delete_marker=True, stamp=BALLOT_ZERO, op_hlc=0, size=0, validator="",
@@ -60,7 +60,7 @@ async def _insert_marker(
     try:
         done = await context.quotas.commit(bucket, key, mutation, write)
     except QuotaExceededError as exceeded:
-        # Deleting an object works in a full bucket, too. That adds at most one marker for each version.
+        # A live object can be deleted even if the quota is used up. This adds at most one marker per version.
         write = partial(write, expect=(*conditions, Present()))
         try:
             done = await context.quotas.commit(bucket, key, mutation, write, known=None)
@@ -73,6 +73,6 @@ async def _insert_marker(
 
 
 def removed_version(done: Committed, version_id: bytes | None) -> Version | None:
-    """Finds the version that a deletion removed; None: there was none, or the base state is unknown."""
+    """Returns the version that a deletion removed, or None if there was none or the previous state is unknown."""
     is_own = done.wrote and done.base is not done.state
     return find_version(done.base, version_id) if is_own else None

@@ -1,6 +1,7 @@
-"""Receives the body of a PUT without keeping buffers for slow clients.
+"""Receives the body of a PUT without tying up pooled buffers for slow clients.
 
-A fast client fills buffers of the pool directly; a slow one gets a buffer once a whole stripe has arrived.
+A fast client's bytes are read directly into pooled buffers. A slow client gets a buffer only after a whole stripe has
+arrived.
 """
 
 import msgspec
@@ -9,12 +10,12 @@ import trio
 from cluster.objects.buffers import BufferPool, ClientPace, Lease
 from cluster.objects.model import Source
 
-_STRIPES_UNDER_PRESSURE = 4  # with one at a time every drive would get a call for each 64 KiB
-_SLOW_READ_BYTES = 8192  # at a time: this memory is held while nothing arrives
+_STRIPES_UNDER_PRESSURE = 4  # single stripes would cost each drive one RPC per 64 KiB
+_SLOW_READ_BYTES = 8192  # size of one read, whose buffer is held while the client is idle
 
 
 class Received(msgspec.Struct, frozen=True):
-    """Whole stripes in a leased buffer. The last one holds the rest of the body, which may be empty."""
+    """Whole stripes in a leased buffer. If `is_last` is set, it holds the rest of the body, which may be empty."""
 
     lease: Lease
     filled: int
@@ -22,30 +23,35 @@ class Received(msgspec.Struct, frozen=True):
 
 
 class Intake:
-    """Hands out the bytes of one body in order; `head` was read before. Only slow uploads wait for `slow_uploads`."""
+    """The stream of one body, cut into whole stripes.
+
+    `head` holds the bytes that were already read from `source`. The incomplete stripes of slow clients are charged to
+    the separate pool `slow_uploads`, so that fast clients never wait for them.
+    """
 
     def __init__(
         self, buffers: BufferPool, slow_uploads: BufferPool, source: Source, head: bytes | bytearray
     ) -> None:
         self._buffers, self._slow_uploads, self._source = buffers, slow_uploads, source
-        self._rest = bytearray(head)  # received, and not handed out
-        self._left = (source.size_hint or 0) - len(
-            head
-        )  # bytes that were announced and have yet to come
+        self._rest = bytearray(head)  # received but not yet returned
+        self._left = (source.size_hint or 0) - len(head)  # announced bytes that have yet to arrive
         self._is_ended = False
-        self._is_slow = False  # the client did not fill a stripe within its time
+        self._is_slow = False  # the client did not send a whole stripe in time
 
     def put_back(self, data: bytes) -> None:
-        """Returns the bytes that were handed out last: they will be handed out again."""
+        """Pushes back the most recently returned bytes, so that `receive` returns them again."""
         self._rest[:0] = data
 
-    async def receive(self, stripe: int, parity: int, pace: ClientPace) -> Received:
-        """Receives as many stripes as the client sends within its time. Each needs `parity` bytes beside it."""
+    async def receive(self, stripe: int, parity: int, window: ClientPace) -> Received:
+        """Receives as many stripes of `stripe` bytes as the client sends within `window.seconds`.
+
+        The lease includes `parity` extra bytes for each stripe.
+        """
         while True:
             spent = await self._collect(stripe) if self._is_slow else 0.0
-            lease = await self._lease(stripe, parity, 1 if self._is_slow else pace.stripes)
+            lease = await self._lease(stripe, parity, 1 if self._is_slow else window.stripes)
             try:
-                filled = await self._fill(lease.buffer, stripe, pace, spent)
+                filled = await self._fill(lease.buffer, stripe, window, spent)
             except BaseException:
                 lease.release()
                 raise
@@ -54,7 +60,7 @@ class Intake:
             lease.release()
 
     async def _lease(self, stripe: int, parity: int, stripes: int) -> Lease:
-        """Leases all that is wanted if there is room at once; otherwise fewer stripes, so that all uploads advance."""
+        """Leases `stripes` stripes if they are available at once, or waits for fewer so that all uploads progress."""
         pool = self._buffers
         lease = pool.try_lease(stripes * stripe, stripes * parity)
         if lease is not None:
@@ -62,21 +68,20 @@ class Intake:
         stripes = min(stripes, _STRIPES_UNDER_PRESSURE)
         return await pool.lease(stripes * stripe, stripes * parity)
 
-    async def _fill(self, buffer: memoryview, stripe: int, pace: ClientPace, spent: float) -> int:
-        """Fills the buffer until the client's time is over, of which `spent` seconds have passed.
+    async def _fill(self, buffer: memoryview, stripe: int, window: ClientPace, spent: float) -> int:
+        """Fills the buffer until the client's time limit, of which `spent` seconds are already used.
 
-        Returns the bytes of whole stripes, or of all that is left of the body.
+        Returns the number of bytes, rounded down to whole stripes unless the body has ended.
         """
         filled = len(self._rest)
         buffer[:filled] = self._rest
         self._rest.clear()
         began = trio.current_time() - spent
-        with trio.move_on_at(began + pace.seconds):
+        with trio.move_on_at(began + window.seconds):
             while filled < len(buffer) and not self._is_ended:
                 filled += await self._read(buffer[filled:])
-            if (
-                not self._left and not self._is_ended
-            ):  # then the last bytes are known to be the last
+            if not self._left and not self._is_ended:
+                # Read past the announced size, so that this buffer can be marked as the last.
                 extra = memoryview(bytearray(1))
                 self._rest += extra[: await self._read(extra)]
         if self._is_ended:
@@ -84,8 +89,8 @@ class Intake:
         whole = filled // stripe * stripe
         self._rest[:0] = buffer[whole:filled]
         seconds = trio.current_time() - began
-        pace.update(whole // stripe, seconds)
-        self._is_slow = not whole or (seconds > pace.seconds and pace.stripes == 1)
+        window.update(whole // stripe, seconds)
+        self._is_slow = not whole or (seconds > window.seconds and window.stripes == 1)
         return whole
 
     async def _read(self, buffer: memoryview) -> int:
@@ -95,10 +100,7 @@ class Intake:
         return got
 
     async def _collect(self, stripe: int) -> float:
-        """Waits for a whole stripe, in no more memory than the bytes that have arrived.
-
-        Returns the client's seconds.
-        """
+        """Waits for a whole stripe, allocating memory only as bytes arrive. Returns the seconds that this took."""
         await self._slow_uploads.reserve(stripe)
         try:
             began = trio.current_time()

@@ -1,4 +1,4 @@
-"""Stores a body: a small one in the record, a larger one as shards; then one compare-and-set makes it visible."""
+"""Stores a body, inline if it is small and as shards otherwise, and makes it visible with one compare-and-set."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -26,7 +26,7 @@ from cluster.register.mutations import Precondition, PutVersion, RoomForVersion,
 from cluster.register.proposer import Committed
 from cluster.register.records import INLINE_LIMIT, BodyId, BodyRef, Part, Version
 
-_COUNT_SECONDS = 60.0  # to count a part whose client has gone
+_COUNT_SECONDS = 60.0  # time limit for counting a part, even after its client has disconnected
 
 
 async def put_body(
@@ -38,10 +38,10 @@ async def put_body(
     number: int = 1,
     upload_id: UploadId | None = None,
 ) -> Version:
-    """Stores a body as a version of a key, or as the part `number` of an upload. Raises as Objects.put.
+    """Stores a body as a version of a key, or as part `number` of an upload. Raises the errors of Objects.put.
 
-    If the bucket was fenced while the body came in, only the commit is repeated, in the bucket's new mode, because a
-    client sends its body only once.
+    The client sends its body only once. If the bucket is fenced during the upload, only the commit is therefore
+    retried, in the bucket's new versioning mode.
     """
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
@@ -56,13 +56,13 @@ async def put_body(
 
     async def commit(current: Bucket) -> Version:
         nonlocal early
-        promises, early = early, None  # a fence voids them
+        promises, early = early, None  # they are not valid for a retry after a fence
         named = current.names_versions and upload_id is None
         mutation = PutVersion(version=version, named=named)
-        place = RegisterRef(ref.row, ref.set_id, current.epoch)
+        current_ref = RegisterRef(ref.row, ref.set_id, current.epoch)
         write = partial(
             context.table.commit,
-            place,
+            current_ref,
             mutation,
             expect=(*request.expect, RoomForVersion()) if named else request.expect,
             bodies=bodies,
@@ -73,7 +73,7 @@ async def put_body(
             done = await context.quotas.commit(current, key, mutation, write)
         else:
             done = await _commit_part(context, current, key, version, write)
-        start_move(context, place, done)
+        start_move(context, current_ref, done)
         return committed_version(done, version, named=named)
 
     return await context.buckets.retry_after_fence(bucket, commit)
@@ -99,7 +99,7 @@ async def _commit_part(
             ref = context.key_ref(current, key)
             await context.quotas.count_part(current, ref, part.upload_id, added)
 
-        # A client must not be able to store a part that does not count by hanging up at the right moment.
+        # Shielded, so that a client cannot store an uncounted part by disconnecting at the right moment.
         with trio.move_on_after(_COUNT_SECONDS, shield=True):
             await context.buckets.retry_after_fence(bucket, count)
         return done
@@ -114,9 +114,9 @@ async def _receive(
     number: int,
     upload_id: UploadId | None,
 ) -> tuple[Version, dict[BodyId, bytes], Layout, EarlyPrepare | None]:
-    """Receives a body and stores its shards.
+    """Receives a body and stores its shards, if it needs any.
 
-    Returns its version, its inline bytes, the layout under which it was placed, and promises for the commit.
+    Returns its version, its inline data, the layout under which it was placed, and the early PREPARE for the commit.
     """
     first = bytearray(INLINE_LIMIT + 1)
     filled = await _fill(request.source, memoryview(first))
@@ -127,7 +127,7 @@ async def _receive(
     early: EarlyPrepare | None = None
     home = context.table.members_of(ref.set_id)
     home.require_room()
-    # The reserve of a full drive is there so that objects can be deleted, not for small new ones.
+    # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline:
         staged = _StagedBody(context, ref, bucket.generation)
@@ -151,7 +151,7 @@ async def _receive(
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:
-    """Reads until the buffer is full or the source ends; the number of bytes."""
+    """Reads until the buffer is full or the source ends, and returns the number of bytes."""
     filled = 0
     while filled < len(buffer):
         got = await source.readinto(buffer[filled:])
@@ -162,7 +162,7 @@ async def _fill(source: Source, buffer: memoryview) -> int:
 
 
 def _revise(mutation: PutVersion, begun: Layout, context: StoreContext) -> PutVersion | None:
-    """Leaves out shards on drives that were replaced since `begun`. Raises UnavailableError where too few are left."""
+    """Applies `without_replaced` to the parts of a mutation. Returns None if the layout has not changed."""
     layout = context.layout()
     if layout is begun:
         return None
@@ -172,21 +172,24 @@ def _revise(mutation: PutVersion, begun: Layout, context: StoreContext) -> PutVe
 
 
 def without_replaced(part: Part, begun: Layout, layout: Layout) -> Part:
-    """Leaves out the shards of a new part on drives that were replaced since `begun`. Raises UnavailableError."""
-    if begun.find_set(part.set_id) is None:  # a long move has met a set that was formed meanwhile
-        raise UnavailableError(f"set {part.set_id} was formed while the body was stored")
+    """Returns a new part without its shards on drives that were replaced since the layout `begun`.
+
+    Raises UnavailableError if too few shards remain (I4).
+    """
+    if begun.find_set(part.set_id) is None:  # the set was added during a long-running move
+        raise UnavailableError(f"set {part.set_id} was added during the write")
     before, now = (of.erasure_set(part.set_id).positions for of in (begun, layout))
     same = sum(1 << p for p in range(len(now)) if before[p].drive == now[p].drive)
     staged = part.staged & same
     code, lost = layout.code_of(part.set_id), begun.erasure_set(part.set_id).lost
     if staged.bit_count() < needed_shards(part.k, code.k, code.n, lost):
-        raise UnavailableError("drives were replaced while the body was stored on them")
+        raise UnavailableError("drives were replaced during the write")
     return replace(part, staged=staged)
 
 
 @attrs.define
 class _StagedBody:
-    """Stores a body as shards, and asks for the register's promises while the shards become durable."""
+    """A body that is stored as shards. PREPARE is sent to its register while the shards are being synced."""
 
     _context: StoreContext
     _ref: RegisterRef
@@ -210,7 +213,7 @@ class _StagedBody:
             raise
 
     def _prepare(self) -> None:
-        self._close()  # of an attempt with another code
+        self._close()  # discards the PREPARE of an earlier attempt
         self.early = self._context.table.prepare(self._ref)
 
     def _close(self) -> None:
@@ -219,7 +222,7 @@ class _StagedBody:
 
 
 def committed_version(done: Committed, template: Version, *, named: bool) -> Version:
-    """Finds the version that a commit introduced, or makes it anew if it was replaced or deleted since."""
+    """Returns the version that a commit introduced, rebuilt from `template` if it was already replaced or deleted."""
     assert done.stamp is not None
     for version in done.state.versions:
         if version.stamp == done.stamp:
@@ -230,7 +233,7 @@ def committed_version(done: Committed, template: Version, *, named: bool) -> Ver
 async def require_preconditions(
     context: StoreContext, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
 ) -> None:
-    """Checks preconditions against the key's state now. Raises PreconditionError."""
+    """Checks preconditions against the key's current state. Raises PreconditionError."""
     state = (await context.table.read(context.key_ref(bucket, key))).state
     refused = check_preconditions(expect, state)
     if refused is not None:

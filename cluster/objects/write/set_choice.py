@@ -1,7 +1,12 @@
 """Chooses the erasure set and the number of data shards for a body.
 
-In order of preference: a set that has more than its share of the free space, the key's home set, another set with its
-whole code, the home set with fewer data shards, another set with fewer data shards.
+In order of preference, the body goes to:
+
+1. a set that has more than its share of the free space;
+2. the key's home set;
+3. another set that can use its full erasure code;
+4. the home set, with fewer data shards;
+5. another set, with fewer data shards.
 """
 
 from collections.abc import Collection, Sequence
@@ -18,33 +23,34 @@ from cluster.layout.placement import choose_set, equally_safe_sets, spread_body
 from cluster.layout.quorum import Quorum, data_shards
 from cluster.objects.context import StoreContext
 
-# Smaller bodies leave their home set only when they must: a body in another set costs a reference check on each drive.
+# Smaller bodies leave their home set only if they must, because a remote body costs a reference check on each drive.
 SPREAD_BYTES = 64 * 1024
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """The set on which one attempt stores a body. Positions are bitmaps."""
+    """The erasure set and the code for one attempt to store a body. `avoid` and `full` are bitmaps of positions."""
 
     set_id: int
     drives: Sequence[Drive]
     code: Code  # of the set
     k: int  # data shards of this body
     avoid: int  # positions that get no shard
-    full: int  # those of them that are out of space, so that no repair will bring them one
+    full: int  # avoided positions that are out of space, and so cannot be repaired later
     lost: int = 0  # the number of positions that a forced recovery has given up
 
 
 class SetChoice:
-    """Chooses the targets of one body, one attempt after the other."""
+    """The choice of a target for each successive attempt to store one body."""
 
     def __init__(
         self, context: StoreContext, home: int, size: int | None = 0, homes: Collection[int] = ()
     ) -> None:
-        """`size`: of the body; None: unknown. `homes`: the sets over which the keys of its bucket are spread."""
+        """Prepares the choice for a body of `size` bytes (None if unknown). `homes` are its bucket's placement sets."""
         self._context, self._layout = context, context.layout()
         self._home, self._homes, self._size = home, homes, size
-        self._failed: dict[int, Target] = {}  # the last attempt on each set, with what it has found
-        # Drives that refused earlier bodies are avoided, until that leaves no target: they may have space again.
+        self._failed: dict[int, Target] = {}  # the last failed attempt on each set
+        # Drives that refused earlier bodies are avoided. If that leaves no target, they are tried after all, because
+        # they may have space again.
         self._heeds_refusals, self._has_heeded = True, False
 
     def first(self) -> Target:
@@ -55,13 +61,13 @@ class SetChoice:
         drives = self._context.drives_of(self._home)
         live = sum(drive.state in STAGING for drive in drives)
         if any(drive.state in FULL for drive in drives):
-            raise StorageFullError(f"{live} of {len(drives)} drives have room")
+            raise StorageFullError(f"{live} of {len(drives)} drives have free space")
         raise QuorumError(Quorum(len(drives)).accept, live, "can take shards")
 
     def after_failure(self, failed: Target, error: UnavailableError | StorageFullError) -> Target:
         """Chooses another set, or the same one with fewer data shards. Raises `error` if neither is possible.
 
-        `failed` includes the positions that the attempt has lost, or found full.
+        `failed` must include the positions that failed or were found full during the attempt.
         """
         self._failed[failed.set_id] = failed
         target = self._choose()
@@ -70,16 +76,16 @@ class SetChoice:
         return target
 
     async def claim(self, target: Target) -> Target:
-        """Marks the target's set as used, or chooses another one if that fails. Raises as `after_failure`."""
+        """Marks the target's set as used, or chooses another target if that fails. Raises UnavailableError."""
         while True:
             with suppress(UnavailableError):
                 if await self._context.use_sets([target.set_id]):
                     return target
-            error = UnavailableError(f"set {target.set_id} cannot be taken into use now")
+            error = UnavailableError(f"set {target.set_id} cannot be marked as used now")
             target = self.after_failure(msgspec.structs.replace(target, k=0), error)
 
     def _spread(self) -> Target | None:
-        """Draws another set for the body, so that all sets fill in proportion to their free space; None: it stays."""
+        """Picks a set at random, so that sets fill in proportion to their free space. None means the usual choice."""
         is_small = self._size is not None and self._size < SPREAD_BYTES
         if is_small or not self._homes or len(self._layout.sets) == 1:
             return None
@@ -105,7 +111,7 @@ class SetChoice:
         plans = (self._plan(one.set_id) for one in self._layout.sets if one.set_id != self._home)
         others = {plan.set_id: plan for plan in plans if plan is not None}
         if home is not None and others:
-            # Fewer data shards are better than a set that needs one machine, or a node that is about to stop.
+            # Prefer fewer data shards at home to a set that depends on one machine or on a node that is about to stop.
             safe = equally_safe_sets(self._layout, self._home)
             others = {
                 set_id: plan
@@ -121,7 +127,7 @@ class SetChoice:
         return home or max(others.values(), key=lambda plan: plan.k / plan.code.k, default=None)
 
     def _plan(self, set_id: int) -> Target | None:
-        """How a set would store the body; None: it cannot, or only as in an attempt that has failed."""
+        """Returns how a set would store the body, or None if it cannot or would only repeat a failed attempt."""
         if set_id != self._home and self._context.layout().find_set(set_id) is None:
             return None  # it was removed meanwhile
         drives, code = self._context.drives_of(set_id), self._layout.code_of(set_id)
@@ -147,13 +153,13 @@ class SetChoice:
         )
 
     def _find_leaving(self, set_id: int) -> int:
-        """The positions of a set whose nodes have announced a stop."""
+        """Returns a bitmap of the positions whose nodes have announced a stop."""
         nodes = self._context.stop_notices.leaving(trio.current_time())
         positions = self._layout.erasure_set(set_id).positions if nodes else ()
         return sum(1 << p for p, position in enumerate(positions) if position.node in nodes)
 
     def _free(self, set_id: int) -> int | None:
-        """The bytes of objects that a set can still take; None: unknown."""
+        """Returns how many more bytes of object data a set can store, or None if that is unknown."""
         context = self._context
         if context.layout().find_set(set_id) is None:
             return None

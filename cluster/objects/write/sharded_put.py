@@ -1,8 +1,9 @@
-"""Stores a body as shards: one chunk is received while the chunk before it is hashed, coded and written.
+"""Stores a body as shards, in a pipeline: one chunk is received while the previous one is hashed, encoded and written.
 
-A drive that proves broken or full at the first stripe does not fail the PUT: the stripe is still in memory, so it goes
-to another set, or is coded anew for fewer drives. Drives that fail later cost redundancy until they are repaired;
-with fewer than D shards left the PUT fails. So does a PUT that meets a full drive later: no repair would follow.
+A drive that turns out to be faulty or full at the first stripe does not fail the PUT. The stripe is still in memory, so
+it is sent to another set or re-encoded for fewer drives. A drive that fails later reduces the redundancy until its
+shard is repaired, and the PUT fails if fewer than D shards remain (I4). It also fails if a drive fills up later,
+because that shard could not be repaired.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -29,7 +30,7 @@ from cluster.objects.write.staging import Staging
 from cluster.register.keys import owner_row
 from cluster.register.records import Part
 
-_SPLIT_WORK = 1024 * 1024  # above, two threads share the work on a chunk
+_SPLIT_WORK = 1024 * 1024  # larger chunks are hashed and encoded by two threads
 
 
 async def store_shards(
@@ -42,10 +43,16 @@ async def store_shards(
     homes: Collection[int] = (),
     on_closing: Callable[[], None],
 ) -> tuple[Part, Seal]:
-    """Makes the shards of a body durable; `head` was read from the source already. Raises as Objects.put.
+    """Stores a body as durable shards. Raises the errors of Objects.put.
 
-    `homes`: see SetChoice; without them the body stays in its home set if it can.
-    `on_closing` is called when all bytes are written and have yet to become durable.
+    Args:
+        context: The object store.
+        ref: The register that will refer to the body.
+        request: The body and its digests.
+        head: The bytes that were already read from the request's source.
+        number: The part number.
+        homes: The bucket's placement sets. If empty, the body stays in its home set whenever possible.
+        on_closing: Called when all blocks are queued, but not yet durable.
     """
     ticket, lacks_shards = context.stop_notices.begin_upload(), False
     try:
@@ -68,11 +75,11 @@ async def _store(
     layout, sets = context.layout(), SetChoice(context, ref.set_id, request.source.size_hint, homes)
     hasher = _BodyHasher(request.digests)
     target = sets.first()
-    moment = context.settings.client_seconds
+    client_seconds = context.settings.client_seconds
     intake = Intake(context.buffers, context.slow_uploads, request.source, head)
     stripe = target.k * layout.block
-    pace = ClientPace(_first_stripes(request, stripe, layout), moment)
-    first = await intake.receive(stripe, target.code.m * layout.block, pace)
+    window = ClientPace(_first_stripes(request, stripe, layout), client_seconds)
+    first = await intake.receive(stripe, target.code.m * layout.block, window)
     lease, filled = first.lease, first.filled
     try:
         while True:
@@ -91,20 +98,20 @@ async def _store(
 
 
 def _first_stripes(request: PutRequest, stripe: int, layout: Layout) -> int:
-    """How many stripes are received before drives are tried: a body that fits a chunk is received as a whole."""
+    """Returns how many stripes to receive before writing to drives: all if the body fits into a chunk, or else one."""
     size = request.source.size_hint or 0
     return max(1, -(-size // stripe)) if size <= layout.chunk else 1
 
 
 class _BodyHasher:
-    """Computes all digests of one body. Its bytes come in order, and some of them again in another attempt."""
+    """The digests of one body. It ensures that each byte is hashed once, even if a later attempt stores it again."""
 
     def __init__(self, digests: Sequence[Digest]) -> None:
         self.slowest, self.others = digests[:1], digests[1:]
         self._size = 0  # bytes that were hashed
 
     def take_new(self, data: memoryview, at: int) -> memoryview:
-        """Cuts off what was hashed before; `at` is where in the body the data begins. The caller hashes the rest."""
+        """Returns the unhashed tail of `data`, which starts at offset `at` of the body. The caller must hash it."""
         new = data[self._size - at :]
         self._size += len(new)
         return new
@@ -116,7 +123,7 @@ def _update(digests: Sequence[Digest], data: memoryview) -> None:
 
 
 class _Body:
-    """Stores the body on one set with one code: one attempt."""
+    """One attempt to store a body, on one set and with one code."""
 
     def __init__(
         self,
@@ -148,20 +155,17 @@ class _Body:
         return self._staging.failed
 
     async def store_whole(self, lease: Lease, filled: int, number: int) -> tuple[Part, Seal]:
-        """Stores a body that is complete in one buffer."""
+        """Stores a body that is entirely in one buffer."""
         try:
             self._staging.open(filled // self._header.k + 1)
             await self._add(lease, filled)
-            return await self._finish(number, patient=False)
+            return await self._finish(number, is_last_attempt=False)
         except BaseException:
             self._staging.abort()
             raise
 
     async def store_first(self, lease: Lease, filled: int) -> bytes:
-        """Stores the first stripes, until enough drives have written them.
-
-        Returns the bytes that do not fill a stripe.
-        """
+        """Writes the first stripes to enough drives. Returns the remaining bytes, which do not fill a stripe."""
         hint = self._request.source.size_hint or 0
         whole = filled // self._stripe * self._stripe
         try:
@@ -180,18 +184,18 @@ class _Body:
             await run_together(
                 partial(self._receive, send, intake), partial(self._add_all, receive)
             )
-            return await self._finish(number, patient=True)
+            return await self._finish(number, is_last_attempt=True)
         except BaseException:
             self._staging.abort()
             raise
 
-    async def _finish(self, number: int, *, patient: bool) -> tuple[Part, Seal]:
+    async def _finish(self, number: int, *, is_last_attempt: bool) -> tuple[Part, Seal]:
         settings, header = self._context.settings, self._header
         seal = self._request.seal(self._size)
         digests = b"".join(self._digests)
-        patience = settings.stage_seconds if patient else settings.retry_seconds
+        timeout = settings.stage_seconds if is_last_attempt else settings.retry_seconds
         self._on_closing()
-        staged = await self._staging.close(digests, patience)
+        staged = await self._staging.close(digests, timeout)
         part = Part(
             number=number, size=self._size, validator=seal.validator,
             attributes=seal.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
@@ -203,13 +207,13 @@ class _Body:
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""
         parity = self._header.m * self._header.block
-        pace = ClientPace(self._stripes_per_chunk, self._context.settings.client_seconds)
+        window = ClientPace(self._stripes_per_chunk, self._context.settings.client_seconds)
         if self._context.buffers.is_short:
-            pace.start_small()
+            window.start_small()
         async with send:
             is_last = False
             while not is_last:
-                chunk = await intake.receive(self._stripe, parity, pace)
+                chunk = await intake.receive(self._stripe, parity, window)
                 is_last = chunk.is_last
                 if not chunk.filled:
                     chunk.lease.release()
@@ -218,7 +222,7 @@ class _Body:
                     await send.send(chunk)
                 except trio.BrokenResourceError:
                     chunk.lease.release()
-                    return  # _add_all has failed, and raises why
+                    return  # _add_all has failed, and raises the cause
                 except BaseException:
                     chunk.lease.release()
                     raise
@@ -232,7 +236,7 @@ class _Body:
                     chunk.lease.release()
 
     async def _add(self, lease: Lease, filled: int) -> None:
-        """Hashes and codes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
+        """Hashes and encodes whole stripes, and queues their blocks. Only the body's last stripe may be shorter."""
         hasher, data = self._hasher, lease.buffer[:filled]
         new = hasher.take_new(data, self._size)
         self._size += filled
@@ -248,7 +252,7 @@ class _Body:
     async def _store(
         self, lease: Lease, data: memoryview, digests: Sequence[Digest], new: memoryview
     ) -> None:
-        """Codes stripes and queues their blocks. The same thread hashes their new bytes."""
+        """Encodes the stripes in `data` and queues their blocks. The same thread feeds `new` to the digests."""
 
         def work() -> list[list[Blob]]:
             _update(digests, new)
@@ -258,10 +262,11 @@ class _Body:
         blocks = work() if is_small else await self._context.runtime.offload(work)
         await self._staging.write(blocks, lease)
 
-    def _encode(self, data: memoryview, room: memoryview) -> list[list[Blob]]:
-        """Makes the blocks of each position. Data blocks are views of the buffer, except for those of a short stripe.
+    def _encode(self, data: memoryview, parity_buffer: memoryview) -> list[list[Blob]]:
+        """Returns the blocks for each position. Data blocks are views of `data`, except in a short last stripe.
 
-        Parity is moved to `room`, or many small pieces of the heap would live as long as the slowest drive writes.
+        Parity is copied into `parity_buffer`. Otherwise many small heap allocations would stay alive until the slowest
+        drive has written them.
         """
         k = self._header.k
         blocks: list[list[Blob]] = [[] for _ in range(self._codec.n)]
@@ -274,10 +279,10 @@ class _Body:
             for position in range(k):
                 blocks[position].append(view[position * length : (position + 1) * length])
             for offset, parity in enumerate(self._codec.parity(plain)):
-                if len(room) < length:  # a code for fewer drives has more parity
+                if len(parity_buffer) < length:  # a code for fewer drives has more parity
                     blocks[k + offset].append(parity)
                     continue
-                room[:length] = parity
-                blocks[k + offset].append(room[:length])
-                room = room[length:]
+                parity_buffer[:length] = parity
+                blocks[k + offset].append(parity_buffer[:length])
+                parity_buffer = parity_buffer[length:]
         return blocks

@@ -1,7 +1,7 @@
-"""Writes the shards of one body to n drives.
+"""Writes the shards of one body to the n drives of a set.
 
-Drives that fall behind are left out; with fewer than D durable shards it fails. It also fails when more drives turn out
-to be full than the body's code allows for (see `data_shards`).
+Drives that fall behind are dropped. The write fails if fewer than D shards become durable (I4), or if more drives turn
+out to be full than the body's code allows for (see `data_shards`).
 """
 
 from collections import deque
@@ -22,14 +22,14 @@ from cluster.objects.write.set_choice import Target
 
 
 class _Shard:
-    """The blocks for one drive: a bounded queue, emptied by a task of its own."""
+    """The bounded queue of blocks for one drive, which a dedicated task drains."""
 
     def __init__(self, position: int, stage: Stage, capacity: int) -> None:
         self.position = position
         self.stage = stage
         self.queue: deque[tuple[Sequence[Blob], Lease]] = deque()
         self.scope = trio.CancelScope()
-        self.is_left_out = False
+        self.is_dropped = False
         self.is_complete = False  # all blocks are in the queue
         self._has_written = False
         self._capacity = capacity
@@ -37,23 +37,23 @@ class _Shard:
         self._wake = trio.Event()
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether another chunk can be queued."""
         return len(self.queue) < self._capacity
 
     def put(self, blocks: Sequence[Blob], lease: Lease) -> None:
-        """Queues blocks, which lie in the leased buffer or in the memory reserved beside it."""
+        """Queues blocks, and holds the lease that backs them until they are written."""
         lease.hold()
         self.queue.append((blocks, lease))
         self._wake.set()
 
     def complete(self) -> None:
-        """Ends the queue: no blocks will follow."""
+        """Marks the end of the shard. No more blocks will be queued."""
         self.is_complete = True
         self._wake.set()
 
     async def wait_for_blocks(self) -> bool:
-        """Waits for blocks; False: none will follow."""
+        """Waits until blocks are queued. Returns False at the end of the shard."""
         while not self.queue and not self.is_complete:
             self._wake = trio.Event()
             await self._wake.wait()
@@ -67,28 +67,28 @@ class _Shard:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the queue holds the whole shard, as one run of blocks: then `close` writes it."""
+        """Whether the whole shard is a single queue entry, which `close` can write in one step."""
         return self.is_complete and len(self.queue) == 1 and not self._has_written
 
     async def close(self, digests: bytes) -> None:
-        """Makes the shard durable, with what the queue holds."""
+        """Writes the remaining queue entry, if any, and makes the shard durable."""
         self._writing = bool(self.queue)
         await self.stage.close(digests, self.queue[0][0] if self.queue else ())
         self._remove_first()
 
     def _remove_first(self) -> None:
         self._writing = False
-        if self.queue:  # the drive was not left out meanwhile
+        if self.queue:  # empty if the drive was dropped during the write
             self.queue.popleft()[1].release()
 
     def free_memory(self) -> None:
-        """Leaves the drive out if its queue still holds memory."""
+        """Drops the drive from this PUT if its queue still holds memory."""
         if self.queue:
-            self.leave_out()
+            self.drop()
 
-    def leave_out(self) -> None:
-        """Leaves the drive out of this PUT."""
-        self.is_left_out = True
+    def drop(self) -> None:
+        """Drops the drive from this PUT, and releases its queue."""
+        self.is_dropped = True
         if self.queue and self._writing:
             self.queue.popleft()[1].abandon()
         while self.queue:
@@ -99,7 +99,7 @@ class _Shard:
 
 @attrs.define(eq=False)
 class Staging:
-    """The shards of one body. Call `abort` after every error."""
+    """The shard writes of one body. The caller must call `abort` after any error."""
 
     _context: StoreContext
     _layout: Layout
@@ -116,7 +116,7 @@ class Staging:
     _changed: trio.Event = attrs.field(factory=trio.Event, init=False)
 
     def open(self, size_hint: int) -> None:
-        """Opens a shard on every drive that takes shards. Raises StorageFullError, QuorumError."""
+        """Opens a shard of about `size_hint` bytes on every usable drive. Raises StorageFullError or QuorumError."""
         header, self._size_hint, self._full = self._header, size_hint, self._target.full
         for position, drive in enumerate(self._target.drives):
             if drive.state not in ANSWERING or self._target.avoid >> position & 1:
@@ -140,7 +140,7 @@ class Staging:
 
     @property
     def failed(self) -> Target:
-        """The target, with the positions that another attempt has to leave out."""
+        """The target, updated with the positions that the next attempt must avoid."""
         lost = ~self._usable & (1 << self._target.code.n) - 1
         return replace(self._target, avoid=lost | self._full, full=self._full)
 
@@ -155,7 +155,7 @@ class Staging:
 
     @property
     def _is_too_full(self) -> bool:
-        """Whether the drives that have space cannot hold as many parity shards as the set's code has."""
+        """Whether so many drives are full that the body would get fewer parity shards than the set's code has."""
         return self._header.k + self._full.bit_count() > self._target.code.k
 
     def _note_full(self, position: int) -> None:
@@ -172,30 +172,30 @@ class Staging:
         return is_spread(self._durable, self._active_positions(), machines, self._header.k)
 
     async def write(self, blocks: Sequence[Sequence[Blob]], lease: Lease) -> None:
-        """Queues the next blocks of every position. Raises when fewer than D drives are left."""
+        """Queues the next blocks of every position. Raises QuorumError or StorageFullError if too few drives remain."""
         settings = self._context.settings
-        if not all(shard.has_room for shard in self._active):
+        if not all(shard.has_capacity for shard in self._active):
             with trio.move_on_after(settings.overflow_seconds):
-                while not all(shard.has_room for shard in self._active):
+                while not all(shard.has_capacity for shard in self._active):
                     await self._changed.wait()
             with trio.move_on_after(settings.stage_seconds):
-                while self._count_with_room() < self._needed <= len(self._active):
+                while self._count_with_capacity() < self._needed <= len(self._active):
                     await self._changed.wait()
         for shard in self._active:
-            if shard.has_room:
+            if shard.has_capacity:
                 shard.put(blocks[shard.position], lease)
             else:
-                shard.leave_out()
+                shard.drop()
         self._usable = self._active_positions()
         self._require(self._usable)
 
-    def _count_with_room(self) -> int:
-        return sum(shard.has_room for shard in self._active)
+    def _count_with_capacity(self) -> int:
+        return sum(shard.has_capacity for shard in self._active)
 
     async def wait_written(self) -> None:
-        """Waits until D drives have written their first blocks, as long as another attempt is possible.
+        """Waits until D drives have written their first blocks. Until then, the caller can still make another attempt.
 
-        The others get a moment more: if one of them is full, the body can still be coded for the rest.
+        The remaining drives get a little longer, so that the body can be re-encoded if one of them is full.
         """
         settings = self._context.settings
         with trio.move_on_after(settings.retry_seconds):
@@ -206,27 +206,28 @@ class Staging:
                 await self._changed.wait()
         self._require_done(self._written & self._active_positions())
 
-    async def close(self, digests: bytes, patience: float) -> int:
-        """Makes the shards durable, and returns the bitmap of their positions.
+    async def close(self, digests: bytes, limit_seconds: float) -> int:
+        """Makes the shards durable, and returns a bitmap of the positions that are.
 
-        Late shards are written for a while longer.
+        Waits up to `limit_seconds` seconds for D shards, and briefly for the others. Shards that are still late continue to
+        be written in the background.
         """
         settings = self._context.settings
         self._digests = digests
         for shard in self._active:
             shard.complete()
-        with trio.move_on_after(patience):
+        with trio.move_on_after(limit_seconds):
             while self._durable.bit_count() < self._needed and self._can_succeed:
                 await self._changed.wait()
         self._require_done(self._durable)
         if self._durable.bit_count() < len(self._active):
             spent = trio.current_time() - self._first_at
             grace = max(2 * spent, settings.straggler_min_seconds)
-            patient_until = trio.current_time() + settings.straggler_max_seconds
+            deadline = trio.current_time() + settings.straggler_max_seconds
             with trio.move_on_after(min(grace, settings.straggler_max_seconds)):
                 while self._durable.bit_count() < len(self._active):
                     await self._changed.wait()
-            with trio.move_on_at(patient_until):
+            with trio.move_on_at(deadline):
                 while not self._is_spread:
                     await self._changed.wait()
         self._require_done(self._durable)  # a late drive may have proved to be full
@@ -234,8 +235,8 @@ class Staging:
         for shard in self._active:
             shard.scope.deadline = now + settings.straggler_feed_seconds
             if shard.queue:
-                # Its memory goes to other requests that wait for some: healing will then write the shard. One that is
-                # being synced gets some more time, because it is nearly durable.
+                # If another request needs the memory, the shard is dropped and left to repair. A shard that is already
+                # being synced is nearly durable, so it gets more time.
                 since = now + settings.straggler_max_seconds if shard.is_whole else now
                 self._context.buffers.offer(shard, shard.free_memory, since=since, is_costly=True)
         return self._durable
@@ -243,19 +244,20 @@ class Staging:
     def abort(self) -> None:
         """Drops all shards."""
         for shard in self._shards:
-            shard.leave_out()
+            shard.drop()
 
     @property
     def _active(self) -> list[_Shard]:
-        return [shard for shard in self._shards if not shard.is_left_out]
+        return [shard for shard in self._shards if not shard.is_dropped]
 
     def _active_positions(self) -> int:
         return sum(1 << shard.position for shard in self._active)
 
     def _require_done(self, done: int) -> None:
-        """Raises when fewer than D positions are done. Another attempt may use those that have not failed.
+        """Raises an error if fewer than D positions are done, and records which positions the next attempt may use.
 
-        Where these would be enough, they were only too slow: then it may use those that are done.
+        Normally these are all that have not failed. If those would have been enough, some were too slow, and only the
+        positions that are done may be used.
         """
         active = self._active_positions()
         self._usable = done if self._can_succeed else active
@@ -268,7 +270,7 @@ class Staging:
             raise StorageFullError(f"{count} of {n} drives are out of space for this object")
         if have < self._needed:
             if self._full:
-                raise StorageFullError(f"{have} of {self._needed} needed drives have room")
+                raise StorageFullError(f"{have} of {self._needed} needed drives have free space")
             raise QuorumError(self._needed, have, "can take shards")
 
     def _wake(self) -> None:
@@ -293,16 +295,16 @@ class Staging:
                 self._note_full(shard.position)
         finally:
             if not is_done:
-                shard.leave_out()
+                shard.drop()
             self._context.buffers.withdraw(shard)
             self._wake()
 
 
 def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> bool:
-    """Decides whether the shards of a PUT survive the loss of any one machine; machines[p] holds position p.
+    """Returns whether the `durable` shards survive the loss of any one machine, or waiting for more would not help.
 
-    The answer is also yes when they would not with the `expected` shards (a bitmap, as `durable`): then waiting gains
-    nothing.
+    `durable` and `expected` are bitmaps of positions, and `machines[p]` is the machine of position p. Waiting does not
+    help if even the `expected` shards would not survive such a loss.
     """
     return survives_a_machine(durable, machines, k) or not survives_a_machine(
         durable | expected, machines, k
@@ -310,9 +312,9 @@ def is_spread(durable: int, expected: int, machines: Sequence[str], k: int) -> b
 
 
 def survives_a_machine(positions: int, machines: Sequence[str], k: int) -> bool:
-    """Decides whether k of these shards (a bitmap) are left after the loss of any one machine.
+    """Returns whether k of the shards in the bitmap `positions` remain after the loss of any one machine.
 
-    Tahoe-LAFS's servers of happiness, simplified: here a drive holds one shard of a body.
+    This is a simplified form of Tahoe-LAFS's "servers of happiness", since a drive holds only one shard of a body.
     """
     held = [machine for position, machine in enumerate(machines) if positions >> position & 1]
     most = max((held.count(machine) for machine in held), default=0)
