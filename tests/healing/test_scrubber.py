@@ -243,6 +243,22 @@ async def test_a_restart_goes_on_where_the_check_was(bench):
     assert len(opened) <= 13  # the one that was being read is read again
 
 
+async def test_a_scrub_leaves_what_was_written_after_its_start_to_the_next_one(bench):
+    """Otherwise it would never end while clients write faster than it reads."""
+    opened, switch = count_reads(bench), bench.settings.background
+    async with bench.open() as drive:
+        for number in (1, 2):
+            await stage(drive, header(number), LARGE)
+        switch.apply(BackgroundSettings(scrub_request=1, mib_per_second=1e-6))
+        await until(lambda: status_of(drive) is not None)
+        await stage(drive, header(3), LARGE)
+        switch.apply(BackgroundSettings(scrub_request=1))
+        await until(lambda: status_of(drive).share == 1)
+        assert len(set(opened)) == 2
+        await scrub(bench, drive)
+        assert len(set(opened)) == 3
+
+
 async def test_a_pause_stops_the_check(bench):
     opened, switch = count_reads(bench), bench.settings.background
     switch.apply(BackgroundSettings(is_paused=True, scrub_request=1))

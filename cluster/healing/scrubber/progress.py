@@ -34,6 +34,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
     flaws: int = 0
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
     before: list[tuple[ScrubCursor, int]] = []  # the same of the last complete scan
+    newest: DataId = _NO_DATA  # the last shard of this scan, which must not chase writers
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
@@ -41,7 +42,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
         """Begin a scan from the start. `ends`: the oldest and the newest shard."""
         self.is_urgent, self.request = request != self.request, request
         self.begun_ms, self.cursor, self.done, self.total, self.flaws = now_ms, _START, 0, 0, 0
-        self.marks = [(_START, now_ms)]
+        self.marks, self.newest = [(_START, now_ms)], _NO_DATA if ends is None else ends[1]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
         elif self.origin == _NO_DATA:

@@ -78,6 +78,7 @@ class Scrubber:
                     await self._begin()
                 await self._scan()
             except _RequestedError:
+                await self._switch.wait_running()  # so that it covers what is written until then
                 await self._begin()
 
     async def _wait_for_next(self) -> None:
@@ -125,7 +126,7 @@ class Scrubber:
     async def _check_shards(self, phase: int, after: bytes) -> None:
         """Check the shards of some bodies, in the order in which they were written."""
         begun, is_early = trio.current_time(), phase == EARLY_SHARDS
-        stop = DataId(self._plan.origin + b"\0") if is_early else None
+        stop = DataId((self._plan.origin if is_early else self._plan.newest) + b"\0")
         found = await self._read(
             lambda index: index.check_shards(DataId(after), stop, _SHARDS_AT_A_TIME)
         )
@@ -183,13 +184,14 @@ class Scrubber:
     async def _count(self) -> None:
         """Count the bytes that the scan has yet to read."""
         (phase, key), origin = self._plan.cursor, self._plan.origin
+        end = DataId(self._plan.newest + b"\0")
 
         def count(index: IndexCheck) -> int:
             if phase == ROWS:
-                return index.file_bytes() + index.shard_bytes(_BEFORE_ALL, None)
+                return index.file_bytes() + index.shard_bytes(_BEFORE_ALL, end)
             if phase == LATE_SHARDS:
                 early = index.shard_bytes(_BEFORE_ALL, DataId(origin + b"\0"))
-                return index.shard_bytes(DataId(key), None) + early
+                return index.shard_bytes(DataId(key), end) + early
             return index.shard_bytes(DataId(key), DataId(origin + b"\0"))
 
         if phase != OVER and (phase != ROWS or not self._plan.total):
