@@ -15,29 +15,32 @@ from tests.s3.client import route
 
 FILE = Path(__file__).parents[2] / "docs" / "s3-compatibility.md"
 NOTES = {
-    "CreateBucket": "with tags; no bucket in another region than `s3.region`",
+    "CreateBucket": "with tags; only in the region `s3.region`",
     "CreateMultipartUpload": "a key may have 1,000 open uploads",
-    "PutBucketAcl": "grants to everybody, to all who sign, and to accounts",
+    "PutBucketAcl": "grants to accounts, and to the groups AllUsers and AuthenticatedUsers",
     "PutBucketEncryption": "AES256, and aws:kms with named keys of the cluster; SSE-C can be blocked",
-    "PutBucketLifecycleConfiguration": "no transitions: there is one kind of storage",
-    "PutBucketPolicy": "condition keys of what does not exist here (access points, VPCs, organizations, tags of buckets) are refused",
+    "PutBucketLifecycleConfiguration": "no transitions, because all storage classes are stored alike",
+    "PutBucketPolicy": "condition keys for access points, VPCs, organizations and bucket tags are refused",
     "PutBucketVersioning": "no MFA delete",
-    "PutObject": "encryption by AES256, with keys of the cluster (named ones as with a KMS) or of customers (over HTTPS); every storage class but the archives is taken, and stored alike",
+    "PutObject": "SSE-S3, SSE-KMS with named keys of the cluster, and SSE-C over HTTPS; all storage classes except the archive classes are accepted, and stored alike",
     "PutObjectAcl": "as PutBucketAcl",
 }
 ELSEWHERE = {"WriteGetObjectResponse": "Lambda", "ListDirectoryBuckets": "directory buckets"}
 HEAD = """# S3 compatibility
 
-What this version does with each operation of S3. The table is made from AWS's model and the server's own routes, so it
-is always true. Beside it there are uploads by HTML forms, presigned URLs of both signature versions, and anonymous
-access by policies and ACLs. Conditional requests take all forms of RFC 9110, also those that S3 refuses. What a quota
-does not allow is refused by 403 QuotaExceeded.
+This page shows which S3 operations storectl supports. The table of operations is generated from AWS's API model and the
+server's routes, and a test keeps it up to date.
+
+storectl also supports uploads from HTML forms, presigned URLs of both signature versions, and anonymous access through
+policies and ACLs. Conditional requests may use all forms of RFC 9110, including those that AWS refuses. A write that
+would exceed a quota fails with 403 QuotaExceeded.
 
 ## What is refused
 
-A request is honoured in full, or refused. A test goes through every member of every supported request in AWS's model.
+A request is either honored in full or refused. A test checks this for every member of every supported request in AWS's
+model.
 
-| in a request | answer |
+| The request contains | Response |
 |---|---|
 | an XML element that S3 does not have, or a second one where S3 allows one | 400 MalformedXML |
 | an element or a header of a missing feature: transitions, MFA, event holds, website redirects, appending, directory buckets | 501 NotImplemented |
@@ -54,13 +57,13 @@ parameters, are ignored.
 
 ## Checksums
 
-The algorithms are CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH64, XXHASH3 and XXHASH128. An object whose
-client chooses none gets CRC64NVME over its whole content, also if it is uploaded in parts. In multipart uploads,
+The algorithms are CRC32, CRC32C, CRC64NVME, MD5, SHA1, SHA256, SHA512, XXHASH64, XXHASH3 and XXHASH128. If the client
+chooses none, the object gets a CRC64NVME of its whole content, even if it is uploaded in parts. In multipart uploads,
 CRC64NVME has the type `FULL_OBJECT`, CRC32 and CRC32C have either type, and the others are `COMPOSITE`.
 
 ## Operations
 
-| operation | |
+| Operation | Supported |
 |---|---|
 """
 
@@ -86,7 +89,7 @@ def answer_of(model) -> str:
     if found == NOT_IMPLEMENTED:
         return "no: 501 NotImplemented"
     if found in NOT_CONFIGURED or found in EMPTY_CONFIGURATIONS:
-        return "answers that nothing is configured"
+        return "reports that nothing is configured"
     return f"yes; {NOTES[model.name]}" if model.name in NOTES else "yes"
 
 
