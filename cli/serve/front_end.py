@@ -1,4 +1,4 @@
-"""Composes the S3 front end of one process: the HTTP server, and the S3 gateway over that process's view of the store."""
+"""Composes the S3 front end of one process: the HTTP server, and the S3 API over that process's view of the store."""
 
 import functools
 import random

@@ -108,10 +108,8 @@ class _Gateway:
 
     async def _serve(self) -> None:
         state, process, shared = self._update.node, self._update.process, self._shared
-        config, transport = (
-            _CONFIG.decode(process.config),
-            GatewayTransport(state.node, self._channel),
-        )
+        config = _CONFIG.decode(process.config)
+        transport = GatewayTransport(state.node, self._channel)
         self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
         self._machine.clock_error_ms = process.clock_error_ms
         async with AsyncExitStack() as stack:
@@ -144,7 +142,8 @@ class _Gateway:
             }
             nursery.start_soon(keep_all_running, services, self._emit)
             self._front_end = FrontEnd(
-                config, core, health=_NodeHealthAtStorage(self._ask, core), refusal=lambda: self._update.process.refusal,
+                config, core, health=_NodeHealthAtStorage(self._ask, core),
+                refusal=lambda: self._update.process.refusal,
                 certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
             )  # fmt: skip

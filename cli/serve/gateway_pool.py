@@ -88,11 +88,8 @@ class GatewayPool:
     ) -> None:
         self._node, self._health, self._machine = node, health, machine
         self._shared, self._supervisor = shared, supervisor
-        self._config, self._encoded_config, self._reloads = (
-            config,
-            msgspec.msgpack.encode(config),
-            0,
-        )
+        self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
+        self._reloads = 0
         self._listeners: list[trio.socket.SocketType] = []
         self._serving = trio.CancelScope()
         self._is_stopping = False

@@ -1,4 +1,4 @@
-"""Runs the storage process of a node: the store, the admin socket, background work, and the gateways if there are any."""
+"""Runs the storage process of a node: the store, the admin socket, background work, and its gateways."""
 
 import functools
 import json
@@ -147,9 +147,10 @@ class _Running:
         config, machine, emit, shared = self._config, self._machine, self._emit, self._shared
         # Read first, so that a mistake shows before any drive is formatted.
         self._certificate = load_certificate(config, machine)
+        options = attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin)
         with self._starting:
             async with open_node(
-                shared.for_process(config), machine, os.environ, attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin),
+                shared.for_process(config), machine, os.environ, options,
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
                 services: dict[str, Callable[[], Awaitable[None]]] = {

@@ -18,17 +18,13 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-STORAGE_NAME, GATEWAY_NAME = (
-    "storectl-store",
-    "storectl-gw",
-)  # as top and ps show them; at most 15 bytes
+# The names of the processes as top and ps show them, of at most 15 bytes.
+STORAGE_NAME, GATEWAY_NAME = "storectl-store", "storectl-gw"
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
 _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
 _MAX_SOCKETS = 253  # in one message: SCM_MAX_FD of Linux
 START_GATEWAY = struct.Struct("H")  # the number of a gateway; its sockets come along
-GATEWAY_EXIT = struct.Struct(
-    "Hh"
-)  # the number of a gateway, and its exit status or its negated signal
+GATEWAY_EXIT = struct.Struct("Hh")  # its number, and its exit status or negated signal
 
 
 def find_children(node: int) -> dict[str, int]:

@@ -52,9 +52,8 @@ class TableSettings:
     round_seconds: float = (
         5.0  # An attempt gives up on drives that have not replied within this time.
     )
-    lock_seconds: float = (
-        30.0  # A writer waits this long for the per-key write lock, and then continues without it.
-    )
+    # A writer waits this long for the per-key write lock, and then continues without it.
+    lock_seconds: float = 30.0
     hedge_seconds: float = 0.05  # delay before a request is sent to additional drives
     reread_seconds: float = 0.02  # delay before rereading a state not known to be chosen
     backoff_seconds: float = 0.005  # delay before a retry; it grows with each attempt

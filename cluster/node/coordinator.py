@@ -95,9 +95,8 @@ class Coordinator(abc.ABC):
         background = Background(nursery, runtime.emit)
         self.clock = HybridClock(runtime.steady_ms, runtime.rng.getrandbits(64))
         self.agreement = LayoutAgreement(layout, self._layout_copies, self._on_layout)
-        self.excluded = (
-            trio.Event()
-        )  # a peer has said that a forced recovery has shut this node out
+        # Set when a peer says that a forced recovery has excluded this node.
+        self.excluded = trio.Event()
         self.addresses = addresses or AddressBook(me, lambda: layout)
         self.addresses.layout = lambda: self.layout
         self.gossip = Gossip(

@@ -1,6 +1,6 @@
 """Composes the storage process of a node over any transport and any drives, for production and for the simulator.
 
-It is a coordinator that has drives: it also serves them to other processes, keeps them repaired, and speaks for its node.
+It is a coordinator that has drives: it serves them to other processes, keeps them repaired, and speaks for its node.
 """
 
 from collections.abc import Callable, Mapping, Sequence

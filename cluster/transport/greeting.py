@@ -36,9 +36,7 @@ class Hello(msgspec.Struct, frozen=True):
     caller: PeerName
     called: NodeId
     traffic: Traffic
-    gateway: int = (
-        0  # a random number for each start of a gateway; 0: the caller is a storage process
-    )
+    gateway: int = 0  # random for each start of a gateway; 0: the caller is a storage process
 
     def pack(self) -> bytes:
         """Encodes the Hello."""

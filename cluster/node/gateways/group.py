@@ -1,7 +1,7 @@
 """Keeps the gateways of a node up to date, and collects their reports. It runs in the storage process.
 
-Other nodes know nothing of gateways. What they tell this node, such as a revocation or the notice of a stop, the storage
-process passes on to every gateway before it answers.
+Other nodes know nothing of gateways. When they send this node a revocation or the notice of a stop, the storage process
+passes it on to every gateway before it answers.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,9 +17,8 @@ from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.transport.base import TransportError
 
 HEARTBEAT_SECONDS = 0.5
-_SYNC_SECONDS = (
-    2.0  # the lease of access keys: by then a gateway that has not answered reads them again anyway
-)
+# The lease of access keys: by then a gateway that has not answered reads them again anyway.
+_SYNC_SECONDS = 2.0
 _HEARTBEAT_TIMEOUT_SECONDS = 4.0
 # Counted, not timed: after the whole machine has stood still, only one heartbeat is late.
 _MISSED_HEARTBEATS = 3
