@@ -11,7 +11,7 @@ DEBIAN_PACKAGES := rclone restic curl nginx-light
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
-.PHONY: start cluster chaos test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages lock clean
+.PHONY: start cluster chaos docs test quick check fmt lint types sim e2e interop bench fuzz env clients debian-packages lock clean
 
 start: .venv/.runtime
 	@exec $(BIN)/python -m cli.demo.quickstart
@@ -88,6 +88,11 @@ lint: $(STAMP)
 
 types: $(STAMP)
 	@$(BIN)/mypy --no-error-summary
+
+# Regenerates the pages that are derived from the code. A test fails if they are stale.
+docs: $(STAMP)
+	@$(BIN)/python -m tests.docs.generate
+	@$(BIN)/python -m tests.s3.compatibility
 
 SEEDS ?= 2000
 sim: $(STAMP)

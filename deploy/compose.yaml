@@ -1,15 +1,15 @@
-# Six nodes with one drive each, erasure code 4+2: any two of them may be lost.
+# Six nodes with one drive each, erasure code 4+2: the cluster tolerates the loss of any two.
 #
 #   docker build -f deploy/Containerfile -t storectl .
 #   docker compose -f deploy/compose.yaml up --detach
 #   docker compose -f deploy/compose.yaml exec node1 storectl cluster status
 #   docker compose -f deploy/compose.yaml exec node1 cat /state/root-credentials.json
 #
-# Every node serves S3 on a port of its own: http://127.0.0.1:9001 to 9006. This is for trying out, on one machine. On six
-# machines run the same commands on each, with its drives as volumes, and see "Several nodes" in docs/operations.md.
+# Each node serves S3 on its own port, from http://127.0.0.1:9001 to 9006. This file is for experiments on one machine.
+# For six machines, run one of these nodes on each, with its drives as volumes. See docs/how-to/form-a-cluster.md.
 #
-# Run by podman-compose under podman 4.3, with an image that took Python from its host: the six nodes formed a cluster, two
-# were stopped while the others served, and were found again at other addresses. Nobody has run it under Docker itself yet.
+# Tested with podman-compose and podman 4.3, using an image with the host's Python: the six nodes formed a cluster, kept
+# serving while two were stopped, and found those two again at new addresses. It has not been tested with Docker.
 
 x-node: &node
   image: storectl
@@ -36,7 +36,7 @@ services:
     ports: ["127.0.0.1:9001:9000"]
     volumes: ["state1:/state", "drive1:/drives"]
 
-  # Asks the first node for a token, once: the others come in with it.
+  # Creates a join token on the first node, once, for the other nodes to use.
   token:
     image: storectl
     depends_on: {node1: {condition: service_started}}

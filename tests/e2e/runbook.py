@@ -1,6 +1,6 @@
-"""Runs the commands of the runbook in docs/operations.md, as they stand there, against real nodes.
+"""Runs the commands of docs/how-to/disaster-recovery.md (the runbook), exactly as written, against real nodes.
 
-An entry of the runbook is a `###` section of "## Runbook for disasters". Each of its commands is an indented line with
+An entry of the runbook is a `##` section. Each of its commands is an indented line with
 the name of a machine as its prompt, and may be continued with a backslash:
 
     node1$ storectl cluster status --state /var/lib/storectl
@@ -49,10 +49,9 @@ class Command(NamedTuple):
 
 def read_entries() -> dict[str, list[Command]]:
     """The commands of each entry, by its heading."""
-    document = (ROOT / "docs/operations.md").read_text()
-    runbook = document.split("\n## Runbook for disasters\n", 1)[1].split("\n## ", 1)[0]
+    runbook = (ROOT / "docs/how-to/disaster-recovery.md").read_text()
     entries = {}
-    for section in runbook.split("\n### ")[1:]:
+    for section in runbook.split("\n## ")[1:]:
         heading, _, text = section.partition("\n")
         assert not re.search(r"^ +(\$ )?storectl ", text, re.MULTILINE), f"{heading}: no prompt"
         lines = re.findall(r"^    node(\d+)\$ (.*)$", re.sub(r"\\\n +", "", text), re.MULTILINE)

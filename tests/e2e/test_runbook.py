@@ -1,4 +1,4 @@
-"""Every entry of the runbook for disasters, run as docs/operations.md has it. See tests.e2e.runbook."""
+"""Runs every section of docs/how-to/disaster-recovery.md. See tests.e2e.runbook."""
 
 import contextlib
 import json
@@ -19,13 +19,13 @@ from tests.e2e.test_returning import fail_disks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-BACK_UP = "Before anything happens: make the backup"
-DRIVES_OUT = "More drives are out than the code has parity, and the disks work again"
-NEW_MACHINES = "The machines are lost, and the drives are not"
-SALVAGE = "The store cannot be started: copy the objects out"
+BACK_UP = "Make the backup"
+DRIVES_OUT = "Too many drives are out of service, but the disks work again"
+NEW_MACHINES = "The machines are lost, but the drives are intact"
+SALVAGE = "Salvage the objects of a store that cannot start"
 NO_BACKUP = "All state directories are lost, and there is no backup"
 NEW_DISKS = "All disks of one node were replaced"
-LOST_NODE = "One of two nodes is lost for good"
+LOST_NODE = "One of two nodes is lost permanently"
 LOST_DRIVES = "More drives are lost than the code has parity"
 SNAPSHOT = "Drives were restored from a snapshot"
 

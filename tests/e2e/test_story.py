@@ -1,4 +1,4 @@
-"""README's stories of one node and of a cluster: every command is run as it stands there, on other ports."""
+"""Runs the commands of the README and the tutorial exactly as they are written, but on other ports."""
 
 import contextlib
 import os
@@ -99,6 +99,17 @@ def test_the_story_of_one_node_is_true(clone):
     with started(start, clone, environment):
         told = shell("\n".join(others), clone, environment)
         assert "writes: yes; can tolerate the loss of 2 more drives" in told
+
+
+def test_the_tutorial_works(clone):
+    start, *others = re.findall(
+        r"^    \$ (.*)$", (ROOT / "docs/tutorial.md").read_text(), re.MULTILINE
+    )
+    environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
+    with started(start, clone, environment):
+        output = shell("\n".join(others), clone, environment)
+        assert "the object is intact" in output
+        assert "the new drive has all its data" in output
 
 
 def test_the_story_of_a_cluster_is_true(clone):

@@ -1,0 +1,69 @@
+"""The documentation is consistent with itself and with the code."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.docs.generate import REFERENCE, render_pages
+
+ROOT = Path(__file__).parents[2]
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
+
+
+def read_prose(page: Path) -> str:
+    """Returns the text of a page without its fenced code blocks."""
+    return re.sub(r"^```.*?^```", "", page.read_text(), flags=re.MULTILINE | re.DOTALL)
+
+
+def find_links(page: Path) -> list[str]:
+    """Returns the relative links of a page."""
+    targets = re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]*`", "", read_prose(page)))
+    return [target for target in targets if not re.match(r"[a-z]+:", target)]
+
+
+def find_anchors(page: Path) -> set[str]:
+    """Returns the anchors that GitHub derives from the headings of a page."""
+    headings = re.findall(r"^#+ (.*)$", read_prose(page), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def resolves(page: Path, link: str) -> bool:
+    path, _, anchor = link.partition("#")
+    target = page.parent / path if path else page
+    return target.exists() and (not anchor or anchor in find_anchors(target))
+
+
+def test_relative_links_and_anchors_resolve():
+    broken = [
+        f"{page.relative_to(ROOT)}: {link}"
+        for page in PAGES
+        for link in find_links(page)
+        if not resolves(page, link)
+    ]
+    assert broken == []
+
+
+@pytest.mark.parametrize("directory", ["how-to", "reference", "design"])
+def test_the_index_lists_every_page(directory):
+    docs = ROOT / "docs"
+    pages = {str(page.relative_to(docs)) for page in (docs / directory).glob("*.md")}
+    assert pages - set(find_links(docs / "README.md")) == set()
+
+
+def test_the_generated_pages_are_current():
+    stale = [path.name for path, text in render_pages().items() if path.read_text() != text]
+    assert stale == [], "run `make docs`"
+
+
+def test_every_documented_log_event_exists():
+    rows = re.findall(r"^\| (`.*?) \|", (REFERENCE / "log-events.md").read_text(), re.MULTILINE)
+    documented = set(re.findall(r"\w+", " ".join(rows)))
+    source = "".join(
+        path.read_text()
+        for name in ("cli", "cluster", "s3")
+        for path in (ROOT / name).rglob("*.py")
+    )
+    classes = re.findall(r"^class (\w+)\(msgspec\.Struct", source, re.MULTILINE)
+    lines = re.findall(r'\.(?:line|_text)\(\s*"(\w+)"', source)
+    assert documented - {*classes, *lines} == set()
