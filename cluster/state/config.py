@@ -40,172 +40,219 @@ class Config:
     """The settings. The `metadata` of each field has its name in the file and its description."""
 
     drives: tuple[str, ...] = _setting(
-        "node.drives", (), "folders that are drives; {1...6} expands"
+        "node.drives",
+        (),
+        "The directories that are the node's drives. `DIR{1...6}` expands to DIR1 through DIR6.",
     )
     name: str = _setting(
         "node.name",
         "",
-        "what the status, the log and commands call this node; empty: the host name",
+        "The node's name in the status, the log and commands. If empty, the host name is used.",
     )
     listen: str = _setting(
         "node.listen",
         "127.0.0.1:9000",
-        "address of the S3 listener; :PORT is all IPv4 and IPv6 addresses; port 0 takes a free one",
+        "The address for S3 clients. `:PORT` means all IPv4 and IPv6 addresses, and port 0 picks a free port.",
     )
     peer_listen: str = _setting(
         "node.peer_listen",
         "",
-        "address for the other nodes, UDP and TCP; empty: no other node can join",
+        "The address for other nodes (UDP and TCP). If empty, no other node can join.",
     )
     peer_address: str = _setting(
-        "node.peer_address", "", "where the other nodes reach this one; empty: at node.peer_listen"
+        "node.peer_address",
+        "",
+        "The address at which other nodes reach this one. If empty, node.peer_listen is used.",
     )
     machine: str = _setting(
         "node.machine",
         "",
-        "nodes that name one machine are lost together; empty: a machine for itself",
+        "The failure domain. Nodes with the same value are assumed to fail together. If empty, it is the node.",
     )
     workers: int = _setting(
         "node.workers",
         0,
-        "processes that serve clients, chosen at each start; 0: by the cores and the memory",
+        "The number of processes that serve clients. 0 chooses it from the cores and the memory.",
         most=128,
     )
     transport: Literal["auto", "quic", "tcp"] = _setting(
         "node.transport",
         "auto",
-        "between nodes: auto (QUIC for calls, TCP for shards), quic or tcp",
+        "The protocol between nodes. `auto` uses QUIC for RPCs and TCP for shards.",
     )
     state: str = _setting(
-        "node.state", "", "state folder; empty: storectl-state beside the first drive"
+        "node.state",
+        "",
+        "The state directory. If empty, it is storectl-state next to the first drive.",
     )
     allow_root: bool = _setting(
-        "node.allow_root", False, "whether root may start a store that another user has written"
+        "node.allow_root", False, "Whether root may start a store that another user has written."
     )
     erasure: str = _setting(
-        "node.erasure", "", "data+parity, for example 4+2; empty: from the number of drives"
+        "node.erasure",
+        "",
+        "The erasure code of a new store, such as 4+2. If empty, it depends on the number of drives.",
     )
-    region: str = _setting("s3.region", "", "region that requests must be signed for; empty: any")
+    region: str = _setting(
+        "s3.region",
+        "",
+        "The region for which requests must be signed. If empty, any region is accepted.",
+    )
     signature_v2: bool = _setting(
-        "s3.signature_v2", True, "whether Signature Version 2 is accepted, too"
+        "s3.signature_v2", True, "Whether Signature Version 2 is accepted in addition to Version 4."
     )
     domains: tuple[str, ...] = _setting(
-        "s3.domains", (), "domains below which the host name is the bucket"
+        "s3.domains",
+        (),
+        "The domains for virtual-hosted-style requests, in which the host name is BUCKET.DOMAIN.",
     )
     trusted_proxies: tuple[str, ...] = _setting(
         "s3.trusted_proxies",
         (),
-        "addresses and networks of the reverse proxies whose Forwarded and X-Forwarded-* headers are believed",
+        "The addresses and networks of proxies whose Forwarded and X-Forwarded-* headers are trusted.",
     )
     tls_certificate: str = _setting(
         "s3.tls_certificate",
         "",
-        "PEM file with the certificate and its chain: the S3 listener speaks HTTPS; read again when it changes",
+        "A PEM file with the certificate and its chain. It turns HTTPS on, and is reread when it changes.",
     )
-    tls_key: str = _setting("s3.tls_key", "", "PEM file with the key of s3.tls_certificate")
+    tls_key: str = _setting(
+        "s3.tls_key", "", "A PEM file with the private key of s3.tls_certificate."
+    )
     lifecycle_day_seconds: float = _setting(
         "s3.lifecycle_day_seconds",
         86400.0,
-        "a day of lifecycle rules; shorter to try them",
+        "The length of a day in lifecycle rules. Shorten it only to test rules.",
         least=1,
     )
     upload_days: int = _setting(
-        "s3.upload_days", 7, "multipart uploads are given up after that; 0: never"
+        "s3.upload_days",
+        7,
+        "Incomplete multipart uploads are aborted after this many days. 0 keeps them indefinitely.",
     )
     requests_per_address: float = _setting(
         "s3.requests_per_address",
         0.0,
-        "a second, at each node; more get 503 SlowDown; 0: any number",
+        "The requests per second that this node accepts from one address. 0 means no limit.",
     )
-    requests_per_key: float = _setting("s3.requests_per_key", 0.0, "the same for each access key")
-    requests_per_bucket: float = _setting("s3.requests_per_bucket", 0.0, "the same for each bucket")
+    requests_per_key: float = _setting(
+        "s3.requests_per_key",
+        0.0,
+        "The requests per second that this node accepts for one access key. 0 means no limit.",
+    )
+    requests_per_bucket: float = _setting(
+        "s3.requests_per_bucket",
+        0.0,
+        "The requests per second that this node accepts for one bucket. 0 means no limit.",
+    )
     max_connections: int = _setting(
-        "s3.max_connections", 4096, "open connections of the node", least=1
+        "s3.max_connections",
+        4096,
+        "The maximum number of client connections to this node.",
+        least=1,
     )
     max_connections_per_address: int = _setting(
-        "s3.max_connections_per_address", 2048, "the same, of one address", least=1
+        "s3.max_connections_per_address",
+        2048,
+        "The maximum number of client connections from one address.",
+        least=1,
     )
     head_seconds: float = _setting(
-        "s3.head_seconds", 10.0, "from the first to the last byte of a request head", least=1
+        "s3.head_seconds",
+        10.0,
+        "The time within which a request's headers must be complete, counted from their first byte.",
+        least=1,
     )
     idle_seconds: float = _setting(
-        "s3.idle_seconds", 60.0, "an idle connection is closed after that", least=1
+        "s3.idle_seconds", 60.0, "An idle connection is closed after this time.", least=1
     )
     upload_pause_seconds: float = _setting(
         "s3.upload_pause_seconds",
         30.0,
-        "an upload is cut off if it sends less than 30 KiB in this time",
+        "An upload is disconnected if it transfers less than 30 KiB in this time.",
         least=1,
     )
     download_pause_seconds: float = _setting(
         "s3.download_pause_seconds",
         900.0,
-        "a download is cut off if it takes less than 30 KiB in this time",
+        "A download is disconnected if it transfers less than 30 KiB in this time.",
         least=1,
     )
     stop_seconds: float = _setting(
-        "s3.stop_seconds", 20.0, "requests in flight get that long when the node stops"
+        "s3.stop_seconds",
+        20.0,
+        "The time that requests in flight get to finish when the node stops.",
     )
     ack: Literal["shards", "node"] = _setting(
         "write.ack",
         "shards",
-        "when a PUT is acknowledged: shards (k+1 are durable), or node, which waits up to a second more until "
-        "the loss of any one machine leaves k",
+        "When a PUT is acknowledged. `shards` waits until k+1 shards are durable. `node` waits up to one "
+        "second longer, until k shards would survive the loss of any one machine.",
     )
     outage_seconds: float = _setting(
         "access.outage_seconds",
         60.0,
-        "known access keys of users are let in that long while too few drives answer to check them",
+        "How long a known access key is still accepted while too few drives respond to verify it.",
     )
     buffer_mib: int = _setting(
         "memory.buffer_mib",
         0,
-        f"chunk buffers of all requests together; slow uploads may keep as much again; 0: {BUFFERS_MIB} per process",
+        "The buffers for object data, for the whole node. Slow uploads can use the same amount again. "
+        f"0 means {BUFFERS_MIB} MiB for each process.",
     )
     row_cache_mib: int = _setting(
-        "memory.row_cache_mib", 8, "cached records of each drive; 0: none"
+        "memory.row_cache_mib",
+        8,
+        "The size of each drive's cache of object metadata. 0 disables it.",
     )
     read_grace_seconds: float = _setting(
         "drive.read_grace_seconds",
         900.0,
-        "superseded data stays that long, for reads in flight; on a drive that is nearly full at most a minute",
+        "How long overwritten or deleted data is kept for downloads in progress. On a nearly full "
+        "drive, it is at most one minute.",
     )
     min_free_mib: int = _setting(
-        "drive.min_free_mib", 1024, "a drive with less than this free takes no shards"
+        "drive.min_free_mib",
+        1024,
+        "The free space that each drive reserves for its index. Below it, the drive accepts no shards.",
     )
     min_free_ratio: float = _setting(
         "drive.min_free_ratio",
         0.02,
-        "nor one with less than this part of it free; of the two, what is more, up to a tenth",
+        "The same reserve as a fraction of the drive. The larger one applies, up to a tenth of the drive.",
         most=1,
     )
     drive_timeout_seconds: float = _setting(
         "drive.timeout_seconds",
         30.0,
-        "a drive is out of service while one of its calls has taken longer than that",
+        "A drive is out of service while one of its system calls has taken longer than this.",
         least=0.5,
     )
     auto_replace: bool = _setting(
         "healing.auto_replace",
         False,
-        "free drives take the places of drives that have been faulty for a minute, or away for an hour",
+        "Whether free drives replace drives that have been faulty for a minute or unreachable for an hour.",
     )
     scrub_days: float = _setting(
         "healing.scrub_days",
         7.0,
-        "all stored data is read and checked within that time",
+        "All stored data is read and verified once within this period.",
         least=0.01,
         most=365,
     )
     extensions: tuple[str, ...] = _setting(
-        "node.extensions", (), "the installed extensions that this node loads"
+        "node.extensions", (), "The names of the installed extensions that this node loads."
     )
     extension_settings: Mapping[str, Mapping[str, Any]] = _setting(
-        _EXTENSION_TABLES, {}, "a table [ext.NAME] with the settings of each extension that has any"
+        _EXTENSION_TABLES, {}, "The settings of extensions, in one table `[ext.NAME]` for each."
     )
-    log_format: Literal["human", "json"] = _setting("log.format", "human", "human or json")
+    log_format: Literal["human", "json"] = _setting(
+        "log.format", "human", "The format of log lines."
+    )
     log_requests: Literal["none", "errors", "all"] = _setting(
-        "log.requests", "errors", "which requests are logged: none, errors or all"
+        "log.requests",
+        "errors",
+        "Which requests are logged. `errors` means those with status 500 or above.",
     )
 
     def __attrs_post_init__(self) -> None:
