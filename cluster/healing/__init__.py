@@ -1,1 +1,1 @@
-"""Background work, in bounded rounds: repairs missed and corrupt rows, and removes what no record needs any more."""
+"""Background work in bounded rounds: anti-entropy, shard repair, scrubbing, garbage collection and rebalancing."""

@@ -1,4 +1,4 @@
-"""Keeps the cluster's settings of background work in one document, and this node's switch equal to it."""
+"""Stores the cluster's background settings in a system document, and keeps this node's switch in sync with it."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -15,15 +15,15 @@ from cluster.metadata.document import Document
 from cluster.metadata.table import Table
 
 BACKGROUND_DOCUMENT = b"background"
-_MAGIC = b"SCUP\x01"  # with the version of the format
+_MAGIC = b"SCUP\x01"  # includes the format version
 _RETRY_SECONDS = 1.0  # after a read that failed
-_TELL_SECONDS = 2.0
+_NOTIFY_SECONDS = 2.0
 
 _decoder = msgspec.msgpack.Decoder(BackgroundSettings)
 
 
 class BackgroundControl:
-    """Changes the settings, and follows changes of other nodes while `run` is running."""
+    """Changes the background settings, and applies other nodes' changes while `run` is running."""
 
     def __init__(
         self,
@@ -32,9 +32,10 @@ class BackgroundControl:
         notify: Callable[[Sequence[bytes]], Awaitable[None]],
         read_seconds: float,
     ) -> None:
-        """`notify` tells the peers which documents have changed.
+        """Creates the control.
 
-        `read_seconds`: between two reads of the document, in case that no peer told of a change.
+        `notify` reports changed documents to the peers. In case such a notification is lost, the document is also
+        polled every `read_seconds`.
         """
         self._document = Document(
             table, BACKGROUND_DOCUMENT, _decoder, BackgroundSettings(), _MAGIC
@@ -44,9 +45,9 @@ class BackgroundControl:
         self._outdated = trio.Event()
 
     async def run(self) -> None:
-        """Read the document periodically, and at once after each change. Runs until cancelled."""
+        """Reads the document periodically, and immediately after each change. Runs until cancelled."""
         while True:
-            self._outdated = trio.Event()  # before the read: a change during it is read again
+            self._outdated = trio.Event()  # reset first, so that no change is missed
             pause = _RETRY_SECONDS
             with suppress(ClusterError):
                 self.switch.apply(await self._document.read())
@@ -55,28 +56,30 @@ class BackgroundControl:
                 await self._outdated.wait()
 
     def invalidate(self, names: Sequence[bytes]) -> None:
-        """Read the document again if it is among those that have changed."""
+        """Triggers another read if the document is among the changed documents `names`."""
         if BACKGROUND_DOCUMENT in names:
             self._outdated.set()
 
     async def change(
         self, change: Callable[[BackgroundSettings], BackgroundSettings]
     ) -> BackgroundSettings:
-        """Change the settings of the whole cluster. Peers that answer obey when this returns; the others, once they can.
+        """Changes the settings for the whole cluster, and notifies the peers. Unreachable peers catch up later.
 
-        Raises QuorumError (nothing has changed), OutcomeUnknownError, ConfigError if another version wrote the
-        settings.
+        Raises:
+            QuorumError: Nothing was changed.
+            OutcomeUnknownError: The change may or may not have taken effect.
+            ConfigError: The stored settings were written by an incompatible version.
         """
         try:
             settings = await self._document.update(change)
         except OutcomeUnknownError:
-            await self._tell()
+            await self._announce()
             raise
         self.switch.apply(settings)
-        await self._tell()
+        await self._announce()
         return settings
 
-    async def _tell(self) -> None:
+    async def _announce(self) -> None:
         self._outdated.set()
-        with trio.move_on_after(_TELL_SECONDS):
+        with trio.move_on_after(_NOTIFY_SECONDS):
             await self._notify([BACKGROUND_DOCUMENT])

@@ -1,4 +1,4 @@
-"""Reads which bodies a register refers to, and decides what becomes of the others."""
+"""Finds the bodies to which a register refers, and decides whether other bodies of its key are garbage (I7)."""
 
 from collections.abc import Collection, Sequence
 
@@ -14,23 +14,26 @@ from cluster.register.keys import bucket_of, part_row, spills_from
 from cluster.register.records import KeyState, Part, Register, decode_parts
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck, decide_body
 
-_MAX_NUMBER = 10_000  # of a part
+_MAX_NUMBER = 10_000  # the highest part number
 _SPILLS_AT_A_TIME = 64
-_LONG_PUT_MS = 3_600_000  # few bodies come into a record later than that
+_LONG_PUT_MS = 3_600_000  # few bodies are committed longer than this after their upload began
 
 
 async def read_parts(
     table: Table, ref: RegisterRef, state: KeyState, wanted: Collection[DataId]
 ) -> list[Part]:
-    """The parts of the versions of a key, as far as it takes to find the `wanted` data. `state`: its chosen state.
+    """Returns the parts of a key's versions. It stops reading spill registers once it has found all `wanted` data ids.
 
-    All versions are read if any of the data is not referred to. Raises UnavailableError where versions move meanwhile
-    or a part list cannot be read, CorruptError for a list of which no copy is good.
+    `state` must be the key's chosen state. If a wanted id is absent from the result, no version refers to it.
+
+    Raises:
+        UnavailableError: Versions moved during the search, or a part list could not be read.
+        CorruptError: Every copy of a part list is corrupt.
     """
     found = await _own_parts(table, ref, state)
     if state.spilled is None or _has_all(found, wanted):
         return found
-    # A version is soon committed after its data came: the search begins there.
+    # A version is usually committed soon after its data id was generated, so the search starts at that time.
     soon = max(map(data_id_hlc, wanted)) + _LONG_PUT_MS
     first, stop = spills_from(ref.row, Ballot(MAX_HLC, 0, 0))
     middle, _ = spills_from(ref.row, Ballot(min(soon, MAX_HLC), 0, 0))
@@ -43,10 +46,10 @@ async def read_parts(
             )
             for row in rows:
                 if row.state is not None:
-                    place = RegisterRef(row.row, ref.set_id, ref.bucket_epoch)
-                    found += await _own_parts(table, place, row.state)
+                    spill = RegisterRef(row.row, ref.set_id, ref.bucket_epoch)
+                    found += await _own_parts(table, spill, row.state)
     if not _has_all(found, wanted) and (await table.read(ref)).state.spilled != state.spilled:
-        raise UnavailableError("versions of the key have moved meanwhile")
+        raise UnavailableError("versions of the key moved during the search")
     return found
 
 
@@ -66,7 +69,7 @@ async def _own_parts(table: Table, ref: RegisterRef, state: KeyState) -> list[Pa
 
 
 async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> list[Part]:
-    """All parts of the open uploads of a chosen state. Raises QuorumError."""
+    """Returns all parts of the open uploads in a chosen state. Raises QuorumError."""
     found: list[Part] = []
     bucket = bucket_of(ref.row)
     for upload in state.uploads:
@@ -83,9 +86,9 @@ async def read_open_parts(table: Table, ref: RegisterRef, state: KeyState) -> li
 async def decide_bodies(
     table: Table, checks: Sequence[ReferenceCheck], limits: Limits
 ) -> list[BodyVerdict]:
-    """Decides what becomes of bodies with the same owner, by the chosen state of its register. Raises ClusterError.
+    """Returns a verdict for each of a key's bodies, based on the chosen state of its register. Raises ClusterError.
 
-    Where that state is too old to tell, it is written back at a fresh ballot: that fences late proposals.
+    If that state is too old to decide, it is first written back at a fresh ballot, which fences off late proposals.
     """
     ref = healing_ref(RowKey(checks[0].owner), checks[0].home)
     wanted = {DataId(check.data_id) for check in checks}
@@ -108,19 +111,19 @@ async def decide_bodies(
         if chosen.state.spilled is not None and any(map(_may_be_a_copy, checks, verdicts)):
             await _fence_spills(table, ref)
             verdicts = await decide(chosen)
-    except StaleBucketError:  # of healing only the registers of a deleted bucket say so
+    except StaleBucketError:  # background work gets this only for deleted buckets
         return [BodyVerdict.COLLECT] * len(checks)
     return [BodyVerdict.LATER if v is BodyVerdict.FENCE else v for v in verdicts]
 
 
 def _may_be_a_copy(check: ReferenceCheck, verdict: BodyVerdict) -> bool:
-    """Whether a body in another set is to be collected for its age alone. A move may have proposed it."""
+    """Returns whether a remote body would be collected only for its age. A data move may still have proposed it."""
     is_known = check.seen or check.dead or bool(check.upload)
     return verdict is BodyVerdict.COLLECT and not is_known and check.set_id != check.home
 
 
 async def _fence_spills(table: Table, ref: RegisterRef) -> None:
-    """Writes the spill registers of a key back at a fresh ballot: a move that few drives accepted is decided then."""
+    """Rewrites a key's spill registers at a fresh ballot, which decides any move that only a minority accepted."""
     cursor: RowKey | None
     cursor, stop = spills_from(ref.row, Ballot(MAX_HLC, 0, 0))
     while cursor is not None:

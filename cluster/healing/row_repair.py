@@ -1,4 +1,4 @@
-"""Brings a single row to a drive: copies the chosen state, or writes it anew where the drive's copy is corrupt."""
+"""Repairs a single row on a drive: copies the chosen state to it, or rewrites the row if its copy is corrupt."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
@@ -51,27 +51,30 @@ class Copier(msgspec.Struct, frozen=True):
 
     @property
     def epoch(self) -> int:
-        """The epoch of the layout in force."""
+        """The epoch of the current layout."""
         return self.table.members_of(self.set_id).epoch
 
     async def ask(self, drive: Drive, request: Request) -> Reply | None:
-        """Asks one drive; None: it did not answer in time."""
+        """Sends a request to a drive. Returns its reply, or None on a timeout."""
         return await ask_one(drive, request, self.table.timer, self.settings.round_seconds)
 
     async def ask_each(self, questions: Sequence[tuple[Drive, Request]]) -> list[Reply | None]:
-        """Asks several drives at once; None in place of an answer: the drive did not answer in time."""
+        """Sends requests to several drives concurrently. Returns the replies in order, with None for each timeout."""
         seconds = self.settings.round_seconds
         return await ask_each(questions, self.table.timer, seconds)
 
     async def missing_rows(self, drive: Drive, limit: int) -> MissingRows | None:
-        """Asks a drive for its missing rows, and for the version that an Install needs; None: it does not answer."""
+        """Returns a drive's missing rows and the version that an Install needs, or None if it does not respond."""
         start, stop = span_of(self.set_id)
         request = ListMissing(limit=limit, epoch=self.epoch, start=start, stop=stop)
         reply = await self.ask(drive, request)
         return reply if isinstance(reply, MissingRows) else None
 
     async def install(self, target: Drive, message: Install) -> bool:
-        """Installs a state. True: the drive now holds this or a newer one, or needs none. Raises ClusterError."""
+        """Installs a state on a drive. Raises ClusterError.
+
+        Returns True if the drive now holds this state or a newer one, or does not need the row.
+        """
         reply = await self.ask(target, message)
         if isinstance(reply, NeedBodies):
             bodies = await self._bodies(message.row, message.state, message.bodies)
@@ -85,10 +88,11 @@ class Copier(msgspec.Struct, frozen=True):
     async def install_chosen(
         self, target: Drive, row: RowKey, *, was_chosen: Ballot | None = None
     ) -> bool:
-        """Installs the state that is chosen now. Raises ClusterError.
+        """Installs the currently chosen state, and returns whether that succeeded. Raises ClusterError.
 
-        Where a quorum does not know the row, although a state was chosen at `was_chosen`, the row was purged since, and
-        the drive does not need it. Without `was_chosen` nothing follows: the row may be about to be chosen.
+        If a state was chosen at `was_chosen` but a quorum does not have the row, then the row has been purged and the
+        drive does not need it. Without `was_chosen` nothing can be concluded, because the row may be about to be
+        chosen.
         """
         found = await self._read_chosen(target, row)
         if found is None:
@@ -105,19 +109,20 @@ class Copier(msgspec.Struct, frozen=True):
         return await self.install(target, found)
 
     async def decide_row(self, target: Drive, row: RowKey, ballot: Ballot) -> None:
-        """Decides a state that a drive accepted at `ballot` without hearing whether it was chosen. Raises ClusterError.
+        """Decides a state that a drive accepted at `ballot` without receiving LEARN. Raises ClusterError.
 
-        Afterwards that state is chosen, or a newer one replaces it. The drive asks again until it has heard.
+        Afterwards, either that state or a newer one is chosen. The drive keeps the row listed until it learns which.
         """
         found = await self._read_chosen(target, row)
         if found is not None and found.ballot >= ballot:
             await self.install(target, found)
-        elif found is not None:  # a fresh ballot takes the state over, or outranks it
+        elif found is not None:  # a fresh ballot either adopts that state or outranks it
             await self.table.confirm(healing_ref(row, self.set_id), rewrite=True)
 
     async def _read_chosen(self, target: Drive, row: RowKey) -> Install | None:
-        """Reads the chosen state, for a drive to install; None: the drive does not answer. Raises ClusterError."""
-        # In this order: if the drive purges the row after this answer, its version changes, and it refuses the Install.
+        """Returns an Install of the chosen state, or None if the drive does not respond. Raises ClusterError."""
+        # The version is read first. If the drive purges the row afterwards, its version changes and it refuses the
+        # Install.
         missing_rows = await self.missing_rows(target, 0)
         if missing_rows is None:
             return None
@@ -141,10 +146,10 @@ class Copier(msgspec.Struct, frozen=True):
         return message is not None and message.chosen and await self.install(target, message)
 
     async def repair(self, target: Drive, row: RowKey) -> bool:
-        """Replaces a corrupt copy. False: try again later, at another ballot. Raises ClusterError.
+        """Replaces a drive's corrupt copy of a row. Returns False if this must be retried later. Raises ClusterError.
 
-        The row is written back at a fresh ballot, above every ballot that the lost copy can have had. Then the drive
-        gets the same ACCEPT with all bodies, which the other drives did not need.
+        The row is written back at a fresh ballot, which exceeds any ballot that the corrupt copy can have had. The
+        drive is then sent the same ACCEPT again, including the body rows that the other drives did not need.
         """
         epoch, ref = self.epoch, healing_ref(row, self.set_id)
         register = await self.table.confirm(ref, rewrite=True)
@@ -162,7 +167,8 @@ class Copier(msgspec.Struct, frozen=True):
         )
         reply = await self.ask(target, again)
         await self.ask(target, Learn(row=row, ballot=register.ballot))
-        if isinstance(reply, NotVoting):  # a rebuilding drive answers so even after it took the row
+        # a rebuilding drive replies this even if it stored the row
+        if isinstance(reply, NotVoting):
             missing_rows = await self.missing_rows(target, self.settings.rows)
             return missing_rows is not None and all(
                 missing.row != row for missing in missing_rows.rows
@@ -172,7 +178,7 @@ class Copier(msgspec.Struct, frozen=True):
     async def _bodies(
         self, row: RowKey, state: KeyState, have: Mapping[BodyId, bytes]
     ) -> Mapping[BodyId, bytes] | None:
-        """Reads all body rows of a state; None: one cannot be read."""
+        """Returns all body rows of a state, or None if one cannot be read."""
         ref, bodies = healing_ref(row, self.set_id), dict(have)
         for version in state.versions:
             if version.body is not None and version.body.id not in bodies:
@@ -187,7 +193,7 @@ class Copier(msgspec.Struct, frozen=True):
 
 
 def make_install(row: SyncRow, version: int, epoch: int) -> Install | None:
-    """Makes an Install from a row of a page; None: the row is corrupt, or its state cannot be decoded."""
+    """Builds an Install from a row of a page. Returns None if the row is corrupt or cannot be decoded."""
     if row.ballot is None:
         return None
     try:
@@ -208,10 +214,10 @@ def _make_chosen_install(row: RowKey, reading: Reading, version: int, epoch: int
 
 
 async def for_each(items: Sequence[_T], at_once: int, work: Callable[[_T], Awaitable[bool]]) -> int:
-    """Works on every item, `at_once` at a time, and returns for how many it failed (False, or ClusterError).
+    """Calls `work` for every item, `at_once` at a time, and returns the number of items that failed.
 
-    Failed items are tried again one by one, until one fails again: a busy drive refuses some of many requests, and
-    these may always be the same ones.
+    An item fails if `work` returns False or raises ClusterError. Failed items are retried one at a time until one fails
+    again, because a busy drive refuses some of many concurrent requests, and might always refuse the same ones.
     """
     if not items:
         return 0

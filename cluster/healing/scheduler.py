@@ -1,6 +1,6 @@
-"""Runs the background work of a node's drives, each kind in a loop of its own.
+"""Runs the background work of a node's drives, with one loop for each kind of work.
 
-Each loop does one bounded round after the other: background work is not urgent, and must not slow down requests.
+Each loop runs bounded rounds with delays between them, because background work must not slow down client requests.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -40,11 +40,11 @@ from cluster.objects.buckets.records import recorded_buckets
 from cluster.topology.agreement import LayoutAgreement, LayoutConflictError
 
 _MIN_DELAY_SECONDS = 0.01
-_SOON_SECONDS = 0.1  # after a change of the layout; then the pauses grow
+_SOON_SECONDS = 0.1  # the first delay after a layout change; it then doubles
 
 
 def sets_of(layout: Layout, drive: DriveId) -> list[int]:
-    """The sets whose rows a drive holds, including SYSTEM. Pure."""
+    """Returns the ids of the sets whose rows a drive holds, including SYSTEM."""
     ids = [s.set_id for s in layout.sets if any(p.drive == drive for p in s.positions)]
     if any(ref.drive == drive for ref in voters_of(layout, SYSTEM).refs):
         ids.append(SYSTEM)
@@ -52,13 +52,13 @@ def sets_of(layout: Layout, drive: DriveId) -> list[int]:
 
 
 class LayoutInDoubt(msgspec.Struct, frozen=True):
-    """Event: the layout's register contradicts the layout on this node's drives."""
+    """The event that the layout register contradicts the layout on this node's drives."""
 
     reason: str
 
 
 class Healing:
-    """Keeps the drives of one node complete, and free of what is not needed. `run` must be running."""
+    """Runs anti-entropy, fence cleanup and layout changes for the drives of one node, while `run` is running."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Healing:
         throttle: Throttle,
         count_outages: Callable[[], int] = lambda: 0,
     ) -> None:
-        """`count_outages` returns how often this node or a peer was away, as far as this process knows."""
+        """Creates the scheduler. `count_outages` returns the number of known outages of this node and its peers."""
         self._me, self._agreement, self._table = me, agreement, table
         self._is_routable = is_routable
         self._own, self._emit, self._settings = own, emit, settings
@@ -83,7 +83,7 @@ class Healing:
         )
         self.growth = ClusterGrowth(me, agreement, table, layout_drives, is_routable, settings)
         self.spares = SpareAssigner(agreement, table, layout_drives, self.growth, settings)
-        self._walks: dict[tuple[DriveId, int], AntiEntropyScan] = {}
+        self._scans: dict[tuple[DriveId, int], AntiEntropyScan] = {}
         self._hint_cursors: dict[tuple[DriveId, int], dict[DriveId, RowKey]] = {}
         self._vanished: dict[int, VanishedBuckets] = {}
 
@@ -101,16 +101,18 @@ class Healing:
                 "fill missing rows": partial(
                     self._every, settings.catch_up_seconds, self._fill_missing_rows
                 ),
-                "walk over rows": partial(self._every, settings.cleanup_seconds, self._walk_rows),
+                "anti-entropy scan": partial(
+                    self._every, settings.cleanup_seconds, self._scan_rows
+                ),
                 "fences": partial(
-                    self._every, settings.gone_buckets_seconds, self._care_for_fences
+                    self._every, settings.gone_buckets_seconds, self._maintain_fences
                 ),
             },
             self._emit,
         )
 
     async def _change_layout(self) -> None:
-        """Goes on at once while rows are copied, and soon after a change, which other drives have to adopt first."""
+        """Advances layout changes: continuously while rows are being copied, and otherwise with exponential backoff."""
         driver, longest = self.layout_changer, self._settings.layout_change_seconds
         pause = longest
         while True:
@@ -127,9 +129,9 @@ class Healing:
             pause = min(pause, longest)
 
     async def _every(self, seconds: float, work: Callable[[], Awaitable[float | None]]) -> None:
-        """Repeats `work` every `seconds`, or sooner: `work` may return after how many seconds there is more to do.
+        """Calls `work` every `seconds`, or sooner if it returns a shorter delay.
 
-        While clients are active, the pause follows the time that a round took.
+        While clients are active, the throttle lengthens such a delay in proportion to the duration of the round.
         """
         pause = seconds
         while True:
@@ -145,22 +147,19 @@ class Healing:
         return max(self._throttle.delay(Priority.REBALANCE, worked), _MIN_DELAY_SECONDS)
 
     async def _refresh_layout(self) -> None:
-        """Reads the layout's register. The node that changes it tells its peers, but it may die before that."""
+        """Polls the layout register, in case the node that changed it died before notifying its peers."""
         try:
             await self._agreement.refresh(self._table)
         except (LayoutConflictError, LayoutError) as error:
             self._emit(LayoutInDoubt(str(error)))
 
     async def _fill_missing_rows(self) -> float | None:
-        """Brings missed rows to all drives.
-
-        It serves all drives at once, so that their questions to a node share one call.
-        """
+        """Copies missed rows to this node's drives, concurrently so that their requests to a node share one RPC."""
         has_more = False
 
-        async def work(place: tuple[int, Drive]) -> bool:
+        async def work(target: tuple[int, Drive]) -> bool:
             nonlocal has_more
-            set_id, drive = place
+            set_id, drive = target
             copier = Copier(self._table, set_id, self._settings)
             cursors = self._hint_cursors.setdefault((drive.drive_id, set_id), {})
             hints = await deliver_hints(copier, drive, self._peers(set_id, drive), cursors)
@@ -174,36 +173,36 @@ class Healing:
         return 0.0 if has_more else None
 
     def _is_in_sync(self, set_id: int) -> bool:
-        """Whether this node has all drives of a set, and a round over them would find nothing."""
+        """Returns whether this node has all drives of a set, and none of them has missed a row."""
         own, members = self._own(), self._table.members_of(set_id).drives
         return all(one.drive_id in own and own[one.drive_id].is_in_sync for one in members)
 
-    async def _walk_rows(self) -> float | None:
-        """Goes on with the walk over the rows of each drive.
+    async def _scan_rows(self) -> float | None:
+        """Continues the anti-entropy scan of each drive.
 
-        Of a set's drives the first one purges tombstones for all. Where a purge did not reach all drives, the others
-        start it later.
+        The first drive of a set purges tombstones for the whole set. The other drives wait twice as long, and so only
+        finish purges that did not reach every drive.
         """
         layout, pauses = self._agreement.current, []
         for set_id, drive in self._sets():
             if drive.state not in VOTING:
                 continue
             copier = Copier(self._table, set_id, self._settings)
-            walk = self._walks.get((drive.drive_id, set_id))
-            if walk is None:
-                walk = AntiEntropyScan(
+            scan = self._scans.get((drive.drive_id, set_id))
+            if scan is None:
+                scan = AntiEntropyScan(
                     drive.drive_id, self._settings.cleanup_seconds, self._count_outages
                 )
-                self._walks[drive.drive_id, set_id] = walk
+                self._scans[drive.drive_id, set_id] = scan
             is_first = self._is_first(layout, set_id, drive.drive_id)
             after_ms = self._settings.purge_after_ms * (1 if is_first else 2)
-            pauses.append(await walk.step(copier, drive, layout, after_ms))
+            pauses.append(await scan.step(copier, drive, layout, after_ms))
         return min(pauses, default=None)
 
-    async def _care_for_fences(self) -> None:
-        """Brings missed fences to drives, and tells them which fenced buckets are deleted.
+    async def _maintain_fences(self) -> None:
+        """Copies missed fences to the drives, marks deleted buckets as dead, and drops old fences.
 
-        It reads every bucket record, so it runs seldom.
+        This reads every bucket record, so it runs rarely.
         """
         found = []
         for set_id, drive in self._sets():
@@ -220,9 +219,9 @@ class Healing:
         await self._drop_old_fences()
 
     async def _drop_old_fences(self) -> None:
-        """Drops the fences of buckets that had no data left at an earlier call.
+        """Drops the fences of buckets that already had no data at an earlier call.
 
-        That must be long enough ago that the raised floor stops no live proposal.
+        That call must be so long ago that the raised floor cannot refuse a proposal that is still running.
         """
         layout = self._agreement.current
         for set_id, drive in self._sets():
@@ -248,7 +247,7 @@ class Healing:
         return [d for d in members if d.drive_id != drive.drive_id and d.state in VOTING]
 
     def _is_first(self, layout: Layout, set_id: int, drive: DriveId) -> bool:
-        """Whether this drive is the first of its set whose node is reachable."""
+        """Returns whether this is the first drive of the set whose node is reachable."""
         refs: tuple[DriveRef, ...] = voters_of(layout, set_id).refs
         routable = (ref.drive for ref in refs if self._is_routable(ref.node))
         return next(routable, None) == drive

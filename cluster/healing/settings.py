@@ -1,4 +1,4 @@
-"""Bounds, ages and periods of healing, and the rows of a set. Pure."""
+"""The limits and intervals of background work, and helpers that address the rows of a set."""
 
 import attrs
 
@@ -12,55 +12,74 @@ from cluster.register.keys import AFTER_SYSTEM
 
 @attrs.frozen(kw_only=True)
 class HealingSettings:
-    """Settings of healing. `limits` must be those of the drives' acceptors."""
+    """The tuning parameters of background work.
+
+    Attributes:
+        limits: The limits of the age rule. They must equal those of the drives' acceptors.
+        purge_margin_ms: Added to the age of a purge, so that the raised floor refuses no running proposal.
+        rows: The number of entries in a page of any kind.
+        page_bytes: The size limit of a page.
+        at_once: How many rows are copied, or small bodies repaired, concurrently.
+        layout_change_seconds: The longest interval between two steps of a layout change.
+        grow_after_seconds: How long the free drives must stay the same before new sets are formed.
+        auto_replace: Whether free drives automatically replace failed drives.
+        replace_faulty_seconds: How long a drive must be faulty before it is replaced.
+        replace_away_seconds: How long a drive must be unreachable before it is replaced.
+        layout_seconds: The interval at which the layout and the background settings are polled.
+        catch_up_seconds: The interval between rounds that copy missed rows to this node's drives.
+        cleanup_seconds: The interval between passes of the anti-entropy scan.
+        gone_buckets_seconds: The interval between searches for deleted buckets that drives do not know about.
+        repair_seconds: The interval between rounds over the repair queues.
+        repairs_at_once: How many large bodies are repaired or moved concurrently.
+        relief_seconds: The interval between rounds that move bodies out of full sets.
+        reference_seconds: The interval between rounds over the reference checks.
+        reference_again_ms: The delay before a reference check is retried after a drive or register did not respond.
+        reference_later_ms: The same delay if the register's state cannot decide the check yet.
+        reference_open_ms: The same delay if the body's upload is still open.
+        round_seconds: The timeout of a request to a drive.
+    """
 
     limits: Limits = attrs.field(factory=Limits)
-    purge_margin_ms: int = (
-        10 * 60 * 1000
-    )  # added to an age, so that a raised floor stops no live proposal
-    rows: int = 256  # in one page, of any kind
+    purge_margin_ms: int = 10 * 60 * 1000
+    rows: int = 256
     page_bytes: int = 1 << 20
-    at_once: int = 64  # rows that are copied, or small bodies that are repaired, at a time
-    layout_change_seconds: float = 5.0  # between two steps of a change of the layout
-    grow_after_seconds: float = 10.0  # from the last free drive that came to new sets
-    auto_replace: bool = False  # free drives take the places of drives that are gone
-    replace_faulty_seconds: float = (
-        60.0  # a drive is gone when its node has called it faulty so long
-    )
-    replace_away_seconds: float = 3600.0  # ... or when it does not answer so long
-    layout_seconds: float = 30.0  # between two reads of layout and orders, if no peer tells of news
-    catch_up_seconds: float = 2.0  # between two rounds that bring missed rows to this node's drives
-    cleanup_seconds: float = 60.0  # between two passes of the walk over rows
-    gone_buckets_seconds: float = (
-        3600.0  # between two searches for deleted buckets of which drives do not know
-    )
-    repair_seconds: float = 2.0  # between two rounds over the heal debt of this node's drives
-    repairs_at_once: int = 8  # larger bodies
-    relief_seconds: float = 120.0  # between two rounds that move bodies out of full sets
-    reference_seconds: float = 5.0  # between two rounds over the reference checks of this node
-    reference_again_ms: int = 10_000  # before another try, where a drive or register did not answer
-    reference_later_ms: int = 60_000  # before another check, where the register cannot decide yet
-    reference_open_ms: int = 3_600_000  # before another check, where the upload is still open
-    round_seconds: float = 5.0  # a drive that has not answered by then counts as silent
+    at_once: int = 64
+    layout_change_seconds: float = 5.0
+    grow_after_seconds: float = 10.0
+    auto_replace: bool = False
+    replace_faulty_seconds: float = 60.0
+    replace_away_seconds: float = 3600.0
+    layout_seconds: float = 30.0
+    catch_up_seconds: float = 2.0
+    cleanup_seconds: float = 60.0
+    gone_buckets_seconds: float = 3600.0
+    repair_seconds: float = 2.0
+    repairs_at_once: int = 8
+    relief_seconds: float = 120.0
+    reference_seconds: float = 5.0
+    reference_again_ms: int = 10_000
+    reference_later_ms: int = 60_000
+    reference_open_ms: int = 3_600_000
+    round_seconds: float = 5.0
 
     @property
     def purge_after_ms(self) -> int:
-        """The age from which a tombstone may be purged."""
+        """The minimum age at which a tombstone may be purged."""
         return self.limits.op_ttl_ms + self.purge_margin_ms
 
 
 def span_of(set_id: int) -> tuple[RowKey, RowKey | None]:
-    """The range of a set's rows in the index of its drives; SYSTEM: the system registers."""
+    """Returns the range of a set's rows in a drive's index. For SYSTEM, these are the system registers."""
     return (RowKey(b""), AFTER_SYSTEM) if set_id == SYSTEM else (AFTER_SYSTEM, None)
 
 
 def healing_ref(row: RowKey, set_id: int) -> RegisterRef:
-    """The address of a register for healing, which no fence of a live bucket refuses."""
+    """Returns a register reference for background work, which only the fence of a deleted bucket refuses."""
     return RegisterRef(row, set_id, ANY_EPOCH)
 
 
 def is_settled(layout: Layout, set_id: int) -> bool:
-    """Whether only the voting members of a set hold its rows: no drive rebuilds."""
+    """Returns whether only voting drives hold the set's rows, that is, no drive is rebuilding or being swapped."""
     if set_id == SYSTEM:
         if layout.system_next or layout.system_previous:
             return False

@@ -6,7 +6,7 @@ import trio
 
 from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import UploadId
-from cluster.healing.anti_entropy.scan import Walked, drop_closed_parts
+from cluster.healing.anti_entropy.scan import ScannedPage, drop_closed_parts
 from cluster.metadata.table import RegisterRef
 from cluster.register.keys import part_row
 from cluster.register.messages import Accepted, Learn, Query
@@ -119,7 +119,7 @@ async def test_without_a_quorum_nothing_goes(autojump_clock):
     async with world() as w:
         row = await put_part(w)
         with w.hung(1, 2, 3):
-            assert await drop_closed_parts(w.copier, w.drives[0]) == Walked()
+            assert await drop_closed_parts(w.copier, w.drives[0]) == ScannedPage()
         assert await holders(w, row) == [0, 1, 2, 3]
 
 
@@ -138,4 +138,4 @@ async def test_a_drive_that_does_not_answer_is_asked_again_from_there(autojump_c
     async with world() as w:
         row = await put_part(w)
         w.drives[0].faults.hung = True
-        assert await drop_closed_parts(w.copier, w.drives[0], row) == Walked(next=row)
+        assert await drop_closed_parts(w.copier, w.drives[0], row) == ScannedPage(next=row)

@@ -8,7 +8,7 @@ from cluster.base.clock import BALLOT_ZERO
 from cluster.base.ids import RowKey
 from cluster.drives.rows.queues.undecided_rows import UNDECIDED_SECONDS
 from cluster.healing.anti_entropy.missing_rows import FilledRows, deliver_hints, fill_missing_rows
-from cluster.healing.anti_entropy.scan import Walked, compare_rows
+from cluster.healing.anti_entropy.scan import ScannedPage, compare_rows
 from cluster.layout.document import SYSTEM
 from cluster.register.anti_entropy import (
     DropHints,
@@ -300,4 +300,4 @@ async def test_a_walk_over_a_drive_that_does_not_answer_goes_on_from_there(autoj
     async with world() as w:
         await w.put()
         with w.hung(0):
-            assert await compare_rows(w.copier, w.drives[0], OLD) == Walked(next=OLD)
+            assert await compare_rows(w.copier, w.drives[0], OLD) == ScannedPage(next=OLD)

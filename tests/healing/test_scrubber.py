@@ -41,7 +41,7 @@ def bench(tmp_path):
 
 async def scrub(bench, drive):
     """Ask for a check of everything, as operators do, and wait for its end. Returns how many flaws it found."""
-    switch, plan = bench.settings.background, drive._scrubber._plan
+    switch, plan = bench.settings.background, drive._scrubber._checkpoint
     switch.apply(BackgroundSettings(scrub_request=switch.scrub_request + 1))
     await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
     return status_of(drive).flaws

@@ -3,7 +3,7 @@
 import trio
 from msgspec.structs import replace
 
-from cluster.healing.anti_entropy.scan import Walked, purge
+from cluster.healing.anti_entropy.scan import ScannedPage, purge
 from cluster.healing.settings import HealingSettings, is_settled
 from cluster.layout.document import SYSTEM
 from cluster.register.records import BOTTOM
@@ -90,7 +90,7 @@ async def test_nothing_is_forgotten_while_the_set_changes(autojump_clock):
         assert await run(w) == 0
         assert (
             await purge(w.copier, replace(settled, epoch=2), w.drives[0], after_ms=AGE_MS)
-            == Walked()
+            == ScannedPage()
         )
         w.layout = settled
         assert await run(w) == 1

@@ -188,7 +188,7 @@ def test_a_system_drive_that_stays_when_others_go_has_taken_what_it_missed(monke
 
     monkeypatch.setattr(service, "deliver_hints", deliver_nothing)
     monkeypatch.setattr(service, "fill_missing_rows", fill_nothing)
-    monkeypatch.setattr(service.Healing, "_walk_rows", not_yet)
+    monkeypatch.setattr(service.Healing, "_scan_rows", not_yet)
 
     async def main(rng, trace):
         async with quiet_world(rng, trace, delay=0.001, commit=0.001) as (world, _):

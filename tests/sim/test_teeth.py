@@ -9,7 +9,7 @@ from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.superseded import SupersededData
 from cluster.healing.anti_entropy import scan as row_walk
-from cluster.healing.anti_entropy.scan import Walked
+from cluster.healing.anti_entropy.scan import ScannedPage
 from cluster.healing.row_repair import Copier
 from cluster.objects.write import put, staging
 from cluster.register.acceptor import Acceptor
@@ -106,7 +106,7 @@ async def garbage(rng, trace):
 
 
 async def drop_nothing(*_):
-    return Walked()
+    return ScannedPage()
 
 
 async def find_nothing(*_):

@@ -1,18 +1,18 @@
-"""Copies all rows of a set to a drive: before it votes, or after it was away for long.
+"""Copies all rows of a set to a new drive, so that the drive can vote.
 
-A rebuilding drive holds nothing, and the drive before it may have helped to choose a value. So the new drive takes, of
-every row, the state with the highest ballot from a read quorum of the others, chosen or not. Every accept quorum of an
-earlier epoch had Qw - 1 of these others, which meets any Qr of them. So a value that was chosen with the lost drive's
-help is found.
+A rebuilding drive starts empty, and its predecessor may have helped to choose a value. For every row, the new drive
+therefore takes the state with the highest ballot, chosen or not, from a read quorum of the other drives. Every accept
+quorum of an earlier epoch included Qw - 1 of these drives, which intersect any Qr of them, so no chosen value is missed
+(I2).
 
-The sources must serve the epoch in which the drive came, since then they refuse accepts of earlier epochs (the
-activation rule, topology.changes). Rows whose copy at a source is corrupt are repaired there first: they are not
-absent.
+The sources must have adopted the epoch in which the drive got its position, because from then on they refuse ACCEPTs of
+earlier epochs (the activation rule in cluster.topology.changes). A row that is corrupt at a source is repaired there
+first. It is never treated as absent (I12).
 
-All fences, the highest floor, and the sources' ceilings as a floor come along, because the promises of the lost drive
-are forgotten. A proposal that was prepared with such a promise, and accepted by few drives, would outrank a value that
-the new drive helps to choose at a lower ballot. Any Qw drives include one that promised the same ballot, so with the
-ceilings of Qw drives as its floor the new drive refuses it.
+The predecessor's promises are lost, so the new drive also copies all fences, and raises its floor to the sources'
+floors and ceilings. Otherwise a proposal that was prepared with a lost promise and accepted by a minority could outrank
+a value that the new drive helps to choose at a lower ballot. Any Qw drives include one that promised that proposal's
+ballot, so a floor at the ceilings of Qw drives makes the new drive refuse the lower ballot.
 """
 
 from collections.abc import Sequence
@@ -28,29 +28,29 @@ from cluster.healing.settings import span_of
 from cluster.register.anti_entropy import RaiseFloor, Sync, SyncPage, SyncRow
 from cluster.register.messages import CHOSEN, Done, Fence
 
-_TRIES = 3  # of copying a row that changes meanwhile
-_RECENT_KEPT = 8192  # rows: more than the sources' pages at one place of the set hold
+_TRIES = 3  # attempts to copy a row that keeps changing
+_RECENT_KEPT = 8192  # rows; more than one page from each source
 
 
 @attrs.define
 class SyncProgress:
-    """How far the copying has come. It can be continued with this; without it, it starts again."""
+    """The progress of a full sync. It is kept only in memory, so the sync starts over after a restart."""
 
     since: int  # the epoch in which the drive got its position
     cursors: dict[DriveId, RowKey] = attrs.field(factory=dict)  # by source: start of the next page
-    synced: set[DriveId] = attrs.field(factory=set)  # sources that are copied completely
-    floor: Ballot = BALLOT_ZERO  # the highest floor that the drive got
+    synced: set[DriveId] = attrs.field(factory=set)  # sources that have been copied completely
+    floor: Ballot = BALLOT_ZERO  # the highest floor given to the drive
     pages: int = 0  # copied by this process
-    # The last rows that the drive got, with the ballot of each, and whether it was chosen.
+    # The most recently copied rows, each with its ballot and its CHOSEN flag.
     recent: dict[RowKey, tuple[bytes, int]] = attrs.field(factory=dict)
 
-    def has_got(self, row: SyncRow) -> bool:
-        """Whether the drive got this state, or a newer one, from another source a moment ago."""
+    def was_copied(self, row: SyncRow) -> bool:
+        """Returns whether this state, or a newer one, was recently copied from another source."""
         got = self.recent.get(row.row)
         return got is not None and row.ballot is not None and got >= _state_of(row, row.ballot)
 
     def note(self, rows: Sequence[SyncRow]) -> None:
-        """The drive has got these rows."""
+        """Records that these rows have been copied."""
         self.recent |= {
             row.row: _state_of(row, row.ballot) for row in rows if row.ballot is not None
         }
@@ -65,12 +65,11 @@ def _state_of(row: SyncRow, ballot: bytes) -> tuple[bytes, int]:
 async def sync(
     copier: Copier, drive: Drive, sources: Sequence[Drive], progress: SyncProgress, *, pages: int
 ) -> None:
-    """Copies at most `pages` pages. `progress.synced` names the complete sources.
+    """Copies at most `pages` pages to the drive, and adds the sources that are finished to `progress.synced`.
 
-    All sources advance together, so that a row which they hold alike is copied once.
-
-    The sources are the other voting drives of the set, and the previous drive of the position. The drive may vote with
-    the rows of Qr of them, and with the ceilings of Qw, or of all that are not gone for good.
+    The sources are the other voting drives of the set and the position's previous drive. They advance together, so that
+    a row that is the same on all of them is copied only once. The drive may vote once it has the rows of Qr sources,
+    and the ceilings of Qw sources or of all that are not permanently gone.
     """
     start, _ = span_of(copier.set_id)
     left = [source for source in sources if source.drive_id not in progress.synced]
@@ -83,7 +82,7 @@ async def sync(
 
 
 async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: SyncProgress) -> bool:
-    """Copies the next page of a source. True: the drive has all of it."""
+    """Copies the next page of a source. Returns whether the whole page was copied."""
     start, stop = span_of(copier.set_id)
     cursor = progress.cursors.get(source.drive_id, start)
     is_first = cursor == start
@@ -97,7 +96,7 @@ async def _copy_page(copier: Copier, drive: Drive, source: Drive, progress: Sync
     async def copy_row(row: SyncRow) -> bool:
         return await _copy_row(copier, drive, source, row, version, epoch, progress)
 
-    rows = [row for row in page.rows if not progress.has_got(row)]
+    rows = [row for row in page.rows if not progress.was_copied(row)]
     if await for_each(rows, copier.settings.at_once, copy_row):
         return False
     progress.note(rows)
@@ -113,12 +112,14 @@ async def _read_page(
     copier: Copier, drive: Drive, source: Drive, start: RowKey, stop: RowKey | None, progress: SyncProgress,
     *, fences: bool = False, limit: int = 0,
 ) -> tuple[SyncPage, int, int] | None:  # fmt: skip
-    """Reads a page. Returns it with the drive's version before the read, and the epoch of both; None: no answer."""
+    """Reads a page from a source, or returns None if either drive does not respond.
+
+    Returns the page, the target drive's version from before the read, and the layout epoch of both requests.
+    """
     epoch, settings = copier.epoch, copier.settings
     if epoch < progress.since:
-        return (
-            None  # a source in an older epoch may still accept states that this page does not show
-        )
+        # A source in an older epoch could still accept states that this page would not show.
+        return None
     missing = await copier.missing_rows(drive, 0)
     if missing is None:
         return None
@@ -170,7 +171,7 @@ async def _copy_row(
                 return False  # the source's state cannot be decoded
             if await copier.install(drive, message):
                 return True
-            # A drive that votes installs only chosen states.
+            # A voting drive installs only chosen states.
             if not message.chosen and await copier.install_chosen(drive, row.row):
                 return True
         after = RowKey(row.row + b"\0")
@@ -179,6 +180,6 @@ async def _copy_row(
             return False
         page, version, epoch = found
         if not page.rows:
-            return True  # purged meanwhile, after all drives had it
+            return True  # the row has been purged, so all drives had it
         (row,) = page.rows
     return False

@@ -1,6 +1,7 @@
-"""Brings missed rows to a voting drive. The drive keeps the list of them.
+"""Copies to a voting drive the rows that it has missed (hinted handoff).
 
-Hints add to this list (`deliver_hints`), and the walk over rows (healing.row_walk). `fill_missing_rows` works it off.
+Each drive keeps a list of its missing rows. `deliver_hints` and the anti-entropy scan add to this list, and
+`fill_missing_rows` processes it.
 """
 
 from collections.abc import Sequence
@@ -24,21 +25,21 @@ from cluster.register.messages import Done
 
 
 class FilledRows(msgspec.Struct, frozen=True):
-    """The result of a round. The rows that are left stay on the drive's list."""
+    """The number of rows that a round copied, and the number that failed and remain on the drive's list."""
 
     brought: int = 0
     left: int = 0
 
 
 class DeliveredHints(msgspec.Struct, frozen=True):
-    """The result for a page of hints of each peer."""
+    """The number of hinted rows that the drive lacked, and the number of hints that were dropped."""
 
     lacked: int = 0
-    dropped: int = 0  # because the drive has their rows
+    dropped: int = 0  # the drive already has these rows
 
 
 async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
-    """Works through a page of missing rows: installs chosen ones, decides undecided ones, repairs corrupt ones."""
+    """Processes a page of missing rows: installs chosen ones, decides undecided ones and repairs corrupt ones."""
     missing_rows = await copier.missing_rows(drive, copier.settings.rows)
     if missing_rows is None:
         return FilledRows()
@@ -58,11 +59,11 @@ async def fill_missing_rows(copier: Copier, drive: Drive) -> FilledRows:
 async def deliver_hints(
     copier: Copier, drive: Drive, peers: Sequence[Drive], cursors: dict[DriveId, RowKey]
 ) -> DeliveredHints:
-    """Tells a drive which rows it missed, by one page of hints of each peer.
+    """Delivers one page of hints from each peer to a drive.
 
-    The drive adds these to its missing rows, and the peers drop hints on rows that it has. `cursors` says where to go
-    on with each peer, for this drive; after the last page it starts again. The hints of n - Qw + 1 peers name every row
-    that was learnt as chosen.
+    The drive adds the rows that it lacks to its list of missing rows, and the peers drop their hints for the others.
+    `cursors` holds this drive's position in each peer's hints, and wraps around after the last page. Together, the
+    hints of n - Qw + 1 peers cover every missed row that was learned as chosen.
     """
     members = copier.table.members_of(copier.set_id)
     position = next(
@@ -74,7 +75,7 @@ async def deliver_hints(
     lacked = dropped = 0
     limit, (start, stop) = copier.settings.rows, span_of(copier.set_id)
     afters = [cursors.get(peer.drive_id, start) for peer in peers]
-    # Most cursors stand at the start: their peers share one message object, which is sent to a node once.
+    # Most cursors are at the start. Peers with the same cursor share one message, which is sent only once per node.
     questions = {
         after: ListHints(position=position, after=after, stop=stop, limit=limit, epoch=epoch)
         for after in afters
@@ -98,7 +99,7 @@ async def deliver_hints(
 async def held_by(
     copier: Copier, drive: Drive, rows: Sequence[RowAt], epoch: int
 ) -> list[RowAt] | None:
-    """Returns those of the rows that the drive holds, or has newer; None: it does not answer."""
+    """Returns the rows that the drive holds at the same or a higher ballot, or None if it does not respond."""
     if not rows:
         return []
     held = await copier.ask(drive, GetBallots(rows=rows, epoch=epoch))

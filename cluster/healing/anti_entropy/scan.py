@@ -1,11 +1,13 @@
-"""Walks over the rows of a drive, page by page, and compares each page with all drives of the set.
+"""The anti-entropy scan, which compares the rows of a drive, page by page, with the other drives of its set.
 
-    rows known to be chosen      a drive that lacks one notes that, and gets it soon (missing_rows.py)
-    old tombstones               are purged on all drives once all hold them
-    parts of closed uploads      are dropped on this drive
+It handles three kinds of rows:
 
-The pace follows the work (schedule.py). A row is missed without a hint only where a process has died, or could
-not be reached: so the walk also hurries after each such outage, and while a drive of the set is away.
+- Chosen rows. A drive that lacks one adds it to its list of missing rows (see missing_rows.py).
+- Old tombstones, which are purged from all drives once all of them hold them (I9).
+- Parts of closed uploads, which are dropped.
+
+The scan speeds up when it finds work (see schedule.py). A row can be missed without a hint only if a process died or
+was unreachable, so the scan also speeds up after each outage and while a drive of the set is out of service.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -38,39 +40,39 @@ from cluster.register.keys import owner_row, part_upload
 from cluster.register.messages import Done, Learn, Query, Value
 from cluster.register.records import BOTTOM
 
-# The time of a pass that expects no work, in units of `cleanup_seconds`: a day, or ten minutes.
+# The duration of a pass that expects no work, in units of `cleanup_seconds`: by default a day, or ten minutes.
 _PERIODS = {RowKind.CHOSEN: 1440, RowKind.TOMBSTONE: 10, RowKind.STRAY_PART: 10}
 
 
-class Walked(msgspec.Struct, frozen=True):
-    """The result for one page."""
+class ScannedPage(msgspec.Struct, frozen=True):
+    """The result of scanning one page."""
 
-    rows: int = 0  # for which there was something to do
-    next: RowKey | None = None  # where to go on; None: from the start
+    rows: int = 0  # rows that needed work
+    next: RowKey | None = None  # start of the next page, or None to start a new pass
 
 
 class AntiEntropyScan:
-    """The walk over the rows of one set on one drive."""
+    """The scan of one set's rows on one drive."""
 
     def __init__(self, drive: DriveId, pause: float, count_outages: Callable[[], int]) -> None:
-        """`pause`: seconds between two passes."""
+        """Creates the scan. `pause` is the number of seconds between two passes."""
         now, phase = trio.current_time(), drive[0] / 256
         self._schedules = {
             kind: ScanSchedule(n * pause, pause, now, phase) for kind, n in _PERIODS.items()
         }
         self._count_outages, self._outages = count_outages, 0
-        self._places: dict[RowKind, RowKey | None] = {}
+        self._cursors: dict[RowKind, RowKey | None] = {}
 
     async def step(
         self, copier: Copier, drive: Drive, layout: Layout, purge_after_ms: int
     ) -> float:
-        """Works on a page of each kind that is due. Returns for how many seconds none is."""
+        """Scans one page of each kind of row that is due. Returns the seconds until the next page is due."""
 
-        async def work(kind: RowKind, start: RowKey | None) -> Walked:
+        async def work(kind: RowKind, start: RowKey | None) -> ScannedPage:
             if kind is RowKind.CHOSEN:
                 return await compare_rows(copier, drive, start)
             if layout.is_gc_paused:
-                return Walked()
+                return ScannedPage()
             if kind is RowKind.TOMBSTONE:
                 return await purge(copier, layout, drive, start, after_ms=purge_after_ms)
             return await drop_closed_parts(copier, drive, start)
@@ -81,14 +83,14 @@ class AntiEntropyScan:
             for schedule in self._schedules.values():
                 schedule.hurry()
         for kind, schedule in self._schedules.items():
-            begun, start = trio.current_time(), self._places.get(kind)
+            begun, start = trio.current_time(), self._cursors.get(kind)
             if begun < schedule.due:
                 continue
-            done = Walked(next=start)
-            if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # it has no uploads
+            done = ScannedPage(next=start)
+            if copier.set_id != SYSTEM or kind is not RowKind.STRAY_PART:  # SYSTEM has no uploads
                 with suppress(ClusterError):  # no quorum now
                     done = await work(kind, start)
-            now, self._places[kind] = trio.current_time(), done.next
+            now, self._cursors[kind] = trio.current_time(), done.next
             if start is not None and done.next == start:
                 schedule.note_failure(now)
             else:
@@ -100,71 +102,74 @@ class AntiEntropyScan:
         )
 
 
-async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> Walked:
-    """Lets the other drives of a set find out which of the next rows of one drive they lack.
+async def compare_rows(copier: Copier, own: Drive, start: RowKey | None = None) -> ScannedPage:
+    """Sends the ballots of one drive's next rows to the other drives, which record the rows that they lack.
 
-    This finds rows without a hint: a coordinator may die between LEARN and the hints.
+    This finds missed rows that have no hint, for example because a coordinator died between LEARN and the hints.
     """
     page = await _list_rows(copier, own, RowKind.CHOSEN, start)
     if page is None:
-        return Walked(next=start)
+        return ScannedPage(next=start)
     members = copier.table.members_of(copier.set_id)
     others = [d for d in members.drives if d.drive_id != own.drive_id and d.state in VOTING]
     answers = await _ask_ballots(copier, others, page.rows, members.epoch)
     lacking = find_missing(page.rows, [held for held in answers if held is not None])
-    return Walked(len(lacking), page.next)
+    return ScannedPage(len(lacking), page.next)
 
 
 async def purge(
     copier: Copier, layout: Layout, own: Drive, start: RowKey | None = None, *, after_ms: int
-) -> Walked:
-    """Purges the next old tombstones of one drive everywhere. All n members of the set must answer.
+) -> ScannedPage:
+    """Purges one drive's next page of old tombstones from all n drives of the set, which must all respond (I9).
 
-    A drive that lacks a tombstone gets it, and the tombstone waits for a later round. Such a drive may still hold the
-    deleted state; or an earlier purge reached only some drives.
+    If a drive lacks a tombstone, the tombstone is copied to it and purged in a later round. Such a drive may still hold
+    the deleted state, or an earlier purge may have reached only some drives.
     """
     members = copier.table.members_of(copier.set_id)
     if layout.epoch != members.epoch or not is_settled(layout, copier.set_id):
-        return Walked(next=start)
+        return ScannedPage(next=start)
     if any(drive.state not in ANSWERING for drive in members.drives):
-        return Walked(next=start)  # a drive may be away for months
+        return ScannedPage(next=start)  # a drive may be away for months
     before_ms = copier.table.clock.tick().hlc - after_ms
     page = await _list_rows(copier, own, RowKind.TOMBSTONE, start, before_ms=before_ms)
     if page is None:
-        return Walked(next=start)
+        return ScannedPage(next=start)
     answers = await _ask_ballots(copier, members.drives, page.rows, members.epoch)
     held = [one for one in answers if one is not None]
     if len(held) < len(answers):
-        return Walked(next=page.next)
+        return ScannedPage(next=page.next)
     missing = find_missing(page.rows, held)
 
-    async def give(place: tuple[int, RowKey]) -> bool:
-        drive, row = place
+    async def copy(target: tuple[int, RowKey]) -> bool:
+        drive, row = target
         return await copier.copy_from(own, members.drives[drive], row)
 
-    await for_each(missing, copier.settings.at_once, give)
+    await for_each(missing, copier.settings.at_once, copy)
     ready = held_by_all(page.rows, held)
     if ready:
         request = Purge(rows=ready, epoch=members.epoch)
         replies = await copier.ask_each([(drive, request) for drive in members.drives])
         if not all(isinstance(reply, Done) for reply in replies):
             ready = []
-    return Walked(len(ready) + len(missing), page.next)
+    return ScannedPage(len(ready) + len(missing), page.next)
 
 
-async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None = None) -> Walked:
-    """Drops the next parts of closed uploads on one drive. Their data is then unreferenced, and is collected as such.
+async def drop_closed_parts(
+    copier: Copier, drive: Drive, start: RowKey | None = None
+) -> ScannedPage:
+    """Drops a drive's next page of part rows whose uploads are closed. Their data is then collected as unreferenced.
 
-    A part is accepted only after its upload was read as open, and a closed upload stays closed. So where the owner's
-    chosen state does not have the upload, no request reads the part's row any more, however young it is. The drive
-    itself still needs the row until it knows that state to be chosen: it finds the upload's data by its parts.
+    A part is accepted only after its upload was read as open, and a closed upload never reopens. If the key's chosen
+    state lacks the upload, no request will therefore read the part's row again, however recent it is. The drive itself
+    still needs the row until it knows that this state is chosen, because it finds the upload's data through the part
+    rows.
 
-    The other drives that know this state drop the rows at the same time. Otherwise they would copy them back to this
-    one, and the rows could go from drive to drive forever.
+    The other drives that know this state drop the rows at the same time. Otherwise anti-entropy would copy the rows
+    back, and they could circulate among the drives forever.
     """
     page = await _list_rows(copier, drive, RowKind.STRAY_PART, start)
     if page is None:
-        return Walked(next=start)
+        return ScannedPage(next=start)
     by_owner: dict[RowKey, list[RowAt]] = {}
     for stray in page.rows:
         by_owner.setdefault(owner_row(stray.row), []).append(stray)
@@ -187,13 +192,13 @@ async def drop_closed_parts(copier: Copier, drive: Drive, start: RowKey | None =
         reply = await copier.ask(drive, DropUnneeded(rows=unneeded, epoch=copier.epoch))
         if not isinstance(reply, Done):
             unneeded.clear()
-    return Walked(len(unneeded), page.next)
+    return ScannedPage(len(unneeded), page.next)
 
 
 async def _drop_on_others(
     copier: Copier, own: Drive, parts: Sequence[RowAt], closed_at: Mapping[RowKey, Ballot]
 ) -> None:
-    """Drops parts on each other drive that holds the owner's state of this ballot, or a later one, as chosen."""
+    """Drops part rows from each other drive that holds a chosen state of their key at `closed_at` or later."""
 
     async def drop(drive: Drive) -> bool:
         queries = [
@@ -217,7 +222,7 @@ async def _drop_on_others(
 
 
 async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: Ballot) -> bool:
-    """Whether the drive knows the register's state to be chosen. If not, it is told, and knows by the next round."""
+    """Returns whether the drive knows that its state is chosen. If not, sends it LEARN for the next round."""
     query = Query(row=ref.row, epoch=copier.epoch, bucket_epoch=ref.bucket_epoch)
     value = await copier.ask(drive, query)
     if not isinstance(value, Value):
@@ -229,7 +234,7 @@ async def _knows_chosen(copier: Copier, drive: Drive, ref: RegisterRef, chosen: 
 
 
 def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldBallots]) -> list[RowAt]:
-    """The rows that every drive holds, or has newer. A corrupt row counts as not held. Pure."""
+    """Returns the rows that every drive holds at the same or a higher ballot. A corrupt copy does not count."""
     return [
         row
         for index, row in enumerate(named)
@@ -242,7 +247,7 @@ def held_by_all(named: Sequence[RowAt], answers: Sequence[HeldBallots]) -> list[
 def find_missing(
     named: Sequence[RowAt], answers: Sequence[HeldBallots]
 ) -> list[tuple[int, RowKey]]:
-    """The drives, by index, that hold an older state of a row, or none, and the row. Pure."""
+    """Returns (drive index, row) for each row that a drive lacks or holds at a lower ballot."""
     return [
         (drive, row.row)
         for drive, held in enumerate(answers)
@@ -254,7 +259,7 @@ def find_missing(
 async def _list_rows(
     copier: Copier, own: Drive, kind: RowKind, start: RowKey | None, *, before_ms: int = 0
 ) -> RowPage | None:
-    """The next page of rows of a kind; None: the drive does not answer."""
+    """Returns the next page of rows of one kind, or None if the drive does not respond."""
     first, stop = span_of(copier.set_id)
     request = ListRows(
         kind=kind, start=first if start is None else start, stop=stop, before_ms=before_ms,
@@ -267,7 +272,10 @@ async def _list_rows(
 async def _ask_ballots(
     copier: Copier, drives: Sequence[Drive], rows: Sequence[RowAt], epoch: int
 ) -> list[HeldBallots | None]:
-    """Asks drives which ballots of these rows they hold. Each notes the rows that it lacks; None: no answer."""
+    """Returns each drive's ballots of these rows, or None for a drive that does not respond.
+
+    As a side effect, each drive records the rows that it lacks.
+    """
     if not rows:
         return [HeldBallots([], 0)] * len(drives)
     request = GetBallots(rows=rows, epoch=epoch)

@@ -1,23 +1,23 @@
-"""Decides when the next page of an anti-entropy scan is due. Pure."""
+"""Decides when the next page of an anti-entropy scan is due."""
 
-# Seconds between two pages for each second that the first took. They apply on an idle node, too, because some
+# The delay after a page, as a multiple of the time that it took. It applies even on an idle node, because some
 # differences persist: a full drive lacks rows until it has free space again.
 _SPACING, _SPACING_AFTER_WORK = 100.0, 3.0
-_LONGEST_INTERVALS = 10  # between two pages of a pass that expects no differences
+_LONGEST_INTERVALS = 10  # the longest delay between two pages, in units of `interval`
 
 
 class ScanSchedule:
-    """A scan hurries while it has a reason to expect differences. Otherwise it spreads a pass over `period` seconds."""
+    """The schedule of one scan: fast while differences are likely, and otherwise one pass in `period` seconds."""
 
     def __init__(self, period: float, interval: float, now: float, phase: float) -> None:
-        """`interval` is the seconds between two passes. `phase`, from 0 to 1, staggers the drives of a node."""
+        """Creates a schedule with `interval` seconds between passes. `phase` (0 to 1) staggers a node's drives."""
         self._period, self._interval = period, interval
-        self._hurried = 0  # passes, including the current one
-        self._pages = self._pages_before = 0  # of this pass so far, and of the last one
+        self._hurried = 0  # fast passes left, including the current one
+        self._pages = self._pages_before = 0  # in this pass and in the previous one
         self.due = now + phase * _LONGEST_INTERVALS * interval
 
     def hurry(self) -> None:
-        """Hurries through the rest of this pass, and through the whole next one."""
+        """Runs the rest of this pass, and the whole next pass, at the fast rate."""
         if not self._hurried:
             self.due = 0.0
         self._hurried = 2
@@ -27,7 +27,7 @@ class ScanSchedule:
         self.due = now + self._interval
 
     def note_page(self, seconds: float, now: float, *, had_work: bool, is_last: bool) -> None:
-        """Schedules the page after one that took `seconds`."""
+        """Schedules the next page after one that took `seconds`."""
         self._pages += 1
         if had_work:
             self.hurry()

@@ -1,13 +1,13 @@
-"""Copies fences that a drive missed, and drops fences of deleted buckets that have left no data.
+"""Copies fences to drives that missed them, and drops the fences of deleted buckets that have no data left.
 
-The coordinator that deletes a bucket tells the drives once. If it dies first, no drive may know that the bucket is
-gone. But the fence of the bucket is there, and no bucket record has its id: so `mark_deleted_buckets` finds it, and the
-drives can drop the bucket's rows and shards.
+The coordinator that deletes a bucket notifies the drives only once. If it dies before that, no drive may know that the
+bucket is gone. The bucket then has a fence but no record. `mark_deleted_buckets` detects this, so that the drives can
+drop the bucket's rows and shards.
 
-`drop_fences` removes the fences of buckets of which no drive of the set has data left. Otherwise their number would
-grow with every deletion. First every drive must refuse coordinators that looked the bucket up earlier (register.eras),
-and every ballot that may have been promised for one of its rows. None is above the ceilings that the drives had when
-all of them knew the bucket to be dead, since they promise nothing for a dead bucket.
+`drop_fences` removes a bucket's fences once no drive of the set has any of its data. Otherwise fences would accumulate
+with every deletion. Before that, every drive must refuse coordinators that looked the bucket up earlier (see
+cluster.register.eras), and every ballot that may have been promised for one of the bucket's rows. Drives promise
+nothing for a dead bucket, so no such ballot exceeds the ceilings that they had when all of them knew it was dead.
 """
 
 from collections.abc import Collection, Sequence
@@ -25,11 +25,11 @@ from cluster.register.anti_entropy import BucketFence, DropFences, RaiseFloor, S
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
 from cluster.register.messages import Done, Fence, Request
 
-_BUCKETS_AT_A_TIME = 10_000  # that one message may name
+_BUCKETS_AT_A_TIME = 10_000  # the limit for one message
 
 
 async def copy_fences(copier: Copier, drive: Drive, peers: Sequence[Drive]) -> int:
-    """Gives a drive the fences that its peers have and it lacks. Returns how many."""
+    """Copies to a drive the fences that only its peers have, and returns their number."""
     mine, *theirs = await read_fences(copier, (drive, *peers))
     if mine is None:
         return 0
@@ -47,9 +47,9 @@ async def fences_of_live_buckets(copier: Copier, drive: Drive) -> list[BucketFen
 async def mark_deleted_buckets(
     copier: Copier, drive: Drive, fences: Sequence[BucketFence], recorded: Collection[BucketId]
 ) -> int:
-    """Tells a drive which of the fenced buckets are deleted. Returns how many.
+    """Marks the fenced buckets that have no record as dead on a drive, and returns their number.
 
-    `recorded`: the buckets that have a record. These must be read after `fences`.
+    `recorded` holds the ids of the buckets that have a record. It must have been read after `fences`.
     """
     gone = [fence for fence in fences if fence.bucket not in recorded]
     return await _fence(copier, drive, [fence._replace(dead=True) for fence in gone])
@@ -63,7 +63,7 @@ class VanishedBuckets(msgspec.Struct, frozen=True):
 
 
 async def find_vanished_buckets(copier: Copier, layout: Layout) -> VanishedBuckets:
-    """Finds deleted buckets without data. All drives of the set must answer: an absent one may bring rows back."""
+    """Finds deleted buckets without data. All drives must respond, because an absent one could bring rows back."""
     members = copier.table.members_of(copier.set_id)
     if layout.epoch != members.epoch or not is_settled(layout, copier.set_id):
         return VanishedBuckets()
@@ -75,9 +75,9 @@ async def find_vanished_buckets(copier: Copier, layout: Layout) -> VanishedBucke
 
 
 async def drop_fences(copier: Copier, vanished: VanishedBuckets) -> bool:
-    """Drops the fences of these buckets on all drives of the set. Raises ClusterError.
+    """Drops the fences of these buckets from all drives of the set. Raises ClusterError.
 
-    False: some drives still have them, which is harmless.
+    Returns False if some drives still have them, which is harmless.
     """
     era = await begin_era(copier.table)
     epoch, drives = copier.epoch, copier.table.members_of(copier.set_id).drives
@@ -96,7 +96,7 @@ async def drop_fences(copier: Copier, vanished: VanishedBuckets) -> bool:
 async def read_fences(
     copier: Copier, drives: Sequence[Drive]
 ) -> list[Sequence[BucketFence] | None]:
-    """Reads the fences of each drive; None in place of a drive that does not answer."""
+    """Returns the fences of each drive, or None for a drive that does not respond."""
     pages = await _pages_of(copier, drives)
     return [None if page is None else page.fences for page in pages]
 

@@ -1,8 +1,8 @@
-"""Brings the records of buckets up to their fences, after a forced recovery has undone changes of the system set.
+"""Brings bucket records up to date with their fences after a forced recovery has undone writes to the system set.
 
-A fence is raised only after the record that allows it was chosen. If that record is lost and the fence is not, the
-drives refuse every request for the bucket, for ever. The fences are read first, so a record that is found behind them
-afterwards was really undone, and is not just being changed.
+A fence is raised only after the record that calls for it has been chosen. If that record is lost but the fence
+survives, the drives refuse every request for the bucket forever. The fences are read before the records, so a record
+that lags behind its fence was really rolled back, and is not merely in the middle of a change.
 """
 
 from collections.abc import Awaitable, Callable
@@ -32,9 +32,7 @@ from cluster.objects.buckets.records import (
 from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
 from cluster.register.mutations import DeleteVersion, HeadIs
 
-_STEP_SECONDS = (
-    20.0  # for each step; their number grows with the buckets, so the total has no limit
-)
+_STEP_SECONDS = 20.0  # per step; the total has no limit, because it grows with the buckets
 _RETRY_SECONDS = 0.2
 _AT_ONCE = 64  # buckets
 
@@ -42,7 +40,7 @@ _T = TypeVar("_T")
 
 
 async def retry_while_unavailable(step: Callable[[], Awaitable[_T]]) -> _T:
-    """Repeats a step until it succeeds. Raises UnavailableError with the last reason after 20 seconds."""
+    """Retries a step until it succeeds. After 20 seconds, raises UnavailableError with the last failure's reason."""
     reason = "the drives do not answer"
     with trio.move_on_after(_STEP_SECONDS):
         while True:
@@ -85,7 +83,7 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
 async def _collect_fences(
     table: Table, layout: Layout
 ) -> tuple[dict[BucketId, int], set[BucketId]]:
-    """The highest fence of each bucket on any drive that counts, and the buckets that any knows to be deleted."""
+    """Returns each bucket's highest fence on any readable drive, and the buckets that any of them marks as dead."""
     epochs, dead = dict[BucketId, int](), set[BucketId]()
     for set_id in (one.set_id for one in layout.sets):
         members = table.members_of(set_id)

@@ -1,12 +1,13 @@
-"""Checks whether records still refer to bodies. A drive keeps a reference check for each body of which it cannot tell.
+"""Checks whether records still refer to bodies, in the cases where a drive cannot determine this locally.
 
-These are bodies in another set than their register, and old bodies to which no record of the drive refers.
+A drive keeps a reference check for each remote body, whose register is in another set, and for each old body to which
+none of its records refers. The check of a remote body goes through three steps:
 
-    a drive of the register    accepts a state, and keeps a reference check for the drives of the body
-    this node                  delivers the check to these drives, which keep it as their own
-    their node                 asks the register when the check is due, and decides: keep, collect, or repair a shard
+1. A drive of the register's set accepts a state, and stores a check for the drives that hold the body.
+2. Its node delivers the check to those drives, which store it as their own.
+3. When the check is due, their nodes read the register, and decide whether to keep, collect or repair each shard.
 
-A drive removes a body only because the chosen state of its owner says so, never because of a check that it got.
+A drive removes a body only on the basis of its key's chosen state, never merely because it received a check (I7).
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -33,13 +34,13 @@ from cluster.layout.document import Layout
 from cluster.metadata.table import Table
 from cluster.register.remote_bodies import BodyVerdict, ReferenceCheck
 
-_PAUSE_SECONDS = 0.1  # between two pages: by then the results of the first are normally durable
+_PAUSE_SECONDS = 0.1  # between pages, so that the previous page's results are usually durable
 _DRIVE_SECONDS = 10.0  # a drive that takes longer is tried again in the next round
 
 
 @attrs.define
 class _Body:
-    """The due checks of several drives on one body. `check` is the one that says the most, for all their positions."""
+    """The due checks of several drives for one body. `check` is the highest-ranked one, with all their positions."""
 
     check: ReferenceCheck
     found: list[tuple[ReferenceChecks, DueCheck]] = attrs.field(factory=list)
@@ -81,7 +82,7 @@ class ReferenceCheckWorker:
     async def _every_period(self, work: Callable[[], Awaitable[bool]]) -> None:
         period, more, spent = self._settings.reference_seconds, False, 0.0
         while True:
-            # Spread over the period, so that the nodes do not ask all at once.
+            # Jitter keeps the nodes from all querying at the same time.
             spread = period * (0.75 + self._runtime.rng.random() / 2)
             delay = self._throttle.delay(Priority.REBALANCE, spent)
             await trio.sleep(max(_PAUSE_SECONDS if more else spread, delay))
@@ -90,7 +91,7 @@ class ReferenceCheckWorker:
             spent = trio.current_time() - begun
 
     async def _due(self, kind: CheckKind) -> tuple[list[_Body], bool]:
-        """Reads a page of due checks of every drive, by body. True: there may be more."""
+        """Reads a page of due checks from each drive. Returns them grouped by body, and whether there may be more."""
         bodies: dict[tuple[int, bytes], _Body] = {}
         more = False
         for drive in self._own().values():
@@ -109,9 +110,9 @@ class ReferenceCheckWorker:
     # -- checks for other drives
 
     async def deliver(self) -> bool:
-        """Delivers checks to the drives of the bodies. True: there may be more.
+        """Delivers checks to the drives that hold the bodies. Returns whether there may be more.
 
-        A check stays here until all of these drives have it durably.
+        A check is kept here until all of those drives have stored it durably.
         """
         bodies, more = await self._due(CheckKind.OUTGOING)
         by_drive: dict[tuple[int, int], list[_Body]] = {}
@@ -145,7 +146,7 @@ class ReferenceCheckWorker:
     # -- checks of this node's drives
 
     async def check(self) -> bool:
-        """Asks the registers of due checks, and lets the drives act on the decisions. True: there may be more."""
+        """Runs the due checks, and passes the verdicts to the drives. Returns whether there may be more."""
         bodies, more = await self._due(CheckKind.OWN)
         by_owner: dict[tuple[int, bytes], list[_Body]] = {}
         for body in bodies:
@@ -154,7 +155,7 @@ class ReferenceCheckWorker:
         return more
 
     async def _check_bodies(self, bodies: Sequence[_Body]) -> bool:
-        """Checks some bodies with the same owner."""
+        """Checks bodies that belong to the same key."""
         settings = self._settings
         again = {
             BodyVerdict.OPEN: settings.reference_open_ms,

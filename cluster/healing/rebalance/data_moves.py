@@ -1,4 +1,4 @@
-"""Moves data of an object to another set: its shards are written there, and the record then names the copy."""
+"""Moves object data to another erasure set: copies its shards there, then updates the record to refer to the copy."""
 
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import aclosing, suppress
@@ -22,34 +22,35 @@ from cluster.register.keys import is_spill, owner_row
 from cluster.register.mutations import MoveListedParts, MovePart
 from cluster.register.records import BodyRef, Part, Version, make_part_list
 
-_GoOn = Callable[[Part], Awaitable[bool]]
-_LISTED_AT_ONCE = 16  # copies for which a long part list is written anew
+_ShouldContinue = Callable[[Part], Awaitable[bool]]
+_LISTED_AT_ONCE = 16  # parts that are copied per rewrite of a long part list
 
 
 class Mover:
-    """Moves parts of the versions of one register, whose home set takes no bodies now.
+    """Moves the parts of one register's versions out of their home set, which is full.
 
-    Each copy is read back before the record names it. The drives remove the old shards after their grace.
+    Each copy is read back before the record refers to it. The drives remove the old shards after the grace period.
     """
 
     def __init__(self, context: StoreContext, ref: RegisterRef, max_put_ms: int) -> None:
         self._context, self._ref, self._max_put_ms = context, ref, max_put_ms
 
-    async def move(self, version: Version, go_on: _GoOn) -> None:
-        """Moves the parts that lie in the home set, until the version changes. Raises ClusterError.
+    async def move(self, version: Version, should_continue: _ShouldContinue) -> None:
+        """Moves the version's parts that are in the home set, and stops if the version changes. Raises ClusterError.
 
-        `go_on` is called after each copy. False: no further part is copied.
+        `should_continue` is called after each copy. If it returns False, no further part is copied.
         """
         context, ref = self._context, self._ref
         parts = await StoredObject(context, ref, version, {}).parts()
         left = [part for part in reversed(parts) if part.set_id == ref.set_id and part.size]
         if left and is_spill(ref.row):
-            # Until the move to this register has ended, readers use the key's record, which would name the old shards.
+            # Until the move into this spill register is finished, readers use the key's record, which would still refer
+            # to the old shards.
             await finish_move(context.table, replace(ref, row=owner_row(ref.row)))
         at_once = 1 if version.body is None else _LISTED_AT_ONCE
         while left:
             begun = context.layout()
-            copies = await self._copy_some(left, at_once, go_on)
+            copies = await self._copy_some(left, at_once, should_continue)
             if not copies:
                 return
             if version.body is None:
@@ -64,16 +65,18 @@ class Mover:
             if not is_moved:
                 return  # the copies are garbage
 
-    async def _copy_some(self, left: list[Part], most: int, go_on: _GoOn) -> dict[DataId, Part]:
-        """Takes parts from the end of `left`, and returns their copies. Empties `left` where no more shall follow."""
+    async def _copy_some(
+        self, left: list[Part], most: int, should_continue: _ShouldContinue
+    ) -> dict[DataId, Part]:
+        """Pops up to `most` parts from `left` and returns their copies. Clears `left` if the move should stop."""
         copies: dict[DataId, Part] = {}
         with suppress(ClusterError):  # the next round tries again
             while left and len(copies) < most:
                 part = left.pop()
                 copy = await _copy(self._context, self._ref, part)
-                if copy.set_id == part.set_id:  # that set has just got room
+                if copy.set_id == part.set_id:  # the home set has free space again
                     break
-                if not await go_on(part):
+                if not await should_continue(part):
                     left.clear()
                 await _read_back(self._context, self._ref, copy)
                 copies[part.data_id] = copy
@@ -95,7 +98,7 @@ class Mover:
     async def _commit_list(
         self, version: Version, parts: tuple[Part, ...], copies: Collection[Part], begun: Layout
     ) -> BodyRef | None:
-        """Returns the version's new list; None: the version has changed meanwhile."""
+        """Commits a new part list and returns its reference, or None if the version has changed."""
         assert version.body is not None
         new, bodies = make_part_list(parts)
         move = MoveListedParts(
@@ -127,7 +130,7 @@ async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
 
 
 async def _read_back(context: StoreContext, ref: RegisterRef, part: Part) -> None:
-    """Reads the shards themselves: a PartsReader would take the original in place of a copy that fails."""
+    """Verifies a copy by reading its shards directly. A PartsReader would fall back to the original on failure."""
     digests = None
     for piece in _cut(context, part):
         await context.buffers.reserve(piece.held_bytes)

@@ -1,7 +1,7 @@
-"""Moves bodies out of full sets, so that these keep room for records.
+"""Moves bodies out of full erasure sets, so that these keep enough space for records.
 
-New bodies go to another set where the home set of their key is full (objects.set_choice). Older ones follow them, until
-the set takes bodies again. Objects that lie in their records stay.
+New bodies already go to another set if their home set is full (see cluster.objects.write.set_choice). This module moves
+existing bodies as well, until the set accepts bodies again. Inline objects are not moved.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,26 +24,28 @@ from cluster.register.anti_entropy import ListRows, RowAt, RowKind, RowPage
 from cluster.register.keys import is_part
 from cluster.register.records import Part
 
-# A set gets bodies of others while it has that share of its space free, above its reserve. What a set gains here is
-# much less: so no body moves to and fro.
-_ROOMY = 1 / 16
-# A round moves that share of a set. Its room is free only after the grace.
-_ROUND = 1 / 64
+# A set receives moved bodies only while this fraction of its space is free, above its reserve. A full set frees much
+# less than that, so bodies never move back and forth.
+_MIN_FREE_FRACTION = 1 / 16
+# The fraction of a set's capacity that one round moves. The space is freed only after the grace period.
+_ROUND_FRACTION = 1 / 64
 _STATUS_SECONDS = 5.0
 
 
 def is_full(drives: Sequence[Drive]) -> bool:
-    """Whether a set is full: it is as soon as one drive is, because each drive has to hold all its records. Pure."""
+    """Returns whether any drive of a set is full. One is enough, because every drive must hold all records."""
     return any(drive.state in FULL for drive in drives)
 
 
 def is_roomy(usages: Sequence[DriveUsage], needed: int) -> bool:
-    """Whether a set has room for bodies of others, by what its drives say that take bodies. Pure."""
-    return len(usages) >= needed and all(one.room >= one.total * _ROOMY for one in usages)
+    """Returns whether at least `needed` drives have reported their usage, and all have space for moved bodies."""
+    return len(usages) >= needed and all(
+        one.room >= one.total * _MIN_FREE_FRACTION for one in usages
+    )
 
 
 class FullSets:
-    """Relieves the sets whose first drive that answers is on this node. `run` must be running."""
+    """Moves data out of the full sets whose first responding drive is on this node, while `run` is running."""
 
     def __init__(
         self,
@@ -55,7 +57,7 @@ class FullSets:
     ) -> None:
         self._me, self._context = me, store.context
         self._layout, self._settings, self._switch = layout, settings, switch
-        self._places: dict[int, RowKey] = {}  # where to go on in each set
+        self._cursors: dict[int, RowKey] = {}  # where the scan of each set continues
         self.moved_bytes = 0
 
     async def run(self) -> None:
@@ -67,7 +69,7 @@ class FullSets:
                 await self.relieve_all()
 
     async def relieve_all(self) -> None:
-        """Moves some bodies out of each full set, if another set has room. Raises ClusterError."""
+        """Moves one round of bodies out of each full set, if another set has space. Raises ClusterError."""
         layout = self._layout()
         used = [one for one in layout.sets if one.is_used]
         for erasure_set in used if len(layout.sets) > 1 else ():
@@ -77,11 +79,11 @@ class FullSets:
                 first is not None
                 and erasure_set.positions[first].node == self._me
                 and is_full(drives)
-                and await self._has_roomy_set(erasure_set.set_id)
+                and await self._has_set_with_space(erasure_set.set_id)
             ):
                 await self._relieve(erasure_set, drives[first])
 
-    async def _has_roomy_set(self, full: int) -> bool:
+    async def _has_set_with_space(self, full: int) -> bool:
         layout = self._layout()
         for set_id in sorted(equally_safe_sets(layout, full) - {full}):
             drives, code = self._context.drives_of(set_id), layout.code_of(set_id)
@@ -91,21 +93,21 @@ class FullSets:
         return False
 
     async def _relieve(self, erasure_set: ErasureSet, own: Drive) -> None:
-        """Goes on with the walk over the rows of a set, until a round's bytes have moved."""
+        """Continues the scan of a set's rows until one round's worth of bytes has been moved."""
         set_id = erasure_set.set_id
         copier = Copier(self._context.table, set_id, self._settings)
         k = self._layout().code_of(set_id).k
         capacity = min((one.total for one in await _measure([own])), default=0) * k
-        end, (first, stop) = self.moved_bytes + capacity * _ROUND, span_of(set_id)
+        end, (first, stop) = self.moved_bytes + capacity * _ROUND_FRACTION, span_of(set_id)
 
         async def move(row: RowAt) -> bool:
-            if self._goes_on(set_id, end) and not is_part(row.row):
+            if self._should_continue(set_id, end) and not is_part(row.row):
                 await self._move_bodies(row.row, set_id, end, self._switch.throttle(own.drive_id))
             return True
 
-        while self._goes_on(set_id, end):
+        while self._should_continue(set_id, end):
             request = ListRows(
-                kind=RowKind.CHOSEN, start=self._places.get(set_id, first), stop=stop,
+                kind=RowKind.CHOSEN, start=self._cursors.get(set_id, first), stop=stop,
                 limit=self._settings.rows, epoch=copier.epoch,
             )  # fmt: skip
             page = await copier.ask(own, request)
@@ -113,38 +115,38 @@ class FullSets:
                 return
             await for_each(page.rows, self._settings.repairs_at_once, move)
             if page.next is None:
-                self._places.pop(set_id, None)
+                self._cursors.pop(set_id, None)
                 return
-            self._places[set_id] = page.next
+            self._cursors[set_id] = page.next
 
-    def _goes_on(self, set_id: int, end: float) -> bool:
-        """Whether the set is still full, and `moved_bytes` has not reached the end of the round."""
+    def _should_continue(self, set_id: int, end: float) -> bool:
+        """Returns whether the set is still full and `moved_bytes` is below the round's limit `end`."""
         return self.moved_bytes < end and is_full(self._context.drives_of(set_id))
 
     async def _move_bodies(self, row: RowKey, set_id: int, end: float, throttle: Throttle) -> None:
         """Moves the bodies of one record to other sets, until `moved_bytes` reaches `end`. Raises ClusterError."""
         begun, ref = trio.current_time(), healing_ref(row, set_id)
 
-        async def rest(moved: float) -> None:
+        async def pause(moved: float) -> None:
             nonlocal begun
             await throttle.pause(Priority.REBALANCE, begun, moved=moved)
             begun = trio.current_time()
 
-        async def go_on(part: Part) -> bool:
+        async def should_continue(part: Part) -> bool:
             self.moved_bytes += part.size
-            await rest(part.size / part.k)  # each drive has read or written so much
-            return self._goes_on(set_id, end)
+            await pause(part.size / part.k)  # the bytes per drive
+            return self._should_continue(set_id, end)
 
         state = (await self._context.table.read(ref)).state
-        await rest(0)
+        await pause(0)
         mover = Mover(self._context, ref, self._settings.limits.max_put_ms)
         for version in state.versions:
-            if self._goes_on(set_id, end):
-                await mover.move(version, go_on)
+            if self._should_continue(set_id, end):
+                await mover.move(version, should_continue)
 
 
 async def _measure(drives: Sequence[Drive]) -> list[DriveUsage]:
-    """The space of those drives that answer soon."""
+    """Returns the usage of the drives that respond within the timeout."""
     found: list[DriveUsage] = []
 
     async def ask(drive: Drive) -> None:

@@ -1,7 +1,7 @@
-"""Grows the cluster without an operator: forms sets of free drives, and spreads the system set over the machines.
+"""Grows the cluster automatically: forms erasure sets from free drives, and spreads the system set over machines.
 
-The first reachable node does this. Another one may do the same at the same time: each change is a compare-and-set on
-the layout's register.
+The first reachable node does this. It is safe for two nodes to do so concurrently, because each change is a
+compare-and-set on the layout register.
 """
 
 from collections.abc import Callable
@@ -34,11 +34,11 @@ from cluster.topology.growth import (
 )
 
 _CHECK_SECONDS = 2.0  # between two checks for free drives
-_ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # until both nodes have the same layout
+_ADOPTION_TRIES, _ADOPTION_SECONDS = 20, 0.1  # retries while a new layout propagates
 
 
 class ClusterGrowth:
-    """Grows the cluster from one node. `run` must be running."""
+    """Plans and applies the growth of the cluster. Automatic growth happens while `run` is running."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class ClusterGrowth:
         self._settings = settings
 
     async def run(self) -> None:
-        """Runs until cancelled. It waits until no more drives come: nodes often join one soon after the other."""
+        """Runs until cancelled. Grows only once the free drives stop changing, since nodes often join together."""
         seen, since = None, 0.0
         while True:
             await trio.sleep(_CHECK_SECONDS)
@@ -62,13 +62,13 @@ class ClusterGrowth:
             if now != seen:
                 seen, since = now, trio.current_time()
             elif len(now[0].nodes) == 1 and not any(now[1].values()) and now[0].recovery is None:
-                continue  # there is nothing to grow on
+                continue  # a single node without free drives cannot grow
             elif trio.current_time() - since >= self._settings.grow_after_seconds:
                 with suppress(ClusterError):  # no quorum: the next check tries again
                     await self._grow(now[1])
 
     def find_obstacle(self) -> str:
-        """Says why free drives form no set without a command now; empty: they do."""
+        """Returns the reason why sets are not formed automatically now, or "" if they are."""
         return find_obstacle(self._agreement.current, self._layout_drives.find_down())
 
     async def plan(self, profile: Profile | None = None) -> Growth:
@@ -77,14 +77,14 @@ class ClusterGrowth:
         return plan_growth(self._agreement.current, free, profile)
 
     async def apply(self, profile: Profile | None = None) -> Growth:
-        """Forms all sets that are possible now, whatever `find_obstacle` says. Raises ClusterError."""
+        """Forms all sets that are possible now, ignoring `find_obstacle`. Raises ClusterError."""
         growth = await self.plan(profile)
         if growth.sets:
             await self._agreement.propose(self._table, partial(grow, growth=growth))
         return growth
 
     async def choose_fresh(self, free: FreeDrives) -> FreeDrives:
-        """Chooses the drives that answer and hold no rows. A drive with old rows would bring deleted data back."""
+        """Returns the free drives that respond and hold no rows. Old rows could resurrect deleted data."""
         copier = Copier(self._table, SYSTEM, self._settings)
         fresh: set[DriveId] = set()
 
@@ -107,7 +107,7 @@ class ClusterGrowth:
         return {node: [d for d in drives if d in fresh] for node, drives in free.items()}
 
     def is_first(self) -> bool:
-        """Whether this node is the first reachable one."""
+        """Returns whether this node is the first reachable node of the layout."""
         nodes = (entry.node for entry in self._agreement.current.nodes)
         return next((node for node in nodes if self._is_routable(node)), None) == self._me
 
@@ -118,7 +118,9 @@ class ClusterGrowth:
         if plan_growth(layout, free).sets and not self.find_obstacle():
             growth = await self.plan()
             if growth.sets:
-                await self._agreement.propose(self._table, partial(self._grow_unasked, growth))
+                await self._agreement.propose(
+                    self._table, partial(self._grow_automatically, growth)
+                )
                 return
         # An unused set gets no system registers, so that it can still be removed.
         unused = {p.drive for one in layout.sets if not one.is_used for p in one.positions}
@@ -132,8 +134,8 @@ class ClusterGrowth:
             change = partial(begin_system_change, size=size, avoid=down)
             await self._agreement.propose(self._table, change)
 
-    def _grow_unasked(self, growth: Growth, layout: Layout) -> Layout:
-        """Checks again under the newest layout: an operator may just have turned automatic growth off."""
+    def _grow_automatically(self, growth: Growth, layout: Layout) -> Layout:
+        """Applies `growth` after rechecking for obstacles. An operator may just have disabled automatic growth."""
         if obstacle := find_obstacle(layout, self._layout_drives.find_down()):
             raise WrongStepError(obstacle)
         return grow(layout, growth)

@@ -1,8 +1,8 @@
-"""Completes changes of the layout: moves positions, rebuilds drives until they vote, and replaces the system set.
+"""Completes layout changes automatically: moves positions, rebuilds drives and replaces the system set.
 
-This needs no operator. Two nodes may do the same: every step is a compare-and-set on the layout's register, and checks
-its evidence again. The node of the new drive moves a position, and rebuilds the drive. The system set is changed by the
-first reachable node that hosts one of its new drives.
+A position is moved and rebuilt by the node of its new drive. The system set is changed by the first reachable node that
+hosts one of its new drives. It is safe for two nodes to do the same work, because every step is a compare-and-set on
+the layout register that rechecks its evidence.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,13 +28,11 @@ from cluster.topology.changes.positions import Evidence, PositionRef, activate, 
 from cluster.topology.changes.refilling import refill_sources
 from cluster.topology.changes.system_set import finish_system_change, switch_system_set
 
-PAGES = (
-    8  # copied for one drive in one step; clients, other drives and a newer layout wait meanwhile
-)
+PAGES = 8  # copied per drive and step; bounds how long other drives and newer layouts wait
 
 
 class Rebuild(msgspec.Struct, frozen=True):
-    """A position whose drive has no vote yet, and the sources of its rows."""
+    """A position whose drive is still copying its rows. It needs the rows of `needed` of its `sources`."""
 
     place: PositionRef
     position: Position
@@ -43,7 +41,7 @@ class Rebuild(msgspec.Struct, frozen=True):
 
 
 def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
-    """Lists the rebuilding positions on a node's drives. Pure."""
+    """Lists the positions that are being rebuilt on a node's drives."""
     found = []
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
@@ -63,7 +61,7 @@ def rebuilds_of(layout: Layout, node: NodeId) -> list[Rebuild]:
 
 
 def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
-    """Lists the positions that are to move to a node's drives. Pure."""
+    """Lists the positions that are being moved to a node's drives."""
     return [
         PositionRef(erasure_set.set_id, number)
         for erasure_set in layout.sets
@@ -73,14 +71,14 @@ def moves_to(layout: Layout, node: NodeId) -> list[PositionRef]:
 
 
 def system_change_leader(layout: Layout, is_routable: Callable[[NodeId], bool]) -> NodeId | None:
-    """The node that continues a change of the system set; None: there is no change, or no reachable node. Pure."""
+    """Returns the node that drives a change of the system set, or None if there is no change or no such node."""
     refs = layout.system_next or (layout.system if layout.system_previous else ())
     nodes = list(dict.fromkeys(ref.node for ref in refs))
     return next((node for node in nodes if is_routable(node)), None)
 
 
 class LayoutChanger:
-    """Continues changes of the layout on one node. `step` is called after every change, and periodically."""
+    """Advances layout changes from one node. `step` must be called after every change, and periodically."""
 
     def __init__(
         self,
@@ -95,17 +93,15 @@ class LayoutChanger:
         self._layout_drives, self._is_routable = layout_drives, is_routable
         self._settings = settings
         self._progress: dict[tuple[DriveId, int, int], SyncProgress] = {}  # drive, set, since
-        self.gone: set[DriveId] = (
-            set()
-        )  # the operator vouches that these drives will never answer again
+        self.gone: set[DriveId] = set()  # declared permanently gone by the operator
 
     @property
     def copied_pages(self) -> int:
-        """Pages of rows that new drives have got in changes that are under way."""
+        """The number of pages of rows that have been copied for the changes in progress."""
         return sum(progress.pages for progress in self._progress.values())
 
     async def step(self) -> None:
-        """Does what can be done now for every change that belongs to this node."""
+        """Advances every change for which this node is responsible, as far as is possible now."""
         layout = self._agreement.current
         for place in moves_to(layout, self._me):
             with suppress(ClusterError):  # it has to wait for another change, or for a quorum
@@ -177,11 +173,11 @@ class LayoutChanger:
     # -- evidence
 
     def _find_gone(self) -> set[DriveId]:
-        """The drives that never answer again: their nodes have let them go, or the operator vouches for it."""
+        """Returns the drives that will never respond again, according to their nodes or to the operator."""
         return self.gone | self._layout_drives.find_dropped()
 
     async def _ask_epochs(self, layout: Layout) -> Mapping[DriveId, int]:
-        """Asks every drive which epoch it holds durably."""
+        """Returns the layout epoch that each responding drive has stored durably."""
         copier = Copier(self._table, SYSTEM, self._settings)
         epochs: dict[DriveId, int] = {}
 

@@ -1,12 +1,12 @@
-"""Gives free drives to positions that need another one: those of retired nodes and, if wanted, of drives that are gone.
+"""Assigns free drives to the positions of retiring nodes and, with `auto_replace`, to those of failed drives.
 
-The first reachable node does this. Another one may do the same at the same time: each change is a compare-and-set on
-the layout's register.
+The first reachable node does this. It is safe for two nodes to do so concurrently, because each change is a
+compare-and-set on the layout register.
 
-A drive is gone when its node has called it faulty for a minute. A drive that hangs or is away, or whose node is, is
-likely to come back; after an hour a free drive takes its place nevertheless. That is safe: if the old drive comes back,
-the new one reads from it what it still lacks. Time in which the drive's set has no quorum does not count: drives that
-fail together have a common cause, and after it has passed, the first to return must not give up the others.
+A drive is replaced after its node has reported it as faulty for a minute. A drive that hangs or is unreachable is
+likely to return, so it is replaced only after an hour. This is safe, because if the old drive does return, the new one
+reads from it whatever it still lacks. Time during which the drive's set has no quorum does not count. Drives that fail
+together have a common cause, and when that is fixed, the first nodes to return must not replace the other drives.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -37,19 +37,19 @@ from cluster.topology.changes.refusals import WrongStepError
 from cluster.topology.spares import choose_successors
 
 _CHECK_SECONDS = 2.0
-_RETIRED_SECONDS = 15.0  # nobody waits for a drive of a node that is to go
+_RETIRED_SECONDS = 15.0  # the much shorter wait for an absent drive of a retiring node
 
 
 @attrs.define
 class Absences:
-    """How long each drive has been out of service without a break. Pure: `now` is in seconds of any clock."""
+    """How long each drive has been continuously out of service. Times are in seconds on any one clock."""
 
     _since: dict[tuple[DriveId, bool], float] = attrs.field(factory=dict)
 
     def update(
         self, states: Mapping[DriveId, DriveState], now: float
     ) -> Mapping[tuple[DriveId, bool], float]:
-        """Takes the present states. Returns the seconds for (drive, whether it is faulty)."""
+        """Records the current states. Returns the seconds out of service, by (drive, whether it is faulty)."""
         out = {(d, s is DriveState.FAULTY) for d, s in states.items() if s not in ANSWERING}
         self._since = {key: self._since.get(key, now) for key in out}
         return {key: now - since for key, since in self._since.items()}
@@ -58,7 +58,7 @@ class Absences:
 def without_outages(
     layout: Layout, states: Mapping[DriveId, DriveState], down: Collection[DriveId]
 ) -> dict[DriveId, DriveState]:
-    """The states of the drives whose sets have a write quorum without the drives that are `down`. Pure."""
+    """Returns `states` without the drives of sets that lack a write quorum because of the drives in `down`."""
     counted = dict(states)
     for erasure_set in layout.sets:
         drives = [position.drive for position in erasure_set.positions]
@@ -70,7 +70,7 @@ def without_outages(
 def find_gone(
     layout: Layout, absences: Mapping[tuple[DriveId, bool], float], settings: HealingSettings
 ) -> set[DriveId]:
-    """The drives whose places free drives may take now, as if they were dead. Pure."""
+    """Returns the drives that may now be treated as dead and replaced by free drives."""
     retired = {position.drive for position in _retired_positions(layout)}
     gone = {
         position.drive for position in _retired_positions(layout) if position.recovery == "lost"
@@ -95,7 +95,7 @@ def _retired_positions(layout: Layout) -> list[Position]:
 
 
 class SpareAssigner:
-    """Uses the free drives of the cluster. `run` must be running."""
+    """Assigns the cluster's free drives to positions while `run` is running."""
 
     def __init__(
         self,
@@ -133,20 +133,25 @@ class SpareAssigner:
     async def _use_free_drives(
         self, layout: Layout, drives: Collection[DriveId], begin: Callable[..., Layout]
     ) -> None:
-        """Gives the places of these drives to free ones, as far as there are any, and the layout can be changed now."""
+        """Assigns the positions of these drives to free drives, as far as free drives and the layout allow."""
         if not drives:
             return
         fresh = await self._growth.choose_fresh(self._layout_drives.free_drives())
-        for place, new in choose_successors(layout, drives, fresh).chosen.items():
-            old = position_at(layout, place).drive
-            change = partial(_begin, begin=begin, place=place, old=old, new=new)
+        for position_ref, new in choose_successors(layout, drives, fresh).chosen.items():
+            old = position_at(layout, position_ref).drive
+            change = partial(_begin, begin=begin, position_ref=position_ref, old=old, new=new)
             with suppress(ClusterError):  # no quorum, or another change: the next check tries again
                 await self._agreement.propose(self._table, change)
 
 
 def _begin(
-    layout: Layout, *, begin: Callable[..., Layout], place: PositionRef, old: DriveId, new: DriveRef
+    layout: Layout,
+    *,
+    begin: Callable[..., Layout],
+    position_ref: PositionRef,
+    old: DriveId,
+    new: DriveRef,
 ) -> Layout:
-    if find_place(layout, old) != place:
-        raise WrongStepError(f"{place} has another drive meanwhile")
-    return begin(layout, place, new)
+    if find_place(layout, old) != position_ref:
+        raise WrongStepError(f"{position_ref} has been assigned to another drive")
+    return begin(layout, position_ref, new)

@@ -1,8 +1,9 @@
-"""Finds out when the new drive of a position has every shard that belongs there, and has the position called complete.
+"""Detects when the new drive of a position has all of its shards, and marks the position as complete in the layout.
 
-The rows of its own set's registers name most of these shards: the drive copied the rows before it voted, and noted as
-heal debt what it lacks. Bodies whose records lie in other sets are named by no row here. Of these the other drives of
-the set keep reference checks; the new drive takes them over, asks the registers, and notes its debt as well.
+Most of these shards are referenced by the registers of the drive's own set. The drive copied those rows before it began
+to vote, and added the missing shards to its repair queue. Remote bodies appear in none of these rows, but the other
+drives of the set keep reference checks for them. The new drive copies and runs these checks, which adds the remaining
+shards to its repair queue.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -32,7 +33,7 @@ _BEFORE_ALL = DataId(bytes(16))
 
 
 def incomplete_positions(layout: Layout, node: NodeId) -> list[tuple[PositionRef, Position]]:
-    """The positions on a node's drives that vote, and may lack shards. Pure."""
+    """Returns the positions on a node's drives that vote but may still lack shards."""
     return [
         (PositionRef(erasure_set.set_id, number), position)
         for erasure_set in layout.sets
@@ -42,21 +43,21 @@ def incomplete_positions(layout: Layout, node: NodeId) -> list[tuple[PositionRef
 
 
 def others_know_all_bodies(layout: Layout, set_id: int, silent: Collection[int]) -> bool:
-    """Whether each body of a set was durable on a complete drive that is not at one of these positions. Pure."""
+    """Returns whether every body of a set must be on at least one complete drive outside the `silent` positions."""
     positions = enumerate(layout.erasure_set(set_id).positions)
     unknown = sum(number in silent or not one.data_complete for number, one in positions)
     code = layout.code_of(set_id)
     return unknown < fewest_shards(code.k, code.n)
 
 
-def _complete(layout: Layout, place: PositionRef, drive: DriveId) -> Layout:
-    if position_at(layout, place).drive != drive:
-        raise WrongStepError(f"{place} has gone to another drive meanwhile")
-    return complete_data(layout, place)
+def _complete(layout: Layout, position_ref: PositionRef, drive: DriveId) -> Layout:
+    if position_at(layout, position_ref).drive != drive:
+        raise WrongStepError(f"{position_ref} has been assigned to another drive")
+    return complete_data(layout, position_ref)
 
 
 class Completion:
-    """Looks after the new drives of one node. Call `step` periodically."""
+    """Tracks the new drives of one node until they are complete. `step` must be called periodically."""
 
     def __init__(
         self,
@@ -69,89 +70,98 @@ class Completion:
     ) -> None:
         self._me, self._agreement, self._table = me, agreement, table
         self._layout_drives, self._own, self._settings = layout_drives, own, settings
-        # By new drive and other drive: the last check that was taken over; None: all were.
+        # By (new drive, source drive): the last check that was copied, or None when all have been.
         self._cursors: dict[tuple[DriveId, DriveId], DataId | None] = {}
 
     async def step(self, unnamed: Collection[DataId]) -> None:
-        """Goes on with each new drive. `unnamed`: bodies that no record names now: their shards are not missed."""
-        forgiven = frozenset(unnamed)
+        """Advances each new drive. No record refers to the bodies in `unnamed`, so their shards are not required."""
+        unreferenced = frozenset(unnamed)
         for drive in self._own().values():
-            drive.forgive(forgiven)
+            drive.forgive(unreferenced)
         layout = self._agreement.current
         incomplete = incomplete_positions(layout, self._me)
         if not incomplete:
             self._cursors.clear()
-        for place, position in incomplete:
+        for position_ref, position in incomplete:
             new = self._own().get(position.drive)
             if new is None or new.reference_checks is None:
                 continue
             try:
-                if len(layout.sets) > 1 and not await self._take_over_checks(place, new):
+                if len(layout.sets) > 1 and not await self._copy_checks(position_ref, new):
                     continue
-                if not await self._owes(place, new, unnamed):
-                    change = partial(_complete, place=place, drive=position.drive)
+                if not await self._lacks_shards(position_ref, new, unnamed):
+                    change = partial(_complete, position_ref=position_ref, drive=position.drive)
                     await self._agreement.propose(self._table, change)
             except (ClusterError, DriveError):
                 continue  # the next step tries again
 
-    async def _take_over_checks(self, place: PositionRef, drive: HostedDrive) -> bool:
-        """Takes over the checks of each other drive of the set. True: no body can have been missed.
+    async def _copy_checks(self, position_ref: PositionRef, drive: HostedDrive) -> bool:
+        """Copies the reference checks of the set's other drives. Returns True if no body can have been missed.
 
-        Each body was durable on several drives, so a few may be silent: another dead one must not hold this one up.
+        Each body was durable on several drives, so a few drives may fail to respond. A second dead drive therefore does
+        not block completion.
         """
-        copier = Copier(self._table, place.set_id, self._settings)
+        copier = Copier(self._table, position_ref.set_id, self._settings)
         layout, silent = self._agreement.current, set[int]()
-        for number, other in enumerate(self._layout_drives.drives_of(place.set_id)):
+        for number, other in enumerate(self._layout_drives.drives_of(position_ref.set_id)):
             pair = drive.drive_id, other.drive_id
             after = self._cursors.get(pair, _BEFORE_ALL)
             while other.drive_id != drive.drive_id and after is not None:
-                before, after = after, await self._take_page(copier, place, drive, other, after)
+                before, after = (
+                    after,
+                    await self._copy_page(copier, position_ref, drive, other, after),
+                )
                 self._cursors[pair] = after
                 if before == after:
                     silent.add(number)
                     break
-        return not silent or others_know_all_bodies(layout, place.set_id, silent)
+        return not silent or others_know_all_bodies(layout, position_ref.set_id, silent)
 
-    async def _take_page(
-        self, copier: Copier, place: PositionRef, drive: HostedDrive, other: Drive, after: DataId
+    async def _copy_page(
+        self,
+        copier: Copier,
+        position_ref: PositionRef,
+        drive: HostedDrive,
+        other: Drive,
+        after: DataId,
     ) -> DataId | None:
         request = ListChecks(after=after, limit=CHECKS_AT_A_TIME, epoch=copier.epoch)
         page = await copier.ask(other, request)
         if not isinstance(page, CheckPage) or drive.reference_checks is None:
-            return after  # a drive that does not answer may know of bodies that nobody else has told of
+            return after  # no progress: this drive may know of bodies that no other has reported
         await drive.reference_checks.add_checks(
             [
                 msgspec.structs.replace(
-                    check, positions=1 << place.position, seen=False, dead=False, ballot=BALLOT_ZERO.pack()
+                    check, positions=1 << position_ref.position, seen=False, dead=False, ballot=BALLOT_ZERO.pack()
                 )
                 for check in page.checks
             ]
         )  # fmt: skip
         return page.next
 
-    async def _owes(
-        self, place: PositionRef, drive: HostedDrive, unnamed: Collection[DataId]
+    async def _lacks_shards(
+        self, position_ref: PositionRef, drive: HostedDrive, unnamed: Collection[DataId]
     ) -> bool:
-        """Whether the drive lacks a shard, or may be found to lack one."""
-        # In this order: a check that is decided meanwhile becomes debt.
+        """Returns whether the drive lacks a shard, or an undecided check may still show that it does."""
+        # The order matters, because a check that is decided in between moves to the repair queue.
         if drive.reference_checks is None or await drive.reference_checks.has_undecided():
             return True
-        copier = Copier(self._table, place.set_id, self._settings)
+        copier = Copier(self._table, position_ref.set_id, self._settings)
         if (recovery := self._agreement.current.recovery) is not None:
-            return await self._can_get_more(copier, drive, unnamed, recovery.floor_ms)
+            return await self._lacks_repairable_shard(copier, drive, unnamed, recovery.floor_ms)
         request = ListDebts(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
         return not isinstance(page, DebtPage) or any(d.data_id not in unnamed for d in page.debts)
 
-    async def _can_get_more(
+    async def _lacks_repairable_shard(
         self, copier: Copier, drive: HostedDrive, unnamed: Collection[DataId], recovered_ms: int
     ) -> bool:
-        """Whether the drive lacks a shard that can be computed. Raises ClusterError if a drive is away.
+        """Returns whether the drive lacks a shard that can still be rebuilt. Raises ClusterError if a drive is down.
 
-        The drives that a forced recovery has given up never come back, so a body with too few shards is lost. It must
-        not keep the position incomplete: it may be locked against deletion. A body that was written after the
-        recovery, at the hybrid time `recovered_ms`, is never given up. Nor is an older one that the shards of former
-        drives could complete, as long as these drives are merely away.
+        Drives that a forced recovery has given up never return, so a body with too few shards is lost. It must not keep
+        the position incomplete, because object lock may prevent its deletion. A body is never considered lost if it was
+        written after the recovery (the hybrid time `recovered_ms`), or if the shards on temporarily absent former
+        drives could complete it.
         """
         layout, table = self._agreement.current, self._table
         positions = layout.erasure_set(copier.set_id).positions

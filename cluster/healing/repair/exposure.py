@@ -1,7 +1,7 @@
-"""Finds out whether objects depend on drives that are about to stop, because the other drives lack shards.
+"""Determines whether objects depend on drives that are about to stop, because the other drives lack shards.
 
-A drive learns that it lacks a shard from the record that names it. So the search has two steps, in this order: whether
-the remaining drives have missed records, and what their repair queues hold.
+A drive learns of a missing shard from the record that refers to it. The check therefore has two steps, which must run
+in this order: first whether the remaining drives have missed any records, then what is in their repair queues.
 """
 
 from collections.abc import Collection, Sequence
@@ -21,10 +21,10 @@ from cluster.register.anti_entropy import FindLacking, Lacking, ListHints, RowPa
 async def find_lagging_drive(
     copier: Copier, gone: Collection[DriveId], ignored: range
 ) -> DriveId | None:
-    """Finds a remaining drive of the set that lacks a record for which another drive keeps a hint.
+    """Returns a remaining drive of the set that lacks a record for which another drive holds a hint, or None.
 
-    `gone`: the drives that stop, or are out of service. `ignored`: hybrid times in ms of writes that do not count.
-    Raises UnavailableError if a drive does not answer.
+    `gone` holds the drives that are stopping or out of service. Writes whose hybrid time in milliseconds is in
+    `ignored` do not count. Raises UnavailableError if a drive does not respond.
     """
     drives = copier.table.members_of(copier.set_id).drives
     holders = [drive for drive in drives if drive.state in ANSWERING]
@@ -56,16 +56,17 @@ async def find_lagging_drive(
 async def has_exposed_body(
     copier: Copier, remaining: Sequence[Drive], stopping: Sequence[Drive], k: int, ignored: range
 ) -> bool:
-    """Whether a version or an uploaded part can be read now, but not from the `remaining` drives of the set alone.
+    """Returns whether a version or an uploaded part is readable now, but not from the `remaining` drives alone.
 
-    `k`: data shards of the set's code. `ignored`: hybrid times in ms of uploads that do not count. It reads the repair
-    queues until it finds such a body. Raises UnavailableError where it cannot tell.
+    The repair queues are read until such a body is found. `k` is the number of data shards in the set's code. Uploads
+    whose hybrid time in milliseconds is in `ignored` do not count. Raises UnavailableError if the answer cannot be
+    determined.
     """
     exposed: list[LackingBody] = []
 
     async def check(body: LackingBody) -> bool:
         needed = 0 if exposed else await _count_needed_shards(copier, body)
-        # What is unreadable already must not keep every node from being restarted.
+        # A body that is already unreadable must not block the restart of every node.
         if body.good < needed <= body.good + await _count_shards(copier, stopping, body):
             exposed.append(body)
         return True
@@ -81,7 +82,7 @@ async def has_exposed_body(
 
 
 async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
-    """How many shards it takes to read the body; 0: no readable record refers to it. Raises UnavailableError."""
+    """Returns the body's k, or 0 if no readable record refers to it. Raises UnavailableError."""
     debt, table = body.debt, copier.table
     ref = healing_ref(debt.owner, copier.set_id if debt.home is None else debt.home)
     try:
@@ -94,7 +95,7 @@ async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
 
 
 async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:
-    """How many of these drives may hold their shard of the body."""
+    """Counts the drives that may hold their shard of the body."""
     request = FindLacking(data=[body.debt.data_id], epoch=copier.epoch)
     replies = await copier.ask_each([(drive, request) for drive in drives])
     return sum(not (isinstance(reply, Lacking) and reply.data) for reply in replies)

@@ -1,4 +1,4 @@
-"""Finds the data that cannot be read or repaired now, because too few of its shards are left or can be reached."""
+"""Finds data that can be neither read nor repaired at present, because too few of its shards are reachable."""
 
 from collections.abc import Sequence
 
@@ -16,7 +16,7 @@ BEFORE_ALL = DataId(bytes(16))
 
 
 class LostData(msgspec.Struct, frozen=True):
-    """A body with fewer shards than it takes to read it."""
+    """A body with fewer readable shards than are needed to decode it."""
 
     owner: RowKey  # the register of its key
     shards: int  # that can be read now
@@ -26,9 +26,10 @@ class LostData(msgspec.Struct, frozen=True):
 async def find_lost_data(
     copier: Copier, drives: Sequence[Drive], k: int, limit: int, lost: list[LostData]
 ) -> None:
-    """Adds to `lost` what the heal debt of a set's drives shows, up to `limit`. `k`: data shards of the usual code.
+    """Appends the unreadable bodies in a set's repair queues to `lost`, until it has `limit` entries.
 
-    It may be cancelled at any time. Raises ClusterError.
+    `k` is the number of data shards in the set's code. If the call is cancelled, `lost` holds the results so far.
+    Raises ClusterError.
     """
     after: DataId | None = BEFORE_ALL
 
@@ -51,9 +52,11 @@ async def find_lost_data(
 async def read_short_bodies(
     copier: Copier, drives: Sequence[Drive], k: int, after: DataId
 ) -> tuple[list[LackingBody], DataId | None, bool]:
-    """Reads a page of the drives' repair queues, and returns the bodies of which they hold fewer than k shards.
+    """Reads a page of the drives' repair queues.
 
-    Also returns where to go on (None: this was the last page), and whether all drives in service have answered.
+    Returns:
+        The bodies of which the drives hold fewer than k shards, the cursor for the next page (None after the last), and
+            whether all drives in service responded.
     """
     request = ListDebts(after=after, limit=copier.settings.rows, epoch=copier.epoch)
     asked = [(drive, request) for drive in drives if drive.state in ANSWERING]

@@ -1,8 +1,8 @@
-"""Computes lost shards of a body from any k others, and writes them to the drives that should hold them.
+"""Reconstructs lost shards of a body from any k others, and writes them to the drives that should hold them (I16).
 
-Where this node has k shard files, one thread reads them, checks them and computes the lost blocks. It reads past the
-page cache, which keeps what clients read. Everything else is left to ChunkRead, at twice the cost: shards that are on
-other nodes, rows of an index, missing, damaged or late.
+If this node has k shard files, one thread reads and verifies them and computes the lost blocks. It uses direct I/O, so
+that it does not evict clients' data from the page cache. Shards that are remote, stored in an index, missing, corrupt
+or slow are read by ChunkRead instead, at twice the cost.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -29,14 +29,14 @@ from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 _READ_BACK = 64  # blocks at a time
-_KEPT_BYTES = 256 * 1024  # of a shard's end wait for `close`: that spares a call of the drive
+_KEPT_BYTES = 256 * 1024  # a last chunk up to this size is sent with `close`, saving a call
 # The blocks of each lost shard, and the digests of the part.
 _Rebuilt: TypeAlias = tuple[list[list[Blob]], bytes]
 
 
 @attrs.define
 class _LostShard:
-    """A shard that is being written again; `error` is set when its drive fails."""
+    """A shard that is being rewritten. `error` is set if its drive fails."""
 
     drive: Drive
     header: ShardHeader
@@ -51,15 +51,15 @@ class Rebuilder:
 
     def __init__(self, context: StoreContext, switch: BackgroundSwitch) -> None:
         self._context, self._switch = context, switch
-        self._threads = FileThreads()  # not those of clients: a hung disk may keep them for ever
+        self._threads = FileThreads()  # separate from clients' threads: a hung disk can block them
 
     async def rebuild(
         self, owner: RowKey, home: int, part: Part, positions: Collection[int]
     ) -> frozenset[int]:
-        """Writes the shards of a part at these positions, from one read of k others. Returns those that are complete.
+        """Rebuilds a part's shards at `positions` from one read of k others. Returns the positions that succeeded.
 
-        `owner` and `home` name the register of the part's key. Raises UnavailableError or CorruptError where fewer than
-        k shards can be read.
+        `owner` is the row of the part's key, and `home` is its home set. Raises UnavailableError or CorruptError if
+        fewer than k intact shards can be read.
         """
         context = self._context
         lost = _open_stages(context, owner, home, part, positions)
@@ -83,7 +83,7 @@ class Rebuilder:
         return frozenset(shard.header.position for shard in lost if shard.error is None)
 
     def _find_throttle(self, set_id: int) -> Throttle:
-        """A repair loads all drives of its set alike, so it is charged to the first one that this node has."""
+        """Returns the throttle of this node's first drive in the set. A repair loads all drives of a set equally."""
         positions = self._context.layout().erasure_set(set_id).positions
         own = (position.drive for position in positions if position.node == self._context.node_id)
         return self._switch.throttle(next(own, None))
@@ -102,7 +102,7 @@ class Rebuilder:
     async def _compute_locally(
         self, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
     ) -> _Rebuilt | None:
-        """Computes the lost blocks from shard files of this node; None: ChunkRead has to read the chunk."""
+        """Computes the lost blocks from this node's shard files, or returns None if ChunkRead must be used."""
         context, part = self._context, piece.part
         if piece.held_bytes <= SMALL_WORK or self._threads.running.count >= THREADS:
             return None
@@ -111,11 +111,11 @@ class Rebuilder:
             return None
         if digests is None and not piece.is_whole:
             digests = await ChunkRead(context, owner, piece, lost).read_digests()
-        room = context.buffers.take_buffer(part.k * room_for_pages([part.block] * len(piece.run)))
-        work = partial(_read_and_code, piece, shards, room, lost, digests)
+        buffer = context.buffers.take_buffer(part.k * room_for_pages([part.block] * len(piece.run)))
+        work = partial(_read_and_code, piece, shards, buffer, lost, digests)
         with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
             rebuilt = await self._threads.run(work)
-            context.buffers.recycle(room)  # only now: a thread that is late may still write there
+            context.buffers.recycle(buffer)  # not on timeout: the thread may still write
             return rebuilt
         return None
 
@@ -137,18 +137,21 @@ def _find_local_shards(
 def _read_and_code(
     piece: Piece,
     shards: Mapping[int, LocalShard],
-    room: memoryview,
+    buffer: memoryview,
     lost: Sequence[int],
     digests: bytes | None,
 ) -> _Rebuilt | None:
-    """Does the work of the thread. The result is computed, and does not lie in `room`. None: something is wrong."""
+    """Reads k shards and computes the lost blocks, in a worker thread. Returns None if a read or a check fails.
+
+    The result does not refer to `buffer`, which the caller can therefore reuse at once.
+    """
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
     size, got = room_for_pages(lengths), dict[int, Sequence[memoryview]]()
     for position, shard in shards.items():
-        blocks = shard.read_uncached(piece.run.start, lengths, room[:size])
+        blocks = shard.read_uncached(piece.run.start, lengths, buffer[:size])
         if blocks is None:
             return None
-        got[position], room = blocks, room[size:]
+        got[position], buffer = blocks, buffer[size:]
     plain, found = assemble(piece, got)
     if not piece.is_right(found, digests):
         return None
@@ -159,7 +162,7 @@ async def _compute(
     context: StoreContext, owner: RowKey, piece: Piece, lost: Sequence[int], digests: bytes | None
 ) -> _Rebuilt:
     read, is_small = ChunkRead(context, owner, piece, lost), piece.held_bytes <= SMALL_WORK
-    if is_small:  # many of them are under way together
+    if is_small:  # many small repairs already run concurrently
         await read.read_in_turn()
     plain, digests = await read.run(digests)
     code = partial(_code, piece.part, plain, lost)
@@ -168,7 +171,7 @@ async def _compute(
 
 
 def _is_needed(layout: Layout, part: Part, position: int) -> bool:
-    """False if the body was coded to do without this position, and no new drive waits to become complete there."""
+    """Returns False if the body has full redundancy without this position, and the position is already complete."""
     has_parity = part.staged.bit_count() - part.k >= layout.code_of(part.set_id).m
     is_complete = layout.erasure_set(part.set_id).positions[position].data_complete
     return bool(part.staged >> position & 1) or not has_parity or not is_complete
@@ -189,13 +192,13 @@ def _open_stages(
         try:
             stage = drives[position].open_stage(header, part.size // part.k + 1, is_owed=is_owed)
         except DriveError:
-            continue  # full, out of service, or the shard is just being written
+            continue  # full, out of service, or already writing this shard
         lost.append(_LostShard(drives[position], header, stage))
     return lost
 
 
 def _code(part: Part, plain: Plain, positions: Sequence[int]) -> list[list[Blob]]:
-    """Makes the blocks of each position. Those of data are pieces of the plaintext."""
+    """Returns the blocks for each of `positions`. Data blocks are views of the plaintext."""
     codec, k = codec_for(part.k, part.m, part.codec), part.k
     parity = [position for position in positions if position >= k]
     blocks: list[list[Blob]] = [[] for _ in positions]
@@ -225,11 +228,11 @@ async def _write(shard: _LostShard, blocks: Sequence[Blob], *, is_last: bool) ->
 
 
 async def _close(shard: _LostShard, digests: bytes) -> None:
-    """Makes the shard durable, and reads it back: a block that is wrong on the disk becomes heal debt again."""
+    """Makes the shard durable, and reads it back if it is local. A bad block puts it in the repair queue again."""
     if shard.error is None:
         try:
             await shard.stage.close(digests, shard.last)
-            if not shard.drive.cost:  # bytes from another node would cost as much as the repair
+            if not shard.drive.cost:  # a remote read would cost as much as the repair
                 for first in range(0, len(shard.lengths), _READ_BACK):
                     lengths = shard.lengths[first : first + _READ_BACK]
                     await shard.drive.read_blocks(shard.header, first, lengths)

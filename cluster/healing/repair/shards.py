@@ -1,10 +1,11 @@
-"""Repairs lost shards: what drives missed while they were away, what a PUT left out, what a read or a scrub found bad.
+"""Repairs shards that a drive missed while it was away, that a PUT skipped, or that a read or a scrub found corrupt.
 
-Each drive keeps heal debt: the bodies whose shard it should hold, and lacks or cannot read. A node reads the debt of
-its drives and asks the other drives of the set what they lack. Of the nodes that owe a body, the one with the lowest
-position repairs it for all, from one read of k shards. Bodies with the fewest good shards come first.
+Each drive has a durable repair queue of the bodies whose shard it lacks or cannot read (I17). A node reads the queues
+of its own drives, and asks the other drives of the set which of these bodies they lack as well. The node with the
+lowest affected position rebuilds all missing shards of a body from one read of k shards. Bodies with the fewest intact
+shards are repaired first.
 
-A repair changes no record: it only brings a body's bytes to where the record says they are.
+A repair never changes a record. It only restores shards where the record says they are.
 """
 
 import math
@@ -40,17 +41,18 @@ from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
 
 _BEFORE_ALL = DataId(bytes(16))
-_LOST_KEPT = 1000  # bodies beyond repair whose names are remembered
+_LOST_KEPT = 1000  # how many unrepairable bodies are remembered
 _UNNAMED_KEPT = 1000
 _LEFT_KEPT = 256
-_TAKE_OVER = 0.05  # share of the bodies that are repaired although another node should do it: it may not be able to
+# The fraction of bodies that a node repairs although another node is responsible, in case that node cannot.
+_TAKEOVER_FRACTION = 0.05
 
 
 AfterRound: TypeAlias = Callable[[Collection[DataId]], Awaitable[None]]
 
 
 class BeyondRepair(msgspec.Struct, frozen=True):
-    """Event: too few shards of a body can be read now. It is tried again."""
+    """The event that too few shards of a body are readable to repair it. The repair will be retried."""
 
     owner: RowKey
     reason: str
@@ -60,18 +62,18 @@ class LackingBody(msgspec.Struct, frozen=True):
     """A body that lacks shards."""
 
     debt: ShardDebt
-    lacking: Collection[int]  # positions whose drives lack it, and can take it
-    good: int  # shards that are there, as far as the drives know
+    lacking: Collection[int]  # positions whose drives lack their shard and can accept it
+    good: int  # intact shards, as far as the drives know
 
 
 @attrs.define
 class RepairCount:
-    """Counts the repairs of this process."""
+    """The repair statistics of this process."""
 
     shards: int = 0
     bytes: int = 0
-    dropped: int = 0  # debts for bodies that no record refers to any more
-    lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # beyond repair now, and whose they are
+    dropped: int = 0  # queue entries for bodies to which no record refers any more
+    lost: dict[DataId, RowKey] = attrs.field(factory=dict)  # unrepairable bodies and their keys
 
 
 def rank_bodies(
@@ -79,10 +81,12 @@ def rank_bodies(
     answers: Mapping[int, Collection[DataId] | None],
     takers: Collection[int],
 ) -> list[LackingBody]:
-    """The bodies of a page, those with the fewest good shards first. Pure.
+    """Returns the bodies of a page, those with the fewest intact shards first.
 
-    `answers`: which of the bodies each position lacks; None: its drive does not answer. `takers`: positions whose
-    drives can take shards.
+    Args:
+        debts: The repair queue entries.
+        answers: For each position, the bodies that its drive lacks, or None if the drive did not respond.
+        takers: The positions whose drives can accept shards.
     """
     silent = sum(found is None for found in answers.values())
     lacking: dict[DataId, list[int]] = {data_id: [] for data_id in debts}
@@ -103,16 +107,16 @@ def rank_bodies(
 
 @attrs.define
 class RoundPacing:
-    """Decides how long the repair waits between two rounds over its queue. Pure."""
+    """Decides how long to wait between two rounds over the repair queue."""
 
     period_seconds: float
     _last_idle_seconds: float = 0.0
 
     def delay_after(self, seconds: float, *, is_idle: bool) -> float:
-        """The delay in seconds after a round of this duration. `is_idle`: it has not shortened the queue.
+        """Returns the delay after a round that took `seconds`. An idle round is one that did not shorten the queue.
 
-        A long queue of which nothing can be repaired must not keep the node busy, so the delay grows with the duration
-        of idle rounds. One slow round does not count: it may have waited for a disk that has stalled and works again.
+        A long queue in which nothing can be repaired must not keep the node busy, so the delay grows with the duration
+        of idle rounds. A single slow round is ignored, because it may have waited for a disk that has since recovered.
         """
         usual = min(seconds, self._last_idle_seconds)
         self._last_idle_seconds = seconds if is_idle else 0.0
@@ -122,7 +126,7 @@ class RoundPacing:
 
 
 class ShardRepair:
-    """Repairs what the drives of one node owe. `run` must be running."""
+    """Processes the repair queues of one node's drives while `run` is running."""
 
     def __init__(
         self,
@@ -134,21 +138,20 @@ class ShardRepair:
         after_round: AfterRound | None = None,
         switch: BackgroundSwitch | None = None,
     ) -> None:
-        """`after_round` gets the bodies that no record names yet."""
+        """Creates the worker. `after_round` is called with the queued bodies to which no record refers yet."""
         self._me, self._store, self._context = me, store, store.context
         self._layout, self._runtime, self._settings = layout, runtime, settings
         self._after_round = after_round
         self._switch = switch or BackgroundSwitch(BackgroundSettings())
-        self._unnamed: set[DataId] = (
-            set()
-        )  # owed by drives that accepted a state which may never be chosen
-        self._left: set[DataId] = set()  # some bodies that lacked shards in the last round
-        self._lacking: set[DataId] = set()  # the same of this round
+        # Bodies that were queued because of an accepted state that may never be chosen.
+        self._unnamed: set[DataId] = set()
+        self._left: set[DataId] = set()  # a sample of the bodies seen in the previous round
+        self._lacking: set[DataId] = set()  # the same for the current round
         self._rebuilder = Rebuilder(store.context, self._switch)
         self.count = RepairCount()
 
     async def run(self, wait_for_layout: Callable[[], Awaitable[None]]) -> None:
-        """Runs until cancelled. A round begins early when the layout changes: a drive may have got a place."""
+        """Runs until cancelled. A layout change starts a round early, because a drive may have got a position."""
         pacing = RoundPacing(self._settings.repair_seconds)
         while True:
             begun, before = trio.current_time(), (self.count.shards, self.count.dropped)
@@ -158,26 +161,26 @@ class ShardRepair:
             if self._after_round is not None:
                 await self._after_round(self._unnamed)
             is_idle = before == (self.count.shards, self.count.dropped)
-            rest = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
-            rest *= 1 + self._runtime.rng.random() / 2
-            with trio.move_on_after(rest):
+            delay = pacing.delay_after(trio.current_time() - begun, is_idle=is_idle)
+            delay *= 1 + self._runtime.rng.random() / 2
+            with trio.move_on_after(delay):
                 await wait_for_layout()
 
     async def repair_all(self) -> None:
-        """Goes through the debt of this node's drives once, set by set."""
+        """Processes the repair queues of this node's drives once, set by set."""
         for erasure_set in self._layout().sets:
             if any(position.node == self._me for position in erasure_set.positions):
                 with suppress(ClusterError):  # no quorum now: the next round tries again
                     await self._repair_set(erasure_set)
 
     async def _repair_set(self, erasure_set: ErasureSet) -> None:
-        """Walks over the debt of a set, once for each number of good shards that there is."""
+        """Scans a set's repair queues once for each number of intact shards that occurs, lowest first."""
         good: float = 0
         while good < math.inf:
-            good = await self._walk(erasure_set, good)
+            good = await self._scan_queues(erasure_set, good)
 
-    async def _walk(self, erasure_set: ErasureSet, most: float) -> float:
-        """Repairs the bodies with at most so many good shards. Returns the next higher number; inf: there is none."""
+    async def _scan_queues(self, erasure_set: ErasureSet, most: float) -> float:
+        """Repairs the bodies with at most `most` intact shards. Returns the next higher count, or infinity."""
         copier = Copier(self._context.table, erasure_set.set_id, self._settings)
         after: DataId | None = _BEFORE_ALL
         left = math.inf
@@ -189,7 +192,7 @@ class ShardRepair:
                 continue
             bodies = await self._find_bodies(copier, erasure_set, debts)
             if is_first and after is None:
-                most = math.inf  # one page holds all: its order is enough
+                most = math.inf  # there is only one page, and it is already sorted
             await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
             left = min([left, *(body.good for body in bodies if body.good > most)])
         return left
@@ -197,7 +200,7 @@ class ShardRepair:
     async def _read_page(
         self, copier: Copier, erasure_set: ErasureSet, after: DataId
     ) -> tuple[dict[DataId, ShardDebt], DataId | None]:
-        """The next bodies that drives of this node owe, and where to go on."""
+        """Returns the next page of this node's repair queues, and the cursor for the page after it."""
         request = ListDebts(after=after, limit=self._settings.rows, epoch=copier.epoch)
         mine = [
             drive
@@ -244,16 +247,17 @@ class ShardRepair:
 
         def is_mine(body: LackingBody) -> bool:
             is_first = nodes[min(body.lacking)] == self._me
-            # The first node may not know that its drive lacks the body: a state that names it came to few drives.
+            # The responsible node may not know that its drive lacks the shard, if the state that refers to it reached
+            # only a few drives.
             return (
                 is_first
                 or body.debt.data_id in self._left
-                or self._runtime.rng.random() < _TAKE_OVER
+                or self._runtime.rng.random() < _TAKEOVER_FRACTION
             )
 
         mine = [body for body in bodies if body.lacking and is_mine(body)]
-        room = _LEFT_KEPT - len(self._lacking)
-        self._lacking.update(body.debt.data_id for body in bodies[: max(room, 0)])
+        capacity = _LEFT_KEPT - len(self._lacking)
+        self._lacking.update(body.debt.data_id for body in bodies[: max(capacity, 0)])
         parts: dict[DataId, Part] = {}
         gone: list[DataId] = []
         by_owner: dict[tuple[RowKey, int], list[ShardDebt]] = {}
@@ -273,9 +277,9 @@ class ShardRepair:
         known = [body for body in mine if body.debt.data_id in parts]
         small = [body for body in known if parts[body.debt.data_id].size <= SMALL_WORK]
         large = [body for body in known if parts[body.debt.data_id].size > SMALL_WORK]
-        # The largest first: one that began last would end alone, long after the others.
+        # Largest first, so that no large repair starts last and runs alone long after the others.
         large.sort(key=lambda body: (body.good, -parts[body.debt.data_id].size))
-        # Small ones share reads and commits of the drives' indexes: the more at a time, the less each costs.
+        # Concurrent small repairs share index reads and commits, so more of them run at a time.
         for some, at_once in (
             (small, self._settings.at_once),
             (large, self._settings.repairs_at_once),
@@ -295,7 +299,7 @@ class ShardRepair:
         parts: dict[DataId, Part],
         gone: list[DataId],
     ) -> None:
-        """Finds the parts of one register that are owed, and those that it does not refer to any more."""
+        """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
         ref, table = healing_ref(owner, home), self._context.table
         wanted = {debt.data_id for debt in debts}
         try:
@@ -303,7 +307,7 @@ class ShardRepair:
             found = {part.data_id: part for part in await read_parts(table, ref, state, wanted)}
             if state.uploads and not wanted <= found.keys():
                 found |= {p.data_id: p for p in await read_open_parts(table, ref, state)}
-        except StaleBucketError:  # only the registers of a deleted bucket refuse healing
+        except StaleBucketError:  # background work gets this only for deleted buckets
             gone += wanted
             return
         parts |= {data_id: found[data_id] for data_id in wanted & found.keys()}

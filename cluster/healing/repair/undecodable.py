@@ -1,7 +1,7 @@
-"""Finds the objects that the surviving drives cannot decode. It needs no quorum, and changes nothing.
+"""Finds the objects that the surviving drives cannot decode. This needs no quorum, and changes nothing.
 
-Of each row it takes the state with the highest ballot on any survivor, as reads do after a forced recovery, and counts
-the shards that the indexes of the survivors list. Corruption that no read or scrub has found yet is not seen.
+For each row it takes the state with the highest ballot on any survivor, as reads do after a forced recovery, and counts
+the shards in the survivors' indexes. It cannot see corruption that no read or scrub has detected yet.
 """
 
 from collections import Counter
@@ -36,7 +36,7 @@ class Undecodable(msgspec.Struct, frozen=True):
 
 
 class Survey:
-    """Reads what some drives hold. Every method raises UnavailableError if one of them does not answer."""
+    """A read-only view of the surviving drives. Every method raises UnavailableError if one does not respond."""
 
     def __init__(
         self, table: Table, layout: Layout, drives: LayoutDrives, survivors: Collection[DriveId]
@@ -45,7 +45,7 @@ class Survey:
         self._survivors, self._settings = survivors, HealingSettings()
 
     async def bucket_names(self) -> dict[BucketId, str]:
-        """The names of all buckets by their ids."""
+        """Returns the names of all buckets by id."""
         names = {}
         start: RowKey | None = span_of(SYSTEM)[0]
         while start is not None:
@@ -60,7 +60,7 @@ class Survey:
     async def check_page(
         self, set_id: int, start: RowKey
     ) -> tuple[list[Undecodable], RowKey | None]:
-        """Checks the next objects whose registers are in a set. Also returns where to go on; None: at the end."""
+        """Checks the next page of a set's registers. Returns the findings, and the next cursor or None at the end."""
         rows, following = await self._read_page(set_id, start)
         versions = [
             (owner_row(row.row), version, await self._parts_of(set_id, row, version))
@@ -78,9 +78,9 @@ class Survey:
         return found, following
 
     async def is_lost(self, debt: ShardDebt, set_id: int, absent: Collection[int]) -> bool:
-        """Whether a record refers to a body of a set that has too few shards. Unlike the rest, this needs a quorum.
+        """Returns whether a body is referenced but has too few shards. Unlike the other methods, this needs a quorum.
 
-        The positions in `absent` are assumed to have their shards, on drives that cannot be asked now.
+        The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
         ref = healing_ref(debt.owner, set_id if debt.home is None else debt.home)
         state = (await self._table.read(ref)).state
@@ -123,7 +123,7 @@ class Survey:
         return held
 
     async def _read_page(self, set_id: int, start: RowKey) -> tuple[list[SyncRow], RowKey | None]:
-        """The newest copy of each of the next rows."""
+        """Returns the newest copy of each row in the next page, and the next cursor."""
         refs = [r for r in voters_of(self._layout, set_id).refs if r.drive in self._survivors]
         drives = [self._drives.drive(ref) for ref in refs]
         request = Sync(
@@ -142,7 +142,7 @@ class Survey:
         return list({row.row: row for row in copies if row.ballot is not None}.values()), end
 
     async def _parts_of(self, set_id: int, row: SyncRow, version: Version) -> Sequence[Part] | None:
-        """None: the list of the parts is lost."""
+        """Returns the parts of a version, or None if its part list is lost."""
         if version.body is None or not version.body.count:
             return version.parts
         data = await self._read_body(set_id, row, version.body)

@@ -1,4 +1,4 @@
-"""Tracks the progress of a drive's scrub, and spreads it evenly over the scrub period. Pure.
+"""Tracks the progress of a drive's scrub, and spreads the work evenly over the scrub period. Performs no I/O.
 
 A scan covers the rows of registers, and then the shards in the order in which they were written. It starts at a random
 shard, which stays the same from scan to scan, so that the drives of a cluster read different objects at any time.
@@ -13,33 +13,36 @@ from cluster.base.ids import DataId
 from cluster.drives.drive import ScrubStatus
 
 ROWS, LATE_SHARDS, EARLY_SHARDS, OVER = range(4)  # the phases of a scan, in order
-ScrubCursor: TypeAlias = tuple[int, bytes]  # phase, and where to go on in it
+ScrubCursor: TypeAlias = tuple[int, bytes]  # the phase, and the position within it
 _START: ScrubCursor = (ROWS, b"")
 _NO_DATA = DataId(bytes(16))
-_MARKS = 16  # of a scan
-_SHARE = 0.9  # of the period that a scan takes: the rest is for what delays it
-_LEAST_SHARE = 1 / 16  # of the period between the beginnings of two scans over little data
+_MARKS = 16  # timestamps that are recorded during one scan
+_SHARE = 0.9  # of the period is planned for a scan; the rest absorbs delays
+_LEAST_SHARE = 1 / 16  # of the period is the minimum time between the starts of two scans
 
 
 class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """The present scan, as the drive's index keeps it. `period_ms`: the time within which all data is to be checked."""
+    """The progress of the current scan, as stored in the drive's index.
+
+    In all methods, `period_ms` is the time within which all data must be verified.
+    """
 
     begun_ms: int = 0
-    request: int = 0  # the operators' request that the scan answers
-    is_urgent: bool = False  # it goes as fast as clients allow
+    request: int = 0  # the operator's request that this scan serves
+    is_urgent: bool = False  # an urgent scan is limited only by the throttle
     origin: DataId = _NO_DATA  # the shard at which a scan begins
     cursor: ScrubCursor = (OVER, b"")
     done: int = 0  # bytes
     total: int = 0
     flaws: int = 0
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
-    before: list[tuple[ScrubCursor, int]] = []  # the same of the last complete scan
-    newest: DataId = _NO_DATA  # the last shard of this scan, which must not chase writers
+    before: list[tuple[ScrubCursor, int]] = []  # the marks of the last complete scan
+    newest: DataId = _NO_DATA  # the last shard to scan, so that new writes cannot prolong it
 
     def begin(
         self, now_ms: int, request: int, ends: tuple[DataId, DataId] | None, rng: Random
     ) -> None:
-        """Begin a scan from the start. `ends`: the oldest and the newest shard."""
+        """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
         self.is_urgent, self.request = request != self.request, request
         self.begun_ms, self.cursor, self.done, self.total, self.flaws = now_ms, _START, 0, 0, 0
         self.marks, self.newest = [(_START, now_ms)], _NO_DATA if ends is None else ends[1]
@@ -50,7 +53,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
             self.origin = DataId(rng.randint(first, last).to_bytes(16, "big"))
 
     def reach(self, cursor: ScrubCursor, now_ms: int) -> bool:
-        """Note that everything before this cursor was checked. True: count again what is left."""
+        """Records that everything before `cursor` is verified. Returns whether the remaining bytes need a recount."""
         is_next_phase, self.cursor = cursor[0] != self.cursor[0], cursor
         is_marked = self.done * _MARKS >= self.total * len(self.marks)
         if is_marked and len(self.marks) < 2 * _MARKS:
@@ -58,11 +61,11 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
         return is_next_phase or is_marked or self.done >= self.total
 
     def finish(self) -> None:
-        """Note that everything was checked."""
+        """Records the end of the scan."""
         self.cursor, self.before, self.marks = (OVER, b""), self.marks, []
 
     def limit_to(self, now_ms: int) -> None:
-        """Replace times in the future, which a wrong clock has left: the plan would wait for them."""
+        """Clamps future timestamps, left by a wrong clock, to the present. Otherwise the scan would wait for them."""
         latest = self.marks or self.before
         if self.begun_ms > now_ms or (latest and latest[-1][1] > now_ms):
             self.begun_ms = min(self.begun_ms, now_ms)
@@ -70,11 +73,11 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
             self.before = [(cursor, min(at_ms, now_ms)) for cursor, at_ms in self.before]
 
     def next_ms(self, period_ms: int) -> int:
-        """When the next scan begins at the earliest, unless operators ask for it."""
+        """Returns the earliest start of the next scan, unless an operator requests one."""
         return self.begun_ms + int(_LEAST_SHARE * period_ms)
 
     def spacing_seconds(self, moved: int, now_ms: int, period_ms: int) -> float:
-        """The time for a piece of work, so that the scan ends when it should, and not much earlier."""
+        """Returns the time to allot to `moved` bytes, so that the scan ends on schedule and not much earlier."""
         left = self.total - self.done
         if self.is_urgent or left <= 0:
             return 0.0
@@ -82,11 +85,11 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
         return max(0.0, left_ms / 1000 * moved / (left + moved))
 
     def late_seconds(self, now_ms: int, period_ms: int) -> float:
-        """For how long the scan should have been over."""
+        """Returns by how many seconds the scan is overdue."""
         return max(0.0, (now_ms - self.begun_ms - period_ms) / 1000)
 
     def status(self, now_ms: int, period_ms: int) -> ScrubStatus:
-        """The state of the scan, for people."""
+        """Returns the status of the scan that is shown to operators."""
         is_over = self.cursor[0] == OVER
         share = 1.0 if is_over else min(self.done / max(self.total, 1), 0.999)
         end_ms = None
@@ -99,9 +102,9 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
         )  # fmt: skip
 
     def _checked_ms(self) -> int | None:
-        """Since when all data was checked or written; None: some was never checked.
+        """Returns the time since which all data has been verified or written, or None if some never was verified.
 
-        What this scan has yet to reach was checked by the last one.
+        Data that this scan has not reached yet was verified by the previous scan.
         """
         passed = [at_ms for cursor, at_ms in self.before if tuple(cursor) <= tuple(self.cursor)]
         if self.cursor[0] == OVER and self.before:
