@@ -43,7 +43,8 @@ class SealingKeyRecovered(msgspec.Struct, frozen=True):
 def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
     """Returns the event for a new master key, with advice for the operator."""
     advice = (
-        "back this up: storectl cluster backup FILE. Without it all access keys lose their secrets"
+        "back this up: storectl cluster backup FILE. If the master key is lost, so are all encrypted objects and the "
+        "secrets of all access keys"
     )
     return SealingKeyMade(path=str(folder.key_path), advice=advice)
 
@@ -163,10 +164,10 @@ class ClusterKeys:
                     self._runtime.emit(SealingKeyRecovered(str(self.folder.key_path)))
                     return key, pair
             raise SealedError(
-                f"{error}. Access keys cannot be verified without the master key from the first start. Is there "
-                "another state directory? Specify it with --state. Is there a backup? storectl cluster restore FILE "
-                f"--state {state}. "
-                f"Otherwise: storectl cluster replace-key --state {state}"
+                f"{error}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
+                "cannot be read. Is there another state directory? Specify it with --state. Is there a backup? "
+                f"storectl cluster restore FILE --state {state}. Otherwise, give up all encrypted objects and the "
+                f"secrets of all access keys: storectl cluster replace-key --state {state}"
             ) from error
 
     async def _find_keys(self) -> list[bytes]:
