@@ -1,1 +1,1 @@
-"""What a node keeps outside its drives: its settings, its secrets and its state directory."""
+"""What a node stores outside its drives: its settings, its secrets and its state directory."""

@@ -37,15 +37,18 @@ class Backup:
 def collect_backup(state: StateFolder, now_ms: int) -> Backup:
     """Reads the secrets from a state directory. The node may be running.
 
-    A node that has never had peers has no certificate authority. It gets one here, and uses that one when the cluster
-    grows: otherwise the backup would become stale when the second node joins.
+    A node that has never had peers has no certificate authority, so one is created here and used when the cluster
+    grows. Otherwise the backup would become stale when the second node joins.
 
-    Raises ConfigError if the directory belongs to no cluster, SealedError if it lacks the master key, and OSError.
+    Raises:
+        ConfigError: The directory belongs to no cluster.
+        SealedError: The master key is missing or unreadable.
+        OSError: The new authority cannot be written.
     """
     record = state.read_record()
     if record is None:
         raise ConfigError(
-            f"no node has finished a start with the state directory {state.path}: name another one by --state, or "
+            f"no node has finished a start with the state directory {state.path}: specify another one with --state, or "
             "wait until the node is ready"
         )
     master_key, stored = state.read_key(), state.read_authority()
@@ -62,18 +65,20 @@ def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
 
     The directory is created if it is missing. No file is ever replaced.
 
-    Raises ConfigError if the directory holds another cluster or another master key, SealedError if its master key
-    cannot be read, and OSError.
+    Raises:
+        ConfigError: The directory belongs to another cluster, or holds another master key.
+        SealedError: The directory's master key is unreadable.
+        OSError: A file cannot be written.
     """
     record = state.read_record()
     if record is not None and record.cluster != backup.cluster:
         raise ConfigError(
             f"the backup is of cluster {backup.cluster.hex()[:8]}, and {state.path} belongs to cluster "
-            f"{record.cluster.hex()[:8]}: name a new state directory by --state"
+            f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
     if state.has_key and state.read_key() != backup.master_key:
         raise ConfigError(
-            f"{state.key_path} holds another master key than the backup. If it is the wrong one, move it away, and run "
+            f"{state.key_path} holds a different master key than the backup. If that key is wrong, move it away and run "
             "this command again"
         )
     state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -89,18 +94,19 @@ def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
 
 
 def create_authority(state: StateFolder, cluster: ClusterId, now_ms: int) -> Path:
-    """Gives a cluster that has lost its certificate authority a new one, and returns the file written.
+    """Creates a new certificate authority for a cluster that has lost its own, and returns the file written.
 
-    Raises ConfigError if the state directory has an authority, or belongs to another cluster, and OSError.
+    Raises ConfigError if the state directory already has an authority or belongs to another cluster, and OSError if the
+    file cannot be written.
     """
     record, path = state.read_record(), state.path / AUTHORITY_FILE
     if record is not None and record.cluster != cluster:
         raise ConfigError(
             f"the drive belongs to cluster {cluster.hex()[:8]}, and {state.path} to cluster "
-            f"{record.cluster.hex()[:8]}: name a new state directory by --state"
+            f"{record.cluster.hex()[:8]}: specify a new state directory with --state"
         )
     if path.exists():
-        raise ConfigError(f"{path} exists, and is not replaced: copy it to the nodes that lack it")
+        raise ConfigError(f"{path} already exists: copy it to the nodes that lack it")
     state.path.mkdir(mode=0o700, parents=True, exist_ok=True)
     _write_authority(state, make_authority(cluster, now_ms))
     return path
@@ -113,14 +119,18 @@ def _write_authority(state: StateFolder, authority: Authority) -> None:
 
 
 def _hand_to_owner(path: Path) -> None:
-    """Gives a file that root has written to the owner of its directory, who runs the node."""
+    """If running as root, gives a file to the owner of its directory, which is the user that runs the node."""
     if os.geteuid() == 0:
         directory = path.parent.stat()
         os.chown(path, directory.st_uid, directory.st_gid, follow_symlinks=False)
 
 
 def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
-    """Makes the content of a backup file. Takes half a second on purpose. Raises ConfigError for a short passphrase."""
+    """Returns the content of a backup file, encrypted with AES-256-GCM.
+
+    The key derivation (scrypt) deliberately takes about half a second. Raises ConfigError if the passphrase is too
+    short.
+    """
     if len(passphrase) < MIN_PASSPHRASE:
         raise ConfigError(f"the passphrase must have at least {MIN_PASSPHRASE} characters")
     salt, nonce = SystemRandom().randbytes(16), SystemRandom().randbytes(12)
@@ -132,11 +142,11 @@ def encrypt_backup(backup: Backup, passphrase: str) -> bytes:
 
 
 def decrypt_backup(data: bytes, passphrase: str) -> Backup:
-    """Inverse of `encrypt_backup`. Raises ConfigError for a wrong passphrase, and for a damaged or unknown file."""
+    """Decrypts a backup file. Raises ConfigError if the passphrase is wrong, or the file is corrupt or unknown."""
     try:
         fields = json.loads(data)
         if fields["what"] != _KIND:
-            raise ConfigError(f"this program does not know backups of the kind {fields['what']!r}")
+            raise ConfigError(f"this version cannot read backups of the format {fields['what']!r}")
         cluster, salt, nonce, sealed = (
             bytes.fromhex(fields[name]) for name in ("cluster", "salt", "nonce", "sealed")
         )

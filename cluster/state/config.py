@@ -1,6 +1,7 @@
-"""Defines the settings of a node, and reads them from a TOML file, the environment and flags. The later source wins.
+"""Defines the settings of a node, and loads them from a TOML file, the environment and command-line flags.
 
-`node.listen` in the file is `STORECTL_NODE_LISTEN` in the environment. An unknown or badly typed setting is an error.
+Flags override the environment, which overrides the file. `node.listen` in the file is `STORECTL_NODE_LISTEN` in the
+environment. An unknown setting in the file, or a value of the wrong type, is an error.
 """
 
 import ipaddress
@@ -18,9 +19,9 @@ from cluster.base.errors import ConfigError
 
 ENVIRONMENT_PREFIX = "STORECTL_"
 _EXTENSION_TABLES = "ext"
-BUFFERS_MIB = 64  # of each process, unless the operator sets a budget for the node
-MIN_BUFFERS_MIB = 16  # a chunk of 4 MiB with as much parity takes 8; a PUT and a GET must fit
-# The beginnings of the names of the settings that a running node takes over at SIGHUP.
+BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
+MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a GET must both fit
+# Name prefixes of the settings that a running node reloads on SIGHUP.
 _RELOADABLE = (
     "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
     "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
@@ -29,7 +30,7 @@ _RELOADABLE = (
 
 
 def _setting(name: str, default: Any, text: str, *, least: float = 0, most: float = 1e9) -> Any:
-    """A field of Config. `least` and `most` bound a number."""
+    """Defines a field of Config. `least` and `most` are the inclusive bounds of a numeric setting."""
     reloads = name.startswith(_RELOADABLE)
     metadata = {"name": name, "text": text, "least": least, "most": most, "reloads": reloads}
     return attrs.field(default=default, metadata=metadata)
@@ -37,7 +38,7 @@ def _setting(name: str, default: Any, text: str, *, least: float = 0, most: floa
 
 @attrs.frozen(kw_only=True)
 class Config:
-    """The settings. The `metadata` of each field has its name in the file and its description."""
+    """The settings of a node. Each field's `metadata` holds its name in the file and its description."""
 
     drives: tuple[str, ...] = _setting(
         "node.drives",
@@ -263,7 +264,7 @@ class Config:
                 f"memory.buffer_mib must be at least {MIN_BUFFERS_MIB}, not {self.buffer_mib}"
             )
         if bool(self.tls_certificate) != bool(self.tls_key):
-            raise ConfigError("s3.tls_certificate and s3.tls_key belong together: set both or none")
+            raise ConfigError("s3.tls_certificate and s3.tls_key must be set together")
         for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):
             if address:
                 _split_address(f"node.peer_{name}", address)
@@ -275,16 +276,16 @@ class Config:
             _check_network("s3.trusted_proxies", network)
         for domain in self.domains:
             if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
-                raise ConfigError(f"s3.domains: {domain!r} is no domain name in small letters")
+                raise ConfigError(f"s3.domains: {domain!r} is not a lowercase domain name")
 
     @property
     def node_name(self) -> str:
-        """`name`, or else the host name without its domain."""
+        """The configured name, or by default the host name without its domain."""
         return self.name or os.uname().nodename.partition(".")[0]
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port of `listen`; an empty host stands for all addresses. Raises ConfigError."""
+        """The host and port of `listen`. An empty host means all addresses. Raises ConfigError."""
         return _split_address("node.listen", self.listen)
 
 
@@ -305,7 +306,7 @@ def _split_address(name: str, text: str) -> tuple[str, int]:
 def load_config(
     path: Path | None, environment: Mapping[str, str], flags: Mapping[str, Any]
 ) -> Config:
-    """Read the settings. Flags that are None count as not given. Raises ConfigError that names the setting."""
+    """Loads the settings, ignoring flags that are None. Raises a ConfigError that names the invalid setting."""
     fields = {field.metadata["name"]: field for field in attrs.fields(Config)}
     values: dict[str, Any] = {}
     if path is not None:
@@ -375,7 +376,7 @@ def accepted_values(field: "attrs.Attribute[Any]") -> str:
 
 
 def describe_settings() -> list[tuple[str, str, str]]:
-    """(name, default, description) of every setting."""
+    """Returns the name, the default and the description of every setting."""
     return [
         (
             field.metadata["name"],
@@ -387,15 +388,15 @@ def describe_settings() -> list[tuple[str, str, str]]:
 
 
 def expand_drives(patterns: tuple[str, ...]) -> list[Path]:
-    """Expand patterns to folders: DIR{1...6} stands for DIR1 to DIR6. Raises ConfigError."""
+    """Expands patterns to absolute paths, for example DIR{1...6} to DIR1 through DIR6. Raises ConfigError."""
     paths: list[Path] = []
     for pattern in patterns:
         paths += [Path(text).absolute() for text in _expand(pattern)]
     if not paths:
-        raise ConfigError("name the drives: --drives 'DIR{1...6}'")
+        raise ConfigError("specify the drives: --drives 'DIR{1...6}'")
     doubles = sorted({str(path) for path in paths if paths.count(path) > 1})
     if doubles:
-        raise ConfigError(f"named twice: {', '.join(doubles)}")
+        raise ConfigError(f"drives are listed more than once: {', '.join(doubles)}")
     return paths
 
 

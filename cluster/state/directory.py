@@ -1,8 +1,7 @@
-"""Reads and writes the state folder of a node: its cluster, the sealing key and the root key pair.
+"""Reads and writes a node's state directory, which holds its identity, the master key and the root key pair.
 
-Everything here blocks.
-
-Each drive stores its own identity. But when all drives are missing, only the state folder shows that there was a store.
+Each drive stores its own identity. But if all drives are missing, only the state directory shows that a store existed.
+All functions block.
 """
 
 import fcntl
@@ -25,8 +24,8 @@ CREDENTIALS_FILE = "root-credentials.json"
 KEY_BYTES = 32
 CLOCK_JUMP_FILE = "clock-jump.json"  # exists while the clock has jumped forward and is not trusted
 SOCKET = "admin.sock"
-ENDPOINT_FILE = "endpoint.json"  # where clients reach the node, while it runs
-# Of a node with peers; see cluster.node.join.
+ENDPOINT_FILE = "endpoint.json"  # the address for clients; exists while the node runs
+# The files of a node that has peers; see cluster.node.join.
 AUTHORITY_FILE = "authority.pem"  # the cluster's certificate authority, with its key
 CERTIFICATE_FILE = "node.pem"
 CERTIFICATE_KEY_FILE = "node-key.pem"
@@ -41,24 +40,25 @@ _FILES_OF_A_STORE = (
 
 
 class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """The node and the cluster that a state folder belongs to."""
+    """The node and the cluster to which a state directory belongs."""
 
     cluster: ClusterId
     node: NodeId
-    drives: Mapping[DriveId, Path]  # where each was at the last start
-    bootstrapped: bool  # --bootstrap has formed the cluster
-    added: tuple[Path, ...] = ()  # folders that commands have added to those of --drives
+    drives: Mapping[DriveId, Path]  # the path of each drive at the last start
+    bootstrapped: bool  # whether --bootstrap formed the cluster
+    added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
 
 
 class StateFolder(msgspec.Struct, frozen=True):
-    """The files of a state folder. Each is written atomically."""
+    """The files of a state directory. Each is written atomically."""
 
     path: Path
 
     def lock(self) -> None:
-        """Keep other nodes out until this process and those that it forks have ended. Raises ConfigError.
+        """Locks the directory until this process and its forked children have exited. Raises ConfigError.
 
-        It waits a moment for the lock: the gateways of a node that was killed end a little later than the node.
+        It waits up to two seconds for the lock, because the gateways of a killed node exit slightly later than the
+        node.
         """
         fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         for _ in range(_LOCK_TRIES):
@@ -71,9 +71,9 @@ class StateFolder(msgspec.Struct, frozen=True):
         raise ConfigError(f"{self.path} is in use by another storectl process: stop that one first")
 
     def read_record(self) -> NodeRecord | None:
-        """Read the node's record; None: no node has finished a start with this folder.
+        """Reads the node record, or returns None if no node has completed a start with this directory.
 
-        Raises ConfigError if unreadable.
+        Raises ConfigError if the record is unreadable.
         """
         path = self.path / NODE_FILE
         try:
@@ -89,11 +89,11 @@ class StateFolder(msgspec.Struct, frozen=True):
             return None
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             raise ConfigError(
-                f"{path} cannot be read ({error}): remove it; the next start with the drives writes it anew"
+                f"{path} cannot be read ({error}): remove it, and the next start will recreate it from the drives"
             ) from error
 
     def write_record(self, record: NodeRecord) -> None:
-        """Write the node's record durably."""
+        """Writes the node record durably."""
         fields = {
             "cluster": record.cluster.hex(),
             "node": record.node,
@@ -105,12 +105,12 @@ class StateFolder(msgspec.Struct, frozen=True):
 
     @property
     def key_path(self) -> Path:
-        """The path of the sealing key."""
+        """The path of the master key."""
         return self.path / KEY_FILE
 
     @property
     def has_key(self) -> bool:
-        """Whether the file of the sealing key exists, valid or not."""
+        """Whether the master key's file exists, even if it is invalid."""
         return self.key_path.exists()
 
     @property
@@ -119,7 +119,7 @@ class StateFolder(msgspec.Struct, frozen=True):
         return (self.path / CERTIFICATE_KEY_FILE).exists() and not (self.path / NODE_FILE).exists()
 
     def read_key(self) -> bytes:
-        """Read the sealing key. Raises SealedError if it is missing, unreadable or malformed."""
+        """Reads the master key. Raises SealedError if it is missing, unreadable or malformed."""
         path = self.key_path
         try:
             key = bytes.fromhex(path.read_text().strip())
@@ -128,36 +128,39 @@ class StateFolder(msgspec.Struct, frozen=True):
         except (OSError, ValueError) as error:
             raise SealedError(f"{path} cannot be read: {error}") from error
         if len(key) != KEY_BYTES:
-            raise SealedError(f"{path} holds no sealing key")
+            raise SealedError(f"{path} does not hold a valid master key")
         return key
 
     def write_key(self, key: bytes) -> None:
-        """Write the sealing key. An existing one is renamed, not replaced: other data may need it."""
+        """Writes the master key. An existing key file is renamed and kept, because some data may still need it."""
         path = self.key_path
         if path.exists():
             path.rename(_unused(path.with_name(f"{KEY_FILE}.old")))
         write_private(path, key.hex().encode() + b"\n")
 
     def write_credentials(self, pair: KeyPair) -> None:
-        """Write the root key pair into a file for the operator."""
+        """Writes the root key pair to a file for the operator."""
         fields = {"access_key": pair.access_key, "secret_key": pair.secret_key}
         data = json.dumps(fields, indent=2).encode() + b"\n"
         write_private(self.path / CREDENTIALS_FILE, data)
 
     def read_authority(self) -> tuple[bytes, bytes] | None:
-        """Read the certificate and the key of the cluster's authority; None: there is no file. Raises ConfigError."""
+        """Returns the certificate and key of the certificate authority, or None if it has no file.
+
+        Raises ConfigError if the file is unreadable.
+        """
         if not (self.path / AUTHORITY_FILE).exists():
             return None
         certificate, _, key = read_private(self.path / AUTHORITY_FILE).partition(_CERTIFICATE_END)
         return certificate + _CERTIFICATE_END, key
 
     def members_secret(self) -> bytes | None:
-        """Derive a key that all members of the cluster have, and nobody else; None: this node has no peers."""
+        """Returns the secret that only the cluster's members share, or None if this node has no authority file."""
         authority = self.read_authority()
         return None if authority is None else derive_members_secret(authority[1])
 
     def archive_former_store(self) -> None:
-        """Move the files of the former store into a new subfolder, which can serve that store as its state folder."""
+        """Moves a former store's files into a new subdirectory, which remains usable as its state directory."""
         files = [self.path / name for name in _FILES_OF_A_STORE]
         present = [path for path in files if path.exists()]
         if present:
@@ -173,7 +176,7 @@ def derive_members_secret(authority_key: bytes) -> bytes:
 
 
 def _unused(path: Path) -> Path:
-    """The path; with a number, if it exists already."""
+    """Returns `path`, with a numeric suffix if it already exists."""
     number, free = 1, path
     while free.exists():
         number += 1

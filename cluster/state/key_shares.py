@@ -1,8 +1,8 @@
-"""Stores the master key in shares on the drives of a node, so that a lost state directory can be restored.
+"""Stores secret shares of the master key on a node's drives, so that the key survives the loss of the state directory.
 
-Each drive has one share. Fewer shares than the threshold reveal nothing about the key (Shamir, "How to share a secret",
-1979), so a drive that is stolen or thrown away does not expose it. PyCryptodome shares secrets of 16 bytes, so each half
-of the key is shared by itself.
+Each drive has one share. Fewer shares than the threshold reveal nothing about the key (Shamir, "How to Share a Secret",
+1979), so a stolen or discarded drive does not expose it. PyCryptodome splits secrets of 16 bytes, so each half of the
+key is split separately.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,13 +21,13 @@ from msgspec.structs import replace
 from cluster.state.secrets import write_private
 
 KEY_SHARE_FILE = "key-share"
-_DRIVE_SECONDS = 5.0  # for a drive to answer, so that a hung disk does not hold up the start
+_DRIVE_SECONDS = 5.0  # timeout per drive, so that a hung disk does not block the start
 _HALVES = (slice(0, 16), slice(16, 32))
 _T = TypeVar("_T")
 
 
 class _Share(msgspec.Struct, frozen=True, kw_only=True):
-    """A share as it is stored. Only shares of the same `family` were made together, and fit each other."""
+    """A stored share. Only shares of the same `family` come from the same split, and can be combined."""
 
     family: str
     threshold: int
@@ -36,7 +36,7 @@ class _Share(msgspec.Struct, frozen=True, kw_only=True):
     checksum: int = 0  # CRC32C of the JSON with 0 in this field
 
     def with_checksum(self) -> "_Share":
-        """Returns the share with the checksum that its other fields call for."""
+        """Returns the share with its checksum computed from the other fields."""
         checksum = crc32c.crc32c(msgspec.json.encode(replace(self, checksum=0)))
         return replace(self, checksum=checksum)
 
@@ -65,7 +65,7 @@ def _combine(found: Sequence[_Share | None]) -> list[bytes]:
 
 
 def _read(directory: Path) -> _Share | None:
-    """Returns the share of a drive, or None if it is damaged. Raises OSError."""
+    """Returns the share of a drive, or None if it is corrupt. Raises OSError."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError):
         found = msgspec.json.decode((directory / KEY_SHARE_FILE).read_bytes(), type=_Share)
         if found == found.with_checksum():
@@ -74,26 +74,31 @@ def _read(directory: Path) -> _Share | None:
 
 
 def _write(directory: Path, share: _Share) -> None:
-    if (directory / "format.json").exists():  # nothing is written below an empty mount point
+    if (directory / "format.json").exists():  # never write into an empty mount point
         write_private(directory / KEY_SHARE_FILE, msgspec.json.encode(share) + b"\n")
 
 
 class KeyShares(msgspec.Struct, frozen=True):
-    """The shares on the drives of this node. `threshold` is the number of drives that it takes to read the objects."""
+    """The shares of the master key on this node's drives.
 
-    find_directories: Callable[
-        [], Sequence[Path]
-    ]  # of open drives: others may be another cluster's
+    `find_directories` must return only open drives, because others may belong to another cluster. `threshold` is the
+    number of drives that are needed to read the objects.
+    """
+
+    find_directories: Callable[[], Sequence[Path]]
     threshold: int
     rng: Random
 
     async def candidates(self) -> list[bytes]:
-        """Returns the keys for which there are enough intact shares. The caller has to find out which one is current."""
+        """Returns the keys that have enough intact shares. The caller must determine which one is current."""
         found = await on_all_drives(self.find_directories(), _read)
         return await trio.to_thread.run_sync(_combine, found)
 
     async def keep(self, key: bytes) -> None:
-        """Writes new shares of a key of 32 bytes, unless each drive has one. It takes at least two to restore the key."""
+        """Writes new shares of a 32-byte key, unless every drive already has a valid one.
+
+        The threshold is at least two. Nothing is written if there are fewer drives than that threshold.
+        """
         threshold, directories = max(2, self.threshold), self.find_directories()
         if len(directories) < threshold:
             return
@@ -108,7 +113,7 @@ class KeyShares(msgspec.Struct, frozen=True):
 
 
 async def on_all_drives(folders: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
-    """Works on all folders at once. None: it failed, or took too long."""
+    """Calls `work` for all directories in parallel threads. A call that times out or raises OSError yields None."""
     results: list[_T | None] = [None] * len(folders)
 
     async def run(number: int, folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""Makes and reads secret keys, and encrypts ("seals") them with the cluster's sealing key before they are stored."""
+"""Generates and reads secret keys, and encrypts them with the cluster's master key before they are stored."""
 
 import base64
 import json
@@ -28,14 +28,14 @@ class KeyPair:
 
 
 def draw_key_pair(rng: Random) -> KeyPair:
-    """Draw a new pair of 20 and 40 characters, as long as AWS's. The secret has 240 random bits."""
+    """Generates a key pair of 20 and 40 characters, the lengths that AWS uses. The secret has 240 random bits."""
     access = "".join(rng.choice(_ALPHABET) for _ in range(18))
     secret = base64.urlsafe_b64encode(rng.randbytes(30)).decode()
     return KeyPair(access_key=f"SK{access}", secret_key=secret)
 
 
 def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
-    """The root key pair that the operator gives by environment or file; None: not given. Raises ConfigError."""
+    """Returns the root key pair that the environment supplies, directly or in files, or None. Raises ConfigError."""
     access = _given(environment, "STORECTL_ROOT_ACCESS_KEY")
     secret = _given(environment, "STORECTL_ROOT_SECRET_KEY")
     if access is None and secret is None:
@@ -45,16 +45,16 @@ def read_root_key_pair(environment: Mapping[str, str]) -> KeyPair | None:
             "give both STORECTL_ROOT_ACCESS_KEY and STORECTL_ROOT_SECRET_KEY, or neither"
         )
     if not re.fullmatch(r"[A-Za-z0-9._+=@-]{3,128}", access):
-        raise ConfigError("STORECTL_ROOT_ACCESS_KEY: 3 to 128 letters, digits and ._+=@-")
+        raise ConfigError("STORECTL_ROOT_ACCESS_KEY must be 3 to 128 letters, digits or ._+=@-")
     if len(secret) < 8 or secret.lower() in _WELL_KNOWN:
         raise ConfigError(
-            "STORECTL_ROOT_SECRET_KEY: at least 8 characters, and not a well-known default"
+            "STORECTL_ROOT_SECRET_KEY must have at least 8 characters, and must not be a well-known default"
         )
     return KeyPair(access_key=access, secret_key=secret)
 
 
 def root_key_files(environment: Mapping[str, str]) -> list[Path]:
-    """The file from which `read_root_key_pair` takes the secret key, if the environment names one."""
+    """Returns the file from which `read_root_key_pair` reads the secret key, if the environment names one."""
     path = environment.get("STORECTL_ROOT_SECRET_KEY_FILE")
     return [] if path is None else [Path(path)]
 
@@ -91,7 +91,7 @@ def describe_exposure(path: Path) -> str:
 
 
 def read_private(path: Path) -> bytes:
-    """Read a file that holds a secret. Raises ConfigError."""
+    """Reads a file that holds a secret. Raises ConfigError."""
     try:
         return path.read_bytes()
     except OSError as error:
@@ -99,7 +99,7 @@ def read_private(path: Path) -> bytes:
 
 
 def write_private(path: Path, data: bytes) -> None:
-    """Write a file of mode 0600, durably and atomically."""
+    """Writes a file with mode 0600, atomically and durably."""
     scratch = path.with_name(path.name + ".new")
     scratch.unlink(missing_ok=True)
     fd = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
@@ -116,7 +116,7 @@ def write_private(path: Path, data: bytes) -> None:
 
 
 def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:
-    """Encrypt the secret key of a pair. Returns the document to store in a register."""
+    """Encrypts the secret key of a pair with AES-GCM, bound to its access key. Returns the document to store."""
     nonce = rng.randbytes(12)
     sealed = AESGCM(key).encrypt(nonce, pair.secret_key.encode(), pair.access_key.encode())
     return json.dumps(
@@ -125,7 +125,7 @@ def seal(pair: KeyPair, key: bytes, rng: Random) -> bytes:
 
 
 def unseal(document: bytes, key: bytes) -> KeyPair:
-    """Decrypt a document that `seal` made. Raises SealedError for another sealing key or a malformed document."""
+    """Decrypts a document from `seal`. Raises SealedError if the key is wrong or the document is malformed."""
     try:
         fields = json.loads(document)
         access = fields["access_key"]
@@ -133,34 +133,32 @@ def unseal(document: bytes, key: bytes) -> KeyPair:
             bytes.fromhex(fields["nonce"]), bytes.fromhex(fields["sealed"]), access.encode()
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise SealedError(f"the register holds no sealed secret: {error}") from error
+        raise SealedError(f"the register holds no encrypted secret: {error}") from error
     except InvalidTag:
-        raise SealedError(
-            "the sealing key is not the one that this secret was sealed with"
-        ) from None
+        raise SealedError("this secret was encrypted with a different master key") from None
     return KeyPair(access_key=access, secret_key=secret.decode())
 
 
 class Vault:
-    """Holds the node's sealing key. Before `open` it raises SealedError for every secret."""
+    """Holds the master key in memory. Until `open` is called, every use of the key raises SealedError."""
 
     def __init__(self) -> None:
         self._key: bytes | None = None
 
     def open(self, key: bytes) -> None:
-        """Set the sealing key."""
+        """Sets the master key."""
         self._key = key
 
     def seal(self, pair: KeyPair, rng: Random) -> bytes:
-        """See seal."""
+        """Encrypts a key pair's secret with the master key."""
         return seal(pair, self.key, rng)
 
     def unseal(self, document: bytes) -> KeyPair:
-        """See unseal."""
+        """Decrypts a key pair with the master key. Raises SealedError."""
         return unseal(document, self.key)
 
     def can_open(self, document: bytes) -> bool:
-        """Whether `unseal` would succeed."""
+        """Returns whether `unseal` would succeed."""
         try:
             self.unseal(document)
         except SealedError:
@@ -169,12 +167,12 @@ class Vault:
 
     @property
     def is_open(self) -> bool:
-        """Whether the key is known."""
+        """Whether the master key is known."""
         return self._key is not None
 
     @property
     def key(self) -> bytes:
-        """The sealing key."""
+        """The master key."""
         if self._key is None:
-            raise SealedError("the node waits for drives or for its sealing key")
+            raise SealedError("the node is waiting for drives or for its master key")
         return self._key

@@ -314,14 +314,14 @@ async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_not
     one, two = make(), make()
     pair = await with_key(one)
     two.vault.open(b"z" * 32)
-    with pytest.raises(UnavailableError, match="not the one"):
+    with pytest.raises(UnavailableError, match="different master key"):
         await two.credentials.find(pair.access_key)
     record, stamp = await read_record(one.table, key_name(pair.access_key), AccessKey)
     for sealed in (b"", b"[]", b"{}", b'{"access_key": 1, "nonce": "", "sealed": ""}', b"\xff"):
         await write_record(one.table, replace(record, sealed=sealed), stamp)
         _, stamp = await read_record(one.table, key_name(pair.access_key), AccessKey)
         one.credentials.invalidate([key_name(pair.access_key)])
-        with pytest.raises(UnavailableError, match="no sealed secret"):
+        with pytest.raises(UnavailableError, match="no encrypted secret"):
             await one.credentials.find(pair.access_key)
     other = await one.directory.create_key("ann")
     theirs, _ = await read_record(one.table, key_name(other.access_key), AccessKey)
@@ -350,9 +350,9 @@ async def test_a_node_that_has_not_come_up_yet_says_so(world, make):
     pair = await with_key(node)
     node.vault._key = None
     node.credentials.invalidate([key_name(pair.access_key)])
-    with pytest.raises(UnavailableError, match="waits for drives"):
+    with pytest.raises(UnavailableError, match="waiting for drives"):
         await node.credentials.find(pair.access_key)
-    with pytest.raises(UnavailableError, match="waits for drives"):
+    with pytest.raises(UnavailableError, match="waiting for drives"):
         await node.directory.create_key("ann")
 
 
@@ -448,7 +448,7 @@ async def test_a_secret_that_was_replaced_by_one_that_cannot_be_opened_is_not_us
     await one.directory.rotate_key(pair.access_key)
     await trio.sleep(2.1)
     for _ in range(2):
-        with pytest.raises(UnavailableError, match="not the one"):
+        with pytest.raises(UnavailableError, match="different master key"):
             await two.credentials.find(pair.access_key)
 
 

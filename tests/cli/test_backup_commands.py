@@ -77,7 +77,7 @@ def test_a_restore_replaces_nothing(state, tmp_path):
     with pytest.raises(ConfigError, match="belongs to cluster 6464"):
         restore_backup(backup, make_state(tmp_path / "foreign", cluster=b"d" * 16))
     rekeyed = make_state(tmp_path / "rekeyed", key=bytes(KEY_BYTES))
-    with pytest.raises(ConfigError, match="another master key"):
+    with pytest.raises(ConfigError, match="different master key"):
         restore_backup(backup, rekeyed)
     assert rekeyed.read_key() == bytes(KEY_BYTES)
 
