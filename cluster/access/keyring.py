@@ -43,8 +43,8 @@ class SealingKeyRecovered(msgspec.Struct, frozen=True):
 def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
     """Returns the event for a new master key, with advice for the operator."""
     advice = (
-        "back this up: storectl cluster backup FILE. If the master key is lost, so are all encrypted objects and the "
-        "secrets of all access keys"
+        "back this up: storectl cluster backup FILE. If the master key is lost, so are the secrets of all access "
+        "keys and all objects encrypted with SSE-S3 or SSE-KMS"
     )
     return SealingKeyMade(path=str(folder.key_path), advice=advice)
 
@@ -166,8 +166,8 @@ class ClusterKeys:
             raise SealedError(
                 f"{error}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
                 "cannot be read. Is there another state directory? Specify it with --state. Is there a backup? "
-                f"storectl cluster restore FILE --state {state}. Otherwise, give up all encrypted objects and the "
-                f"secrets of all access keys: storectl cluster replace-key --state {state}"
+                f"storectl cluster restore FILE --state {state}. Otherwise, give up the secrets of all access keys "
+                f"and all objects encrypted with SSE-S3 or SSE-KMS: storectl cluster replace-key --state {state}"
             ) from error
 
     async def _find_keys(self) -> list[bytes]:
