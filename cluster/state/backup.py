@@ -1,7 +1,7 @@
 """The backup of a cluster: the secrets of its state directories, encrypted with a passphrase.
 
 Everything else (the layout, node ids, users, access keys, encryption keys) is stored on the drives. So a backup is the
-same for all nodes, and stays valid while the cluster changes. The format is in docs/formats/state-folder.md. All
+same for all nodes, and stays valid while the cluster changes. The format is in docs/formats/state-directory.md. All
 functions block.
 """
 
