@@ -1,1 +1,1 @@
-"""Knows which nodes are members, where they are, and whether they answer."""
+"""Cluster membership: peer addresses, failure detection and gossip."""

@@ -1,8 +1,8 @@
-"""Knows where the peers can be reached, also while the layout has outdated addresses. Pure.
+"""Tracks the addresses of peers, even while those in the layout are outdated. Pure.
 
-A node stores its address in the layout, but that takes a quorum, and after a move to another network no quorum can be
-reached at the old addresses. So the answers to pings carry addresses, too, and the operator's seeds are tried. No address has to
-be trusted: the peer proves who it is by its certificate.
+A node stores its address in the layout. That needs a quorum, which cannot be reached at the old addresses after the
+cluster has moved to another network. Ping replies therefore carry addresses too, and the configured seeds are tried as
+well. No address needs to be trusted, because the peer authenticates with its certificate.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,54 +16,55 @@ from cluster.layout.document import EXCLUDED, NOT_A_MEMBER, Layout
 
 
 class NodeAddress(Wire, frozen=True):
-    """Where a node listens for peers, as far as the sender knows."""
+    """A node's peer address, as known to the sender."""
 
     node: NodeId
     address: Annotated[str, msgspec.Meta(max_length=255)]
 
 
 class AddressBook:
-    """The addresses of all members, from the layout in force, from gossip, and from seeds."""
+    """The addresses of all members, from the current layout, from gossip and from the seeds."""
 
     def __init__(self, me: NodeId, layout: Callable[[], Layout], seeds: Sequence[str] = ()) -> None:
         self._me = me
-        self.layout = layout  # returns the layout in force
-        self.own = ""  # where peers reach this node; empty: not over the network
-        self.seeds = seeds  # addresses of members, which may belong to any of them
-        # What each peer has said itself, or where it has answered; and the address in the layout at that time.
+        self.layout = layout  # returns the current layout
+        self.own = ""  # this node's advertised address; empty if it has no peer port
+        self.seeds = seeds  # each may be the address of any member
+        # The address that each peer has announced or answered at, and its address in the layout at that time.
         self._confirmed: dict[NodeId, tuple[str, str]] = {}
-        self._reported: dict[NodeId, dict[NodeId, str]] = {}  # by each peer, about the others
+        # what each peer reports about the others
+        self._reported: dict[NodeId, dict[NodeId, str]] = {}
 
     def is_member(self, node: NodeId) -> bool:
-        """Whether the layout names the node, and no forced recovery has excluded it."""
+        """Returns whether the node is in the layout and has not been excluded by a forced recovery."""
         return self._in_layout(node) is not None and node not in self.layout().excluded
 
     def why_refused(self, node: NodeId) -> str:
-        """Returns the reason why the node may not talk to this one; empty: it is a member."""
+        """Returns the reason why the node may not connect, or an empty string if it is a member."""
         if node in self.layout().excluded:
             return EXCLUDED
         return "" if self.is_member(node) else f"node {node} {NOT_A_MEMBER}"
 
     def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
-        """See NodeEntry.pinned_key. Empty for a node that is not in the layout, which is refused by its name."""
+        """See NodeEntry.pinned_key. The result is empty for a node outside the layout, which `why_refused` rejects."""
         return next((e.pinned_key(authority) for e in self.layout().nodes if e.node == node), b"")
 
     def address_of(self, node: NodeId) -> str | None:
-        """Returns the address to dial first. Empty: it has no peer port; None: the node is not a member."""
+        """Returns the address to dial first: empty if the node has no peer port, None if it is not in the layout."""
         stored = self._in_layout(node)
         confirmed, stored_then = self._confirmed.get(node, ("", None))
         return confirmed if confirmed and stored_then == stored else stored
 
     def alternatives(self, node: NodeId) -> list[str]:
         """Returns the addresses to try when a peer does not answer at `address_of`, the most likely first."""
-        reported = [told[node] for told in self._reported.values() if node in told]
+        reported = [gossiped[node] for gossiped in self._reported.values() if node in gossiped]
         taken = {"", self.own, self.address_of(node), *map(self.address_of, self._confirmed)}
         seeds = [seed for seed in self.seeds if seed not in taken]
         found = dict.fromkeys((*reported, self._in_layout(node) or "", *seeds))
         return [address for address in found if address not in {"", self.address_of(node)}]
 
     def confirm(self, node: NodeId, address: str) -> bool:
-        """Notes that a member is at this address. Returns whether it was believed to be elsewhere."""
+        """Records that a member is at this address. Returns whether its address has changed."""
         before, stored = self.address_of(node), self._in_layout(node)
         if stored is None:
             return False
@@ -71,7 +72,7 @@ class AddressBook:
         return address != before
 
     def to_tell(self) -> tuple[NodeAddress, ...]:
-        """Returns the addresses for gossip: this node's own, and the confirmed ones that the layout lacks."""
+        """Returns the addresses to gossip: this node's own, and confirmed ones that differ from the layout."""
         known = [NodeAddress(self._me, self.own)] if self.own else []
         for entry in self.layout().nodes:
             confirmed, stored_then = self._confirmed.get(entry.node, ("", None))
@@ -80,12 +81,12 @@ class AddressBook:
         return tuple(known)
 
     def hear(self, sender: NodeId, addresses: Sequence[NodeAddress]) -> bool:
-        """Takes the addresses that a peer tells. Returns whether the peer has moved."""
+        """Records the addresses that a peer has gossiped. Returns whether the peer's own address has changed."""
         if not self.is_member(sender):
             return False
-        told = {one.node: one.address for one in addresses if one.address}
-        own = told.pop(sender, None)
-        self._reported[sender] = told
+        gossiped = {one.node: one.address for one in addresses if one.address}
+        own = gossiped.pop(sender, None)
+        self._reported[sender] = gossiped
         return own is not None and self.confirm(sender, own)
 
     def _in_layout(self, node: NodeId) -> str | None:

@@ -1,7 +1,8 @@
-"""The failure detector: decides from pings and replies whether one peer is up. Pure (ADR 25).
+"""The failure detector, which decides from pings and replies whether one peer is up. Pure (ADR 25).
 
-It is a timeout detector (Chandra and Toueg 1996) that each process runs for each peer. It may be wrong, and two nodes
-may disagree: only speed and the choice of a node for background work depend on it, never safety.
+Each process runs one timeout-based detector per peer. The detector is unreliable in the sense of Chandra and Toueg
+(1996): it may be wrong, and two nodes may disagree. Only latency and the assignment of background work depend on it,
+never safety.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,11 +14,11 @@ from cluster.base.ids import NodeId
 
 @attrs.frozen(kw_only=True)
 class DetectorSettings:
-    """Times of the failure detector, in seconds. A peer that hangs is down after the sum of the first two."""
+    """The failure detector's intervals, in seconds. A hung peer is marked down after the sum of the first two."""
 
     ping_seconds: float = 0.75  # between the answer to a ping and the next ping
     ping_timeout_seconds: float = 1.25
-    suspect_seconds: float = 30.0  # for which a peer must be down before it is suspected
+    suspect_seconds: float = 30.0  # how long a peer must be down before it is suspected
 
 
 class FailureDetector:
@@ -28,23 +29,21 @@ class FailureDetector:
         self.is_up = False
         self.reason = reason  # why the peer is down; empty while it is up
         self.outages = 0  # how often it has gone down
-        self.suspects: Collection[
-            NodeId
-        ] = ()  # the nodes that the peer suspected at its last answer
+        self.suspects: Collection[NodeId] = ()  # the nodes that the peer last reported as suspect
         self._down_since = self._silent_since = now
 
     def deadline(self, sent_at: float) -> float:
-        """Returns the time at which an unanswered ping has failed. Replies to other calls postpone it."""
+        """Returns the time at which an unanswered ping fails. Replies to other RPCs postpone it."""
         silence_begins = self._silent_since if self.is_up else max(self._silent_since, sent_at)
         due_at = max(sent_at, silence_begins + self._settings.ping_seconds)
         return due_at + self._settings.ping_timeout_seconds
 
     def is_suspect(self, now: float) -> bool:
-        """Whether the peer has been down without interruption for `suspect_seconds`."""
+        """Returns whether the peer has been down continuously for `suspect_seconds`."""
         return not self.is_up and now - self._down_since >= self._settings.suspect_seconds
 
     def reset_silence(self, now: float) -> None:
-        """Notes a reply of the peer, or that this process has been stalled and could not have read one."""
+        """Restarts the timeout, after a reply from the peer or a stall in which this process could not read one."""
         self._silent_since = now
 
     def on_answer(self, now: float) -> bool:
@@ -64,10 +63,11 @@ class FailureDetector:
 
 
 def is_offline(node: NodeId, peers: Mapping[NodeId, FailureDetector], now: float) -> bool:
-    """Returns whether a majority of the members, this one among them, suspects a node.
+    """Returns whether a majority of the members, including this one, suspects a node.
 
-    Other nodes then take over its background work. A single broken link, or a node that is cut off itself, makes no
-    node offline. Only the reports of peers that are up count, so none is older than a ping.
+    Other nodes then take over its background work. Requiring a majority means that neither a single broken link nor an
+    isolated observer can declare a node offline. Only reports from peers that are up count, so no report is older than
+    one ping.
 
     Args:
         node: One of the peers.

@@ -1,7 +1,7 @@
-"""Spreads the layout, the members' addresses and each node's suspects in the answers to pings.
+"""Gossips the layout, the members' addresses and each node's suspects in ping replies.
 
-Every message carries its sender's epoch. A node that sees a newer one pings the sender at once, and the answer brings
-the layout. A node that has adopted a layout pings all peers, so that they see its epoch.
+Every message carries its sender's layout epoch. A node that sees a newer epoch pings the sender at once, and the reply
+contains the layout. A node that has adopted a layout pings all peers, so that they see its epoch.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from cluster.membership.addresses import AddressBook, NodeAddress
 
 
 class Rumors(Wire, frozen=True):
-    """What the answer to a ping tells about the cluster. `layout` is empty unless the caller's epoch is older."""
+    """The gossip in a ping reply. `layout` is empty unless the ping carried an older epoch."""
 
     layout: Annotated[bytes, msgspec.Meta(max_length=MAX_LAYOUT_BYTES)] = b""
     addresses: Annotated[tuple[NodeAddress, ...], msgspec.Meta(max_length=MAX_NODES)] = ()
@@ -28,24 +28,24 @@ class Rumors(Wire, frozen=True):
 
 
 class LayoutHolder(Protocol):
-    """Holds this node's layout; cluster.topology.agreement implements it, above this package."""
+    """The holder of this node's layout. Implemented in a higher layer, by cluster.topology.agreement."""
 
-    current: Layout  # the layout in force
-    encoded: bytes  # its stored form
+    current: Layout
+    encoded: bytes  # `current`, serialized
 
     async def adopt(self, data: bytes) -> bool:
-        """Adopts a newer layout durably; True: it was newer. Raises ClusterError for invalid bytes."""
+        """Durably adopts a layout if it is newer, and returns whether it was. Raises ClusterError if it is invalid."""
         ...
 
     async def wait_changed(self) -> None:
-        """Waits until another layout comes into force."""
+        """Waits until the current layout changes."""
         ...
 
 
 class LayoutNotAdopted(msgspec.Struct, frozen=True):
     """Event: this node refused a layout that a peer sent."""
 
-    peer: str  # its name
+    peer: str  # the peer's name
     reason: str
 
 
@@ -62,28 +62,26 @@ class Gossip:
     ) -> None:
         self._layouts, self._addresses = layouts, addresses
         self._ping_now, self._list_suspects, self._emit = ping_now, list_suspects, emit
-        self._asked_in: dict[
-            NodeId, int
-        ] = {}  # our epoch when each peer was last asked for its layout
+        self._asked_in: dict[NodeId, int] = {}  # our epoch when each peer's layout was last fetched
         self._offered: dict[NodeId, bytes] = {}  # the last layout of each peer that awaits adoption
         self._has_offers = trio.Event()
-        self._refusals: dict[NodeId, str] = {}  # the last one that was logged for each peer
+        self._refusals: dict[NodeId, str] = {}  # the last refusal logged for each peer
 
     def rumors_for(self, epoch: int) -> Rumors:
-        """Returns the answer for a caller whose layout has this epoch."""
+        """Returns the gossip for a peer whose layout has this epoch."""
         is_older = epoch < self._layouts.current.epoch
         layout = self._layouts.encoded if is_older else b""
         return Rumors(layout, self._addresses.to_tell(), self._list_suspects())
 
     def receive(self, peer: NodeId, rumors: Rumors) -> None:
-        """Takes a peer's answer. Its layout is adopted in the background, so that a slow drive delays no ping."""
+        """Handles a peer's gossip. A layout is adopted in the background, so that a slow drive cannot delay pings."""
         self._addresses.hear(peer, rumors.addresses)
         if rumors.layout:
             self._offered[peer] = rumors.layout
             self._has_offers.set()
 
     def fetch_layout(self, peer: NodeId) -> None:
-        """Pings a peer that has a newer layout: once, however many of its messages say so."""
+        """Pings a peer that has a newer layout, at most once per local epoch."""
         epoch = self._layouts.current.epoch
         if self._asked_in.get(peer) != epoch:
             self._asked_in[peer] = epoch

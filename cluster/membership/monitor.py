@@ -1,4 +1,4 @@
-"""Drives the failure detector of one peer: sends the pings, and cancels the calls that wait for a dead peer."""
+"""Drives the failure detector of one peer: sends the pings, and cancels pending RPCs when the peer goes down."""
 
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -10,23 +10,23 @@ from cluster.base.supervision import Emit
 from cluster.membership.detector import DetectorSettings, FailureDetector
 from cluster.transport.base import PeerDownError
 
-# While a ping is unanswered the monitor wakes this often. If it wakes as much too late, this process was stalled.
+# The monitor wakes at this interval while a ping is pending. Oversleeping by as much means that this process stalled.
 _POLL_SECONDS = 0.3
 
 
 class PeerChanged(msgspec.Struct, frozen=True):
-    """Event: a peer has begun or stopped to answer, or refuses this node for a new reason."""
+    """Event: a peer came up, went down, or refuses this node for a new reason."""
 
-    peer: str  # its name
+    peer: str  # the peer's name
     is_up: bool
     reason: str
 
 
 class PeerMonitor:
-    """Tells all parts of a process whether one peer is up. `run` must be running."""
+    """The source of one peer's liveness for the whole process. `run` must be running."""
 
     def __init__(self, name: Callable[[], str], settings: DetectorSettings, emit: Emit) -> None:
-        """`name` returns the peer's present name, for messages."""
+        """`name` returns the peer's current name, for messages."""
         self._name, self._settings, self._emit = name, settings, emit
         self.detector = FailureDetector(
             settings, trio.current_time(), f"node {name()} has not answered yet"
@@ -69,16 +69,16 @@ class PeerMonitor:
         self._ping_wanted.set()
 
     def mark_up(self) -> None:
-        """Notes that the peer has answered a ping."""
+        """Records that the peer has answered a ping."""
         if self.detector.on_answer(trio.current_time()):
             self._emit(PeerChanged(self._name(), is_up=True, reason=""))
             self._came_up.set()
             self._came_up = trio.Event()
 
     def mark_down(self, reason: str, *, is_refusal: bool = False) -> None:
-        """Notes that the peer cannot be reached. Each new refusal is logged, because it tells the operator what to do."""
-        is_news = is_refusal and reason != self.detector.reason
-        if self.detector.on_failure(trio.current_time(), reason) or is_news:
+        """Records that the peer is unreachable. Each new refusal is logged, since it tells the operator what to fix."""
+        is_new_refusal = is_refusal and reason != self.detector.reason
+        if self.detector.on_failure(trio.current_time(), reason) or is_new_refusal:
             for scope in self._while_up:
                 scope.cancel()
             self._emit(PeerChanged(self._name(), is_up=False, reason=reason))
@@ -90,7 +90,7 @@ class PeerMonitor:
 
     @contextmanager
     def while_up(self) -> Iterator[None]:
-        """Cancels the block when the peer goes down. Raises PeerDownError then, and at once if it is down."""
+        """Cancels the block and raises PeerDownError when the peer goes down, or at once if it is already down."""
         if not self.detector.is_up:
             raise PeerDownError(self.detector.reason)
         with trio.CancelScope() as scope:

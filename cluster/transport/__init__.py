@@ -1,1 +1,1 @@
-"""Connects nodes: authenticated streams to peers, the frames on them, and calls over them."""
+"""The transport between nodes: authenticated connections, multiplexed streams and RPCs."""

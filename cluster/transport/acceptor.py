@@ -1,4 +1,4 @@
-"""Accepts peers over QUIC, and over TCP with TLS 1.3. Callers are identified before anything is served."""
+"""Accepts peer connections over QUIC and over TCP with TLS 1.3, and authenticates them before serving any stream."""
 
 import ssl
 from collections.abc import Awaitable, Callable, Iterator
@@ -21,18 +21,18 @@ from cluster.transport.tls.identity import IdentityError, PeerName, ValidityErro
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
-GREETING_SECONDS = 5.0  # from the first byte until the caller is known
-_REFUSAL_SECONDS = 1.0  # for a caller to read why it is refused
+GREETING_SECONDS = 5.0  # from the first byte until the client is authenticated
+_REFUSAL_SECONDS = 1.0  # time for a refused client to read the reason
 
-Keep = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
-_Proof = PeerName | ValidityError  # what the certificate of a caller has shown
-_CALLER_ERRORS = (
+_RunLink = Callable[[MuxLink, Hello, Medium, str], Awaitable[None]]
+_Verified = PeerName | ValidityError  # the result of verifying a client certificate
+_CLIENT_ERRORS = (
     IdentityError, GreetingError, TransportError, ssl.SSLError, trio.BrokenResourceError, trio.ClosedResourceError,
 )  # fmt: skip
 
 
 class PeerAcceptor:
-    """Greets callers, and hands their connections on."""
+    """The server side of the TLS handshake and the greeting."""
 
     def __init__(
         self,
@@ -41,14 +41,18 @@ class PeerAcceptor:
         *,
         peers: PeerDirectory,
         on_stream: Callable[[NodeId], OnStream],
-        keep: Keep,
+        run_link: _RunLink,
     ) -> None:
-        """`keep` runs a connection until it ends; `on_stream` returns the function that gets a peer's streams."""
+        """Creates the acceptor.
+
+        `run_link` runs an accepted connection until it ends. `on_stream` returns the callback for the streams that a given
+        peer opens.
+        """
         self._keyring, self._background = keyring, background
-        self._peers, self._on_stream, self._keep = peers, on_stream, keep
+        self._peers, self._on_stream, self._run_link = peers, on_stream, run_link
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
-        self.join_handler: JoinHandler | None = None  # None: nobody may join here
+        self.join_handler: JoinHandler | None = None  # None while the join server is not running
 
     # -- QUIC
 
@@ -64,7 +68,7 @@ class PeerAcceptor:
                 hello = await self._answer_greeting(
                     link, self._identify(link.core.peer_certificate)
                 )
-        except _CALLER_ERRORS as error:
+        except _CLIENT_ERRORS as error:
             link.close(str(error))
         if hello is None:
             link.close("the greeting took too long")
@@ -79,7 +83,7 @@ class PeerAcceptor:
         try:
             host, port = tcp.socket.getpeername()[:2]
         except OSError:
-            return  # the caller has gone already
+            return  # the client has already disconnected
         if not self._handshakes.admits(host):
             return
         stream = TlsStream(tcp, self._keyring.server_context, server_side=True)
@@ -100,40 +104,45 @@ class PeerAcceptor:
 
     async def _serve_peer(self, pipe: Pipe, hello: Hello, medium: Medium, address: str) -> None:
         link = MuxLink(pipe, self._on_stream(hello.caller.node), dialled=False)
-        await self._keep(link, hello, medium, address)
+        await self._run_link(link, hello, medium, address)
 
-    def _identify(self, certificate_untrusted: bytes | None) -> _Proof:
-        """Checks a caller's certificate. Raises IdentityError, but a caller is told when only the dates are wrong."""
+    def _identify(self, certificate_untrusted: bytes | None) -> _Verified:
+        """Verifies a client certificate, and returns the node's name.
+
+        A ValidityError is returned instead of raised, so that it can be reported to the client. Any other IdentityError
+        is raised.
+        """
         try:
             return self._keyring.verify(certificate_untrusted)
         except ValidityError as error:
             return error
 
-    async def _answer_greeting(self, stream: Stream, proof: _Proof) -> Hello:
-        """Answers the greeting of a caller that may be served. Others are told why not. Raises GreetingError."""
+    async def _answer_greeting(self, stream: Stream, verified: _Verified) -> Hello:
+        """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
         try:
             hello = await hear_hello(stream)
-            self._check_caller(hello, proof)
+            self._check_caller(hello, verified)
         except GreetingError as error:
             await answer(stream, self._keyring.wall_ms(), str(error))
             with trio.move_on_after(_REFUSAL_SECONDS):
-                await stream.receive_some(1)  # until the caller closes: QUIC drops what is unsent
+                # Wait for the client to close first, because closing a QUIC connection discards unsent data.
+                await stream.receive_some(1)
             await stream.aclose()
             raise
         await answer(stream, self._keyring.wall_ms())
         return hello
 
-    def _check_caller(self, hello: Hello, proof: _Proof) -> None:
+    def _check_caller(self, hello: Hello, verified: _Verified) -> None:
         me, caller = self._keyring.name, hello.caller
         if caller.cluster != me.cluster:
             raise GreetingError(
                 f"it belongs to cluster {caller.cluster.hex()}, this node to {me.cluster.hex()}"
             )
-        if isinstance(proof, ValidityError):
-            raise GreetingError(str(proof))
-        if caller != proof:
+        if isinstance(verified, ValidityError):
+            raise GreetingError(str(verified))
+        if caller != verified:
             raise GreetingError(
-                f"it says that it is node {caller.node}, and proves that it is {proof.node}"
+                f"it claims to be node {caller.node}, but has the certificate of node {verified.node}"
             )
         if hello.called != me.node:
             raise GreetingError(f"this is node {me.node}")
@@ -143,8 +152,11 @@ class PeerAcceptor:
 
 @contextmanager
 def _in_slot(slots: FairSlots[trio.CancelScope], host: str, seconds: float) -> Iterator[None]:
-    """Runs the block in a slot, until it is evicted or its time is up. Errors that a caller causes end it quietly."""
-    with trio.move_on_after(seconds) as scope, suppress(*_CALLER_ERRORS):
+    """Holds a slot while the block runs.
+
+    Eviction and the timeout cancel the block. Errors that a client can cause are suppressed.
+    """
+    with trio.move_on_after(seconds) as scope, suppress(*_CLIENT_ERRORS):
         slots.acquire(host, scope)
         try:
             yield
@@ -153,5 +165,5 @@ def _in_slot(slots: FairSlots[trio.CancelScope], host: str, seconds: float) -> I
 
 
 def join_address(host: str, port: int) -> str:
-    """Makes `host:port`, with brackets around an IPv6 host."""
+    """Formats `host:port`, with brackets around an IPv6 host."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -1,6 +1,6 @@
-"""Defines the transport's interface: streams to peers whose identity has been checked.
+"""The transport's interface: streams to authenticated peers.
 
-A call is one stream. Streams are reliable and ordered in themselves, and a call that is stuck holds up no other.
+Each RPC uses one stream. A stream is reliable and ordered, and a stalled stream does not block the others.
 """
 
 import enum
@@ -14,59 +14,59 @@ from cluster.base.ids import NodeId
 
 
 class Traffic(enum.Enum):
-    """The kind of traffic on a stream. Each kind has its own connection, so that shards do not delay small calls."""
+    """The traffic class of a stream. Each class has its own connection, so that shards do not delay small RPCs."""
 
     CALLS = "calls"
     SHARDS = "shards"
 
 
 class Medium(enum.Enum):
-    """What a connection runs over."""
+    """The network protocol of a connection."""
 
     QUIC = "quic"
     TCP = "tcp"  # with TLS 1.3
 
 
 class TransportError(Exception):
-    """The network failed a call. The peer may have carried it out, unless the error says more."""
+    """An RPC failed in the network. Unless the subclass says otherwise, the peer may have executed it."""
 
 
 class PeerDownError(TransportError):
-    """The peer cannot be reached, and the call has not reached it."""
+    """The peer is unreachable and has not received the RPC."""
 
 
 class PeerRefusedError(PeerDownError):
-    """The peer answered, but it refuses this node or is not the node that was dialled. Another medium would not help."""
+    """The peer refuses this node, or is not the node that was dialled. Trying another protocol would not help."""
 
     def __init__(self, reason: str, wall_ms: int | None = None) -> None:
         super().__init__(reason)
-        self.wall_ms = wall_ms  # by the peer's clock, if it has proved who it is
+        self.wall_ms = wall_ms  # the peer's wall clock, if the peer is authenticated
 
 
 class StreamBrokenError(TransportError):
-    """The stream or its connection broke. The peer may have carried the call out."""
+    """The stream or its connection broke. The peer may have executed the RPC."""
 
 
 class CallCancelledError(TransportError):
-    """The peer cancelled the call."""
+    """The peer cancelled the RPC."""
 
 
 Blob = bytes | bytearray | memoryview
-Take = Callable[[Blob], bool | None]  # True: it needs no more
+Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
 
 
 class CallStream(HalfCloseableStream):
-    """A stream to a peer, with two ways past the scheduler for messages that many tasks wait for."""
+    """A stream to a peer, with two fast paths that avoid a task switch for latency-critical messages."""
 
     def send_now(self, data: bytes) -> bool:
-        """Sends at once. False: the send queue is full, and `send_all` would wait."""
+        """Sends without waiting. Returns False, and sends nothing, if the send queue is full."""
         del data
         return False
 
     async def deliver(self, take: Take) -> None:
-        """Gives `take` all further bytes, in the task that reads the network if possible.
+        """Passes all further bytes to the callback `take`, from the task that reads the socket if possible.
 
-        Ends with the stream, or when `take` returns True. Raises what `take` raises, and what `receive_some` does.
+        Returns when the stream ends or `take` returns True. Propagates the exceptions of `take` and of `receive_some`.
         """
         while data := await self.receive_some():
             if take(data):
@@ -77,18 +77,21 @@ StreamHandler = Callable[[NodeId, CallStream], Awaitable[None]]
 
 
 class PeerDirectory(Protocol):
-    """Knows which nodes are members and where they are. cluster.membership.addresses implements it."""
+    """The cluster's members and their addresses. Implemented by cluster.membership.addresses."""
 
     def why_refused(self, node: NodeId) -> str:
-        """Returns the reason why the node may not talk to this one; empty: it is a member."""
+        """Returns the reason why the node may not connect, or an empty string if it is a member."""
         ...
 
     def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
-        """Returns the SHA-256 of the key that the node must have under the authority with this one; empty: any key."""
+        """Returns the SHA-256 of the public key that the node must present, or empty bytes if any key is accepted.
+
+        `authority` is the fingerprint of the certificate authority in use.
+        """
         ...
 
     def address_of(self, node: NodeId) -> str | None:
-        """Returns the address to dial first, as host:port; None: it is unknown."""
+        """Returns the address to dial first, as host:port, or None if it is unknown."""
         ...
 
     def alternatives(self, node: NodeId) -> Sequence[str]:
@@ -96,7 +99,7 @@ class PeerDirectory(Protocol):
         ...
 
     def confirm(self, node: NodeId, address: str) -> object:
-        """Notes that the peer has proved its identity at this address."""
+        """Records that the peer has authenticated at this address."""
         ...
 
 
@@ -104,9 +107,9 @@ class Transport(Protocol):
     """Opens streams to peers, and accepts theirs."""
 
     async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
-        """Opens a stream. The peer hears of it with the first bytes.
+        """Opens a stream. The peer learns of it when the first bytes are sent.
 
-        Raises PeerDownError. The stream's methods raise trio.BrokenResourceError when it is cut.
+        Raises PeerDownError. If the stream breaks later, its methods raise trio.BrokenResourceError.
         """
         ...
 
@@ -115,9 +118,10 @@ class Transport(Protocol):
         ...
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
-        """Closes the connections to a peer on which nothing has arrived since this Trio time.
+        """Closes the connections to a peer that have received nothing since the Trio time `since`.
 
-        The failure detector calls this for a peer that is down, so that its streams break and the next one dials again.
+        The failure detector calls this for a peer that is down, so that its open streams fail and the next stream
+        reconnects.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""Connects to a peer: by QUIC for calls and by TCP with TLS 1.3 for shards, each as the fallback of the other."""
+"""Connects to a peer. RPCs prefer QUIC and shards prefer TCP with TLS 1.3; each falls back to the other protocol."""
 
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -19,35 +19,35 @@ from cluster.transport.tls.identity import IdentityError, ValidityError
 from cluster.transport.tls.keyring import Keyring
 from cluster.transport.tls.stream import TlsStream
 
-DIAL_SECONDS = 2.0  # for each medium
-_NOBODY = NodeId(0)  # the id of no node
+DIAL_SECONDS = 2.0  # timeout for each protocol
+_INVALID_NODE = NodeId(0)  # never assigned to a node
 Preference = Literal["auto", "quic", "tcp"]
 _Dial = Callable[[Hello, str, OnStream], Awaitable[MuxLink]]
 
 
 class Dialler:
-    """Makes connections to peers. Their background tasks run in the given nursery."""
+    """The client side of the TLS handshake and the greeting."""
 
     def __init__(
         self, keyring: Keyring, background: Background, prefer: Preference, gateway: int = 0
     ) -> None:
         self._keyring, self._background, self._gateway = keyring, background, gateway
-        self._network: list[tuple[Medium, _Dial]] = []
+        self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
-            self._network.append((Medium.QUIC, self._dial_quic))
+            self._protocols.append((Medium.QUIC, self._dial_quic))
         if prefer != "quic":
-            self._network.append((Medium.TCP, self._dial_tcp))
+            self._protocols.append((Medium.TCP, self._dial_tcp))
 
     async def dial(
         self, peer: NodeId, traffic: Traffic, address: str, on_stream: OnStream
     ) -> tuple[MuxLink, Medium]:
         """Connects to the peer, and exchanges the greeting. Raises PeerDownError."""
         hello = Hello(self._keyring.name, peer, traffic, self._gateway)
-        ways = list(self._network)
+        protocols = list(self._protocols)
         if traffic is Traffic.SHARDS:
-            ways.reverse()  # TCP needs far less CPU for bulk data (ADR 17)
+            protocols.reverse()  # TCP needs far less CPU for bulk data (ADR 17)
         errors = []
-        for medium, dial in ways:
+        for medium, dial in protocols:
             try:
                 with trio.fail_after(DIAL_SECONDS):
                     return await dial(hello, address, on_stream), medium
@@ -80,25 +80,25 @@ class Dialler:
             link.close("the handshake failed")
             raise PeerDownError(f"the handshake failed: {error}") from error
         except BaseException as error:
-            link.close(f"the connection was given up: {error}")
+            link.close(f"the connection was aborted: {error}")
             raise
         return MuxLink(link, on_stream, dialled=True)
 
     async def _check_and_greet(
         self, stream: Stream, certificate: bytes | None, hello: Hello, address: str
     ) -> None:
-        """Checks that the right node answers, and that it accepts this one. Raises PeerRefusedError."""
+        """Verifies the server's identity and sends the Hello. Raises PeerRefusedError if either side refuses."""
         try:
             name = self._keyring.verify(certificate)
         except ValidityError as error:
-            # The peer refuses a call for nobody, and its answer tells what its clock shows.
-            answer = await say_hello(stream, Hello(hello.caller, _NOBODY, hello.traffic))
+            # Send a Hello that the peer is certain to refuse, only to learn its wall clock from the answer.
+            answer = await say_hello(stream, Hello(hello.caller, _INVALID_NODE, hello.traffic))
             wall_ms = answer.wall_ms if error.name.node == hello.called else None
             raise PeerRefusedError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
             raise PeerRefusedError(f"the server at {address} is not a member: {error}") from error
         if name.node != hello.called:
-            raise PeerRefusedError(f"at {address} answers node {name.node}")
+            raise PeerRefusedError(f"the server at {address} is node {name.node}")
         answer = await say_hello(stream, hello)
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
@@ -107,7 +107,7 @@ class Dialler:
 
 @asynccontextmanager
 async def _closing_on_error(stream: Stream) -> AsyncIterator[None]:
-    """Closes the stream on an error, and translates it. Raises PeerDownError."""
+    """Closes the stream if the block fails, and converts stream and TLS errors to PeerDownError."""
     try:
         yield
     except (trio.BrokenResourceError, trio.ClosedResourceError, ssl.SSLError) as error:
@@ -119,8 +119,8 @@ async def _closing_on_error(stream: Stream) -> AsyncIterator[None]:
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Splits `host:port`; an IPv6 host stands in brackets. Raises PeerDownError."""
+    """Parses `host:port`, where an IPv6 host is in brackets. Raises PeerDownError if the address is malformed."""
     host, colon, port = address.rpartition(":")
     if not colon or not port.isdecimal() or int(port) >> 16:
-        raise PeerDownError(f"{address!r} is no address of the form host:port")
+        raise PeerDownError(f"{address!r} is not an address of the form host:port")
     return host.removeprefix("[").removesuffix("]"), int(port)

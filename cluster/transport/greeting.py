@@ -1,10 +1,10 @@
-"""Exchanges the first messages of a connection: who calls which node for what, and whether the caller is welcome.
+"""The greeting: the application-level handshake that follows the TLS handshake on every peer connection.
 
     hello     "STCL" ‖ version(1) ‖ traffic(1) ‖ cluster(16) ‖ caller(4) ‖ called(4) ‖ gateway(8)
-    answer    wall clock in ms(8) ‖ length(1) ‖ why the caller is refused, UTF-8; empty: it is welcome
+    answer    wall clock in ms(8) ‖ length(1) ‖ reason for a refusal, UTF-8; empty if the client is accepted
 
-The answer also tells the caller that its certificate was accepted, which TLS 1.3 does not. Where the dates of a
-certificate keep two nodes apart, the time in the answer shows whose clock is wrong.
+The answer also confirms that the client's certificate was accepted, which TLS 1.3 does not. If two nodes cannot connect
+because of a certificate's validity period, the time in the answer shows which clock is wrong.
 """
 
 import struct
@@ -21,22 +21,22 @@ _VERSION: Final = 1
 _HELLO = struct.Struct(">4sBB16sIIQ")
 _ANSWER = struct.Struct(">qB")
 _MAGIC = b"STCL"
-_TRAFFIC = {Traffic.CALLS: 1, Traffic.SHARDS: 2}
-_TRAFFICS = {number: traffic for traffic, number in _TRAFFIC.items()}
+_TRAFFIC_CODES = {Traffic.CALLS: 1, Traffic.SHARDS: 2}
+_TRAFFIC_BY_CODE = {number: traffic for traffic, number in _TRAFFIC_CODES.items()}
 _MAX_REASON = 255
 
 
 class GreetingError(Exception):
-    """The caller cannot be served. The message says why."""
+    """The client is refused. The message gives the reason."""
 
 
 class Hello(msgspec.Struct, frozen=True):
-    """The caller's first message."""
+    """The client's first message."""
 
     caller: PeerName
     called: NodeId
     traffic: Traffic
-    gateway: int = 0  # random for each start of a gateway; 0: the caller is a storage process
+    gateway: int = 0  # chosen at random when a gateway starts; 0 for a storage process
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
@@ -44,7 +44,7 @@ class Hello(msgspec.Struct, frozen=True):
         return _HELLO.pack(
             _MAGIC,
             _VERSION,
-            _TRAFFIC[self.traffic],
+            _TRAFFIC_CODES[self.traffic],
             name.cluster,
             name.node,
             self.called,
@@ -53,26 +53,29 @@ class Hello(msgspec.Struct, frozen=True):
 
 
 class HelloAnswer(msgspec.Struct, frozen=True):
-    """The called node's first message."""
+    """The server's first message."""
 
     wall_ms: int
-    refusal: str = ""  # empty: the caller is welcome
+    refusal: str = ""  # empty if the client is accepted
 
 
 def unpack_hello(data_untrusted: bytes) -> Hello:
     """Decodes a Hello. Raises GreetingError."""
     magic, version, traffic, cluster, caller, called, gateway = _HELLO.unpack(data_untrusted)
     if magic != _MAGIC:
-        raise GreetingError("this is not storectl's protocol between nodes")
+        raise GreetingError("this is not storectl's peer protocol")
     if version != _VERSION:
         raise GreetingError(
-            f"the caller speaks version {version} of the protocol between nodes, and who is called {_VERSION}: "
+            f"the client uses version {version} of the peer protocol, but the server uses {_VERSION}: "
             "install the same version of storectl on both"
         )
-    if traffic not in _TRAFFICS:
-        raise GreetingError(f"traffic of an unknown kind {traffic}")
+    if traffic not in _TRAFFIC_BY_CODE:
+        raise GreetingError(f"unknown traffic class {traffic}")
     return Hello(
-        PeerName(ClusterId(cluster), NodeId(caller)), NodeId(called), _TRAFFICS[traffic], gateway
+        PeerName(ClusterId(cluster), NodeId(caller)),
+        NodeId(called),
+        _TRAFFIC_BY_CODE[traffic],
+        gateway,
     )
 
 
@@ -84,7 +87,7 @@ async def say_hello(stream: Stream, hello: Hello) -> HelloAnswer:
 
 
 async def hear_hello(stream: ReceiveStream) -> Hello:
-    """Receives the caller's Hello. Raises GreetingError."""
+    """Receives the client's Hello. Raises GreetingError."""
     try:
         return unpack_hello(await receive_exactly(stream, _HELLO.size))
     except PeerDownError as error:
@@ -92,13 +95,13 @@ async def hear_hello(stream: ReceiveStream) -> Hello:
 
 
 async def answer(stream: Stream, wall_ms: int, refusal: str = "") -> None:
-    """Accepts or refuses the caller."""
+    """Sends the answer to a Hello. An empty `refusal` accepts the client."""
     reason = refusal.encode()[:_MAX_REASON]
     await stream.send_all(_ANSWER.pack(wall_ms, len(reason)) + reason)
 
 
 async def receive_exactly(stream: ReceiveStream, size: int) -> bytes:
-    """Receives exactly `count` bytes. Raises PeerDownError if the stream ends earlier."""
+    """Receives exactly `size` bytes. Raises PeerDownError if the stream ends earlier."""
     data = b""
     while len(data) < size:
         piece = await stream.receive_some(size - len(data))

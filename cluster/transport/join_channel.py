@@ -1,7 +1,8 @@
-"""Lets a node without a certificate talk to a member: one channel for messages, over TCP with TLS 1.3.
+"""The join channel: messages over TCP with TLS 1.3 between a member (the seed) and a node without a certificate.
 
-The seed's first message is the certificate of its authority. The join client checks it against the fingerprint in its
-token, and the seed's own certificate against it, before it sends anything. The handler authenticates the client.
+The seed first sends the certificate of the cluster's certificate authority (CA). Before the client sends anything, it
+checks the CA certificate against the fingerprint in its join token, and the seed's certificate against the CA. The
+seed's handler authenticates the client.
 """
 
 import ssl
@@ -21,12 +22,12 @@ from cluster.transport.tls.stream import TlsStream
 
 MAX_JOIN_MESSAGE: Final = 64 << 10
 MAX_REPLY_BYTES: Final = MAX_JOIN_MESSAGE + MAX_LAYOUT_BYTES  # a seed sends the whole layout
-MAX_JOINING: Final = 32  # connections at once
+MAX_JOINING: Final = 32  # concurrent connections
 JOINING_SECONDS: Final = 30.0
 
 
 class JoinChannel:
-    """Carries messages both ways. Raises StreamBrokenError."""
+    """A bidirectional channel of length-prefixed messages. Its methods raise StreamBrokenError."""
 
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
@@ -44,7 +45,7 @@ class JoinChannel:
         try:
             size = int.from_bytes(await receive_exactly(self._stream, 4), "big")
             if size > limit:
-                raise StreamBrokenError(f"a message of {size} bytes")
+                raise StreamBrokenError(f"a message of {size} bytes is too long")
             return await receive_exactly(self._stream, size)
         except (trio.BrokenResourceError, trio.ClosedResourceError, PeerDownError) as error:
             raise StreamBrokenError("the connection was lost") from error
@@ -57,9 +58,11 @@ JoinHandler = Callable[[JoinChannel], Awaitable[None]]
 async def open_joining(
     host: str, port: int, pin: bytes, now_ms: int
 ) -> AsyncIterator[tuple[JoinChannel, PeerName]]:
-    """Opens a channel to a seed whose authority has the fingerprint `pin`; gives the seed's node, too.
+    """Connects to a seed whose CA has the fingerprint `pin`, and yields the channel and the seed's name.
 
-    Raises PeerDownError if the seed cannot be reached, IdentityError if it cannot prove itself.
+    Raises:
+        PeerDownError: The seed is unreachable, or does not accept new nodes.
+        IdentityError: The seed's certificate cannot be verified.
     """
     try:
         tcp = await trio.open_tcp_stream(host, port)
@@ -70,21 +73,21 @@ async def open_joining(
         try:
             await stream.do_handshake()
         except (trio.BrokenResourceError, ssl.SSLError) as error:
-            raise PeerDownError(f"{host}:{port} is no storectl node for peers") from error
+            raise PeerDownError(f"{host}:{port} is not the peer port of a storectl node") from error
         certificate = stream.peer_certificate
         assert certificate is not None  # a server always has one
         channel = JoinChannel(stream)
         try:
             authority = await channel.receive()
         except StreamBrokenError as error:
-            raise PeerDownError(f"{host}:{port} does not take new nodes now") from error
+            raise PeerDownError(f"{host}:{port} is not accepting new nodes") from error
         yield channel, verify_pinned(certificate, authority, pin, now_ms)
     finally:
         await trio.aclose_forcefully(stream)  # noqa: ASYNC102 - does not block
 
 
 async def serve_joining(stream: Stream, authority: bytes, handler: JoinHandler) -> None:
-    """Sends the authority's certificate (PEM) to a new node, then runs the handler. Raises StreamBrokenError."""
+    """Sends the CA certificate `authority` (PEM) to a join client and runs `handler`. Raises StreamBrokenError."""
     channel = JoinChannel(stream)
     await channel.send(to_der(authority))
     await handler(channel)

@@ -1,7 +1,7 @@
-"""Keeps the connections to all peers: chooses one for a new stream, and closes those that are lost or not needed.
+"""The pool of peer connections. It selects one for each new stream, and closes dead and redundant ones.
 
-Whether a peer is up is not decided here, but by cluster.membership.detector. The keepalive only frees the connections
-that its pings do not use, such as those for shards, when a firewall or a crash has silently ended them.
+Whether a peer is up is decided by cluster.membership.detector, not here. The keepalive exists for the connections that
+the detector's pings do not use, such as those for shards, which a firewall or a crash may end silently.
 """
 
 import math
@@ -19,13 +19,13 @@ from cluster.transport.mux.link import MuxLink
 SWEEP_SECONDS: Final = 1.0
 _KEEPALIVE_SECONDS = 1.5  # of silence before a connection is pinged
 _IDLE_SECONDS = 5.0  # of silence before it is closed
-_REDUNDANT_SWEEPS = 2  # that a second connection stays open, in case the peer still uses it
+_REDUNDANT_SWEEPS = 2  # grace period for a duplicate connection, which the peer may still use
 Key = tuple[NodeId, Traffic]
-_ProcessKey = tuple[NodeId, Traffic, int]  # with the number of a gateway, or 0
+_ProcessKey = tuple[NodeId, Traffic, int]  # the last element is Hello.gateway
 
 
 class LinkStatus(msgspec.Struct, frozen=True):
-    """The state of one connection, for people."""
+    """The state of one connection, for status output."""
 
     peer: NodeId
     traffic: Traffic
@@ -36,7 +36,7 @@ class LinkStatus(msgspec.Struct, frozen=True):
 
 @attrs.define(eq=False)
 class LinkEntry:
-    """One connection, with its peer and its kind of traffic."""
+    """A connection with its peer and traffic class."""
 
     link: MuxLink
     peer: NodeId
@@ -44,27 +44,28 @@ class LinkEntry:
     medium: Medium
     address: str
     dialler: NodeId
-    gateway: int = 0  # at the other end: see Hello
-    unused_sweeps: int = 0  # since it was last needed
+    gateway: int = 0  # of the remote process; see Hello
+    unused_sweeps: int = 0  # consecutive sweeps that found it redundant
 
     @property
     def key(self) -> _ProcessKey:
-        """The process at the other end, and the kind of traffic. Connections with one key replace each other."""
+        """The remote process and the traffic class. Connections with the same key are interchangeable."""
         return self.peer, self.traffic, self.gateway
 
     @property
     def status(self) -> LinkStatus:
-        """Describes the connection for people."""
+        """The state of the connection, for status output."""
         return LinkStatus(
             self.peer, self.traffic, self.medium, self.address, self.link.open_streams
         )
 
 
 class Links:
-    """The connections that are up.
+    """The established connections.
 
-    Two nodes may dial each other at once. Both then use the connection that the node with the lower id has dialled, and
-    close the other one after its last stream. A connection from a gateway carries only the calls of that gateway.
+    Two nodes may dial each other at the same time. Both then use the connection that the node with the lower id
+    dialled, and close the other one after its last stream. A connection from a gateway carries only that gateway's
+    RPCs.
     """
 
     def __init__(self, me: NodeId, is_member: Callable[[NodeId], bool]) -> None:
@@ -73,11 +74,11 @@ class Links:
         self._entries: dict[_ProcessKey, list[LinkEntry]] = {}
 
     def __iter__(self) -> Iterator[LinkEntry]:
-        """Goes through all connections, including those that are ending."""
+        """Iterates over all connections, including those that are closing."""
         return iter([entry for entries in self._entries.values() for entry in entries])
 
     def add(self, entry: LinkEntry) -> None:
-        """Adds a connection that is up. Of two from one node the later counts, because that node may have restarted."""
+        """Adds a connection. Of two dialled by the same node, the newer is used, since the node may have restarted."""
         entries = self._entries.setdefault(entry.key, [])
         entries.insert(0, entry)
         entries.sort(key=lambda one: one.dialler)
@@ -90,7 +91,7 @@ class Links:
             del self._entries[entry.key]
 
     def find(self, key: Key) -> MuxLink | None:
-        """Finds the connection for a new stream to a storage process. None: one must be dialled."""
+        """Returns the connection for a new stream to a storage process, or None if one must be dialled."""
         for entry in self._entries.get((*key, 0), ()):
             if entry.link.is_up:
                 return entry.link
@@ -103,9 +104,9 @@ class Links:
                 entry.link.close(f"node {peer} is silent")
 
     def sweep(self, now: float) -> None:
-        """Sends keepalives, and closes the connections that are lost or not needed. Call it every SWEEP_SECONDS."""
+        """Sends keepalives, and closes dead and redundant connections. Call it every SWEEP_SECONDS."""
         if now - self._swept_at > 2 * SWEEP_SECONDS:
-            self._awake_since = now  # this process was stalled, which is not the peers' silence
+            self._awake_since = now  # do not count a stall of this process as silence of the peers
         self._swept_at = now
         for entry in self:
             link = entry.link

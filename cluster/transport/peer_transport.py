@@ -1,4 +1,4 @@
-"""Implements the transport of a real node: streams to and from its peers over QUIC or TCP."""
+"""The production Transport: streams to and from peers over QUIC or TCP."""
 
 import copy
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -35,11 +35,11 @@ from cluster.transport.tls.keyring import Keyring
 
 @attrs.define
 class _Dial:
-    """A connection that is being made. All who need it wait for it."""
+    """A connection attempt, shared by all tasks that need the connection."""
 
     done: trio.Event = attrs.field(factory=trio.Event)
     link: MuxLink | None = None
-    error: PeerDownError = attrs.field(factory=lambda: PeerDownError("the node stops"))
+    error: PeerDownError = attrs.field(factory=lambda: PeerDownError("the node is stopping"))
 
     def finish(self, found: MuxLink | PeerDownError) -> None:
         if self.done.is_set():
@@ -52,7 +52,7 @@ class _Dial:
 
 
 class PeerTransport:
-    """Implements cluster.transport.base.Transport. Made by `open_peer_transport`."""
+    """The Transport of a process. Use `open_peer_transport` to create it."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class PeerTransport:
         prefer: Preference,
         gateway: int = 0,
     ) -> None:
-        """`gateway`: see Hello."""
+        """`gateway` is sent as Hello.gateway."""
         self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
         self._links = Links(keyring.name.node, lambda node: not peers.why_refused(node))
@@ -75,20 +75,20 @@ class PeerTransport:
             keyring,
             self._background,
             peers=peers,
-            on_stream=self._streams_of,
-            keep=self._keep_accepted,
+            on_stream=self._stream_callback,
+            run_link=self._run_accepted,
         )
         self._quic: list[QuicListener] = []
-        self.address = ""  # where this node listens, with the real port; empty: it only dials
+        self.address = ""  # the bound address; empty if the transport does not listen
         self._is_closed = self.is_cut_off = False
 
     # -- see Transport
 
     async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
         """See Transport."""
-        if self._is_closed:  # a service that ends later than the transport still asks for streams
+        if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
-            raise PeerDownError("the node stops")
+            raise PeerDownError("the node is stopping")
         link = self._links.find((peer, traffic))
         if link is None:
             link = await self._dial((peer, traffic))
@@ -110,11 +110,11 @@ class PeerTransport:
     # -- for the node
 
     def statuses(self) -> Sequence[LinkStatus]:
-        """Describes the connections to the storage processes of other nodes."""
+        """Returns the state of the connections to the storage processes of other nodes."""
         return [entry.status for entry in self._links if not entry.gateway]
 
     def cut_off(self, *, is_cut_off: bool) -> None:
-        """Behaves as if the network lost everything from and to all peers, until this is called with False."""
+        """Starts or ends a simulated network partition, in which all peer traffic is dropped."""
         self.is_cut_off = is_cut_off
         for entry in self._links:
             entry.link.is_cut |= is_cut_off
@@ -125,11 +125,11 @@ class PeerTransport:
         return self._keyring.credentials
 
     def replace_credentials(self, credentials: PeerCredentials) -> None:
-        """Replaces the credentials for new connections. Connections that are up stay."""
+        """Replaces the credentials for new connections. Established connections are not affected."""
         self._keyring.replace(credentials)
 
     async def serve_joining(self, handler: JoinHandler) -> None:
-        """Lets nodes without a certificate talk to `handler`, and to nothing else, until cancelled."""
+        """Passes the connections of join clients to `handler` until cancelled. They can reach nothing else."""
         self._acceptor.join_handler = handler
         try:
             await trio.sleep_forever()
@@ -139,20 +139,20 @@ class PeerTransport:
     # -- connections
 
     async def _dial(self, key: Key) -> MuxLink:
-        """Waits for a connection, whether this node or the peer makes it. Raises PeerDownError."""
+        """Dials the peer, and waits for a connection in either direction. Raises PeerDownError."""
         dial = self._dials.get(key)
         if dial is None:
             dial = self._dials[key] = _Dial()
             self._background.start_soon(self._run_dial, key, dial)
         await dial.done.wait()
         if dial.link is None:
-            raise copy.copy(dial.error)  # one for each that waits
+            raise copy.copy(dial.error)  # each waiting task needs its own exception
         return dial.link
 
     async def _run_dial(self, key: Key, dial: _Dial) -> None:
         entry = None
         try:
-            entry = await self._reach(*key, self._peers.address_of(key[0]))
+            entry = await self._connect(*key, self._peers.address_of(key[0]))
             dial.finish(entry.link)
         except PeerDownError as error:
             dial.finish(error)
@@ -163,23 +163,23 @@ class PeerTransport:
             del self._dials[key]
             dial.done.set()
         if entry is not None:
-            await self._keep(entry)
+            await self._run_link(entry)
 
     async def _try_alternatives(self, peer: NodeId) -> None:
-        """Tries the other addresses that a peer may have. No call waits for this: most such peers are just down."""
+        """Tries a peer's other possible addresses. RPCs do not wait for this, since the peer is usually just down."""
         entry = None
         try:
             for address in self._peers.alternatives(peer):
                 with suppress(PeerDownError):
-                    entry = await self._reach(peer, Traffic.CALLS, address)
+                    entry = await self._connect(peer, Traffic.CALLS, address)
                     self._peers.confirm(peer, address)
                     break
         finally:
             self._searching.remove(peer)
         if entry is not None:
-            await self._keep(entry)
+            await self._run_link(entry)
 
-    async def _reach(self, peer: NodeId, traffic: Traffic, address: str | None) -> LinkEntry:
+    async def _connect(self, peer: NodeId, traffic: Traffic, address: str | None) -> LinkEntry:
         """Dials the peer at an address. Raises PeerDownError."""
         if address is None or self._peers.why_refused(peer):
             raise PeerDownError(f"node {peer} is not in the layout")
@@ -188,20 +188,20 @@ class PeerTransport:
         if self.is_cut_off:
             await trio.sleep(DIAL_SECONDS)
             raise PeerDownError("no answer")
-        link, medium = await self._dialler.dial(peer, traffic, address, self._streams_of(peer))
+        link, medium = await self._dialler.dial(peer, traffic, address, self._stream_callback(peer))
         return LinkEntry(link, peer, traffic, medium, address, dialler=self._keyring.name.node)
 
-    async def _keep_accepted(
+    async def _run_accepted(
         self, link: MuxLink, hello: Hello, medium: Medium, address: str
     ) -> None:
         peer = hello.caller.node
-        await self._keep(
+        await self._run_link(
             LinkEntry(
                 link, peer, hello.traffic, medium, address, dialler=peer, gateway=hello.gateway
             )
         )
 
-    async def _keep(self, entry: LinkEntry) -> None:
+    async def _run_link(self, entry: LinkEntry) -> None:
         entry.link.is_cut = self.is_cut_off
         self._links.add(entry)
         dial = self._dials.get((entry.peer, entry.traffic))
@@ -218,17 +218,17 @@ class PeerTransport:
             self._links.sweep(trio.current_time())
 
     def close(self) -> None:
-        """Tells all peers that the node stops, and opens no more streams."""
+        """Closes all connections, and refuses new streams."""
         self._is_closed = True
         for entry in self._links:
-            entry.link.close("the node stops")
+            entry.link.close("the node is stopping")
 
-    # -- streams of peers
+    # -- incoming streams
 
-    def _streams_of(self, peer: NodeId) -> OnStream:
-        return partial(self._take_stream, peer)
+    def _stream_callback(self, peer: NodeId) -> OnStream:
+        return partial(self._accept_stream, peer)
 
-    def _take_stream(self, peer: NodeId, stream: PeerStream) -> None:
+    def _accept_stream(self, peer: NodeId, stream: PeerStream) -> None:
         if self._serving is None:
             self._background.start_soon(trio.aclose_forcefully, stream)
         else:
@@ -238,7 +238,7 @@ class PeerTransport:
     # -- listening
 
     def start(self, sockets: NetworkSockets, rng: Random) -> None:
-        """Begins to accept peers on the sockets, and to keep the connections alive."""
+        """Starts accepting peers on the sockets and sending keepalives."""
         services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._sweep}
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))
@@ -271,15 +271,16 @@ async def open_peer_transport(
     *,
     is_gateway: bool = False,
 ) -> AsyncIterator[PeerTransport]:
-    """Opens a node's transport while the block runs.
+    """Opens a node's transport for the duration of the block.
 
     Args:
         credentials: The node's certificate and key.
-        runtime: Gives the wall clock by which certificates are checked.
-        listen: The peer port for UDP and TCP, as host:port; port 0 takes a free one. Empty: the transport only dials.
-        peers: Asked again and again, since addresses change. A removed node is disconnected within a second.
-        prefer: "auto" dials QUIC for calls and TCP for shards; the other values dial that medium alone.
-        is_gateway: Whether this process is a gateway of its node. Other nodes then never call it.
+        runtime: Provides the wall clock against which certificates are checked.
+        listen: The peer port for UDP and TCP, as host:port. Port 0 picks a free port. If this is empty, the transport
+            only makes outgoing connections.
+        peers: The members and their current addresses. A removed node is disconnected within a second.
+        prefer: "auto" prefers QUIC for RPCs and TCP for shards. The other values allow only that protocol.
+        is_gateway: Whether this process is a gateway. Other nodes never send RPCs to a gateway.
 
     Raises:
         ConfigError: The port cannot be opened.

@@ -1,21 +1,22 @@
-"""Shares a fixed number of slots fairly among the addresses of callers that are not authenticated yet. Pure."""
+"""Shares a fixed number of connection slots fairly among the addresses of unauthenticated clients. Pure."""
 
 from collections.abc import Callable, Hashable
 from typing import Final, Generic, TypeVar
 
 from cluster.base.listening import address_group
 
-MAX_HANDSHAKES: Final = 256  # in progress over TCP, and as many on each UDP socket
+MAX_HANDSHAKES: Final = 256  # concurrent handshakes over TCP, and on each UDP socket
 _SHARES: Final = 4
 
 _Holder = TypeVar("_Holder", bound=Hashable)
 
 
 class FairSlots(Generic[_Holder]):
-    """Limits the connections in progress. An address holds at most a quarter; an IPv6 /64 counts as one address.
+    """A limit on concurrent connections, of which one address (or one IPv6 /64) may hold at most a quarter.
 
-    When all slots are taken, a newcomer displaces the oldest connection of the address that holds the most, provided
-    that its own address holds fewer. So idle connections never lock another address out, from however many they come.
+    When all slots are taken, a new connection evicts the oldest one of the address that holds the most, provided that
+    its own address holds fewer. Idle connections therefore cannot lock another address out, however many addresses they
+    come from.
     """
 
     def __init__(self, total: int, evict: Callable[[_Holder], object]) -> None:
@@ -28,14 +29,14 @@ class FairSlots(Generic[_Holder]):
         return len(self._groups)
 
     def admits(self, host: str) -> bool:
-        """Whether a caller at this IP address may have a slot now."""
+        """Returns whether a client at this IP address may take a slot now."""
         held = self._held.get(address_group(host), 0)
         if held >= self._total // _SHARES:
             return False
         return len(self) < self._total or held < max(self._held.values())
 
     def acquire(self, host: str, holder: _Holder) -> None:
-        """Takes a slot for a caller that `admits` has just allowed."""
+        """Takes a slot for a client that `admits` has just allowed."""
         if len(self) >= self._total:
             victim = max(self._groups, key=lambda one: self._held[self._groups[one]])
             self.release(victim)

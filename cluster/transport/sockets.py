@@ -11,17 +11,17 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.dialling import split_address
 from cluster.transport.quic.udp import UdpSocket
 
-_PORT_TRIES = 20  # for a port that is free for both
+_PORT_TRIES = 20  # attempts to find a port that is free for both protocols
 
 
 class NetworkSockets(msgspec.Struct, frozen=True):
-    """The sockets for UDP and TCP: one of each for every local address. All have the same port."""
+    """A UDP and a TCP socket for each local address, all with the same port number."""
 
     udp: list[UdpSocket]
     tcp: list[trio.SocketListener]
 
     def close(self) -> None:
-        """Closes all of them."""
+        """Closes all sockets."""
         for udp in self.udp:
             udp.close()
         for listener in self.tcp:
@@ -29,7 +29,7 @@ class NetworkSockets(msgspec.Struct, frozen=True):
 
 
 async def open_sockets(address: str) -> NetworkSockets:
-    """Binds UDP and TCP to `host:port`; port 0 takes one that is free for both. Raises ConfigError."""
+    """Binds UDP and TCP to `host:port`. Port 0 picks a port that is free for both. Raises ConfigError."""
     try:
         host, port = split_address(address)
         for _ in range(_PORT_TRIES):

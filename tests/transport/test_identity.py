@@ -90,9 +90,9 @@ def test_credentials_whose_parts_do_not_belong_together_are_refused():
         PeerCredentials(MINE.certificate, make_key(), MINE.authorities)
     with pytest.raises(IdentityError, match="not signed"):
         PeerCredentials(MINE.certificate, MINE.key, (make_authority(CLUSTER, NOW_MS).certificate,))
-    with pytest.raises(IdentityError, match="no certificate"):
+    with pytest.raises(IdentityError, match="not a valid certificate"):
         PeerCredentials(b"junk", MINE.key, MINE.authorities)
-    with pytest.raises(IdentityError, match="no private key"):
+    with pytest.raises(IdentityError, match="not a valid private key"):
         PeerCredentials(MINE.certificate, b"junk", MINE.authorities)
 
 

@@ -33,7 +33,7 @@ async def test_a_joining_node_knows_its_seed():
     cluster = Cluster()
     pin = fingerprint(cluster.authority.certificate)
     async with cluster.open(ONE) as seed, trio.open_nursery() as nursery:
-        with pytest.raises(PeerDownError, match="does not take new nodes"):
+        with pytest.raises(PeerDownError, match="is not accepting new nodes"):
             async with open_joining(*place(cluster), pin, NOW_MS):
                 pass
         nursery.start_soon(seed.serve_joining, answer)
@@ -86,7 +86,7 @@ async def test_whoever_joins_is_bounded_in_number_and_size():
             for _ in range(MAX_JOINING // 4):
                 joining.start_soon(join)
             await wait_until(lambda: len(waiting) == MAX_JOINING // 4)
-            with pytest.raises(PeerDownError, match="does not take new nodes"):
+            with pytest.raises(PeerDownError, match="is not accepting new nodes"):
                 async with open_joining(*place(cluster), pin, NOW_MS):
                     pass
             joining.cancel_scope.cancel()

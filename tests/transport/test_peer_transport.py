@@ -186,7 +186,7 @@ async def test_the_authority_s_key_is_not_enough_to_pass_for_a_member(prefer, da
         async with cluster.open(TWO, prefer=prefer) as two:
             with pytest.raises(PeerDownError):
                 await one.open_stream(TWO)
-            with pytest.raises(PeerRefusedError, match="another key than the layout") as caught:
+            with pytest.raises(PeerRefusedError, match="the key that the layout pins") as caught:
                 await two.open_stream(ONE)
             assert caught.value.wall_ms is None
             assert not two.statuses()
@@ -209,7 +209,7 @@ async def test_another_node_at_the_address_is_not_taken_for_the_peer(prefer):
     cluster = Cluster()
     async with cluster.open(ONE, prefer=prefer) as one, cluster.open(TWO, prefer=prefer):
         cluster.addresses[3] = cluster.addresses[TWO]
-        with pytest.raises(PeerDownError, match="answers node 2"):
+        with pytest.raises(PeerDownError, match="is node 2"):
             await one.open_stream(3)
 
 
@@ -301,7 +301,7 @@ async def test_a_transport_without_a_port_dials_but_cannot_be_dialled():
 async def test_a_transport_that_has_ended_has_no_way_to_any_peer():
     async with open_nodes() as nodes:
         one = nodes.one
-    with pytest.raises(PeerDownError, match="the node stops"):
+    with pytest.raises(PeerDownError, match="the node is stopping"):
         await one.open_stream(TWO)
 
 

@@ -1,1 +1,1 @@
-"""Multiplexes many streams over one connection, with flow control for each."""
+"""Stream multiplexing over one connection, with per-stream flow control."""

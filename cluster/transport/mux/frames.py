@@ -1,9 +1,10 @@
-"""Carries many streams over one, with credit for each and for all together. Pure (docs/formats/transport.md).
+"""The sans-I/O core of the multiplexer, with credit-based flow control per stream and per connection.
 
     frame   kind(1) ‖ length(3, big-endian) ‖ stream(4, big-endian) ‖ payload
 
-Streams that the dialling side opens have odd numbers, the others even ones. A reader that stops costs its writer one
-window, and holds up no other stream before all unread bytes together fill the window of the connection.
+The client opens odd-numbered streams, and the server even-numbered ones. A stalled reader buffers at most one stream
+window, and blocks no other stream until the unread bytes of all streams fill the connection window. See
+docs/formats/transport.md.
 """
 
 import enum
@@ -15,16 +16,16 @@ import attrs
 
 MUX_HEADER_BYTES: Final = 8
 STREAM_WINDOW: Final = 1 << 20
-MAX_PAYLOAD: Final = STREAM_WINDOW  # what a stream sends at once is one frame
+MAX_PAYLOAD: Final = STREAM_WINDOW  # so that one write of a stream is one frame
 LINK_WINDOW: Final = 32 << 20
-MAX_STREAMS: Final = 1024  # open at once, of each side
-_LINK = 0  # the stream's number in frames that concern the whole connection
+MAX_STREAMS: Final = 1024  # concurrent streams that each side may open
+_LINK = 0  # the stream number of connection-level frames
 _HEADER = struct.Struct(">II")
 _CREDIT = struct.Struct(">I")
 
 
 class MuxError(Exception):
-    """The peer broke the protocol. The connection cannot be used any more."""
+    """The peer violated the protocol. The connection is unusable."""
 
 
 class Kind(enum.IntEnum):
@@ -32,10 +33,10 @@ class Kind(enum.IntEnum):
 
     OPEN = 1
     DATA = 2
-    END = 3  # the sender sends nothing more
-    CLOSE = 4  # nor does it read
-    RESET = 5  # the stream is given up
-    CREDIT = 6  # payload: how many more bytes the receiver takes
+    END = 3  # half-close: the sender will send no more
+    CLOSE = 4  # the sender will neither send nor read any more
+    RESET = 5  # the stream is aborted
+    CREDIT = 6  # payload: the number of additional bytes that the receiver accepts
     PING = 7
     PONG = 8
 
@@ -44,7 +45,7 @@ _KINDS = {kind.value: kind for kind in Kind}
 
 
 class Frame(NamedTuple):
-    """A frame as the connection's driver gets it."""
+    """A decoded frame."""
 
     kind: Kind
     stream: int
@@ -53,29 +54,30 @@ class Frame(NamedTuple):
 
 @attrs.define
 class _Flow:
-    """The credit of one stream, or of all together."""
+    """The flow-control state of one stream or of the connection."""
 
     credit: int  # bytes that we may send
     granted: int  # bytes that the peer may send
-    unreported: int = 0  # bytes that were read, of which the peer has not heard
+    unreported: int = 0  # bytes that were read but not yet returned as credit
     has_peer_ended: bool = False
 
 
 class Mux:
-    """One side of the connection. The driver takes queued frames by `take`, and gives `receive` the bytes that came."""
+    """One endpoint of a multiplexed connection. The driver sends what `take` returns, and passes input to `receive`."""
 
     def __init__(self, *, dialled: bool, max_streams: int = MAX_STREAMS) -> None:
-        """`dialled` says that this side has opened the connection. Both sides need the same `max_streams`."""
+        """`dialled` is true on the side that opened the connection. Both sides must use the same `max_streams`."""
         self._max_streams = max_streams
         self.queued = 0  # bytes
         self._queue: list[bytes | memoryview] = []
         self._next = 1 if dialled else 2
-        self._highest = 0  # stream that the peer has opened
+        self._highest = 0  # the highest stream number that the peer has opened
         self._flows: dict[int, _Flow] = {}
         self._link = _Flow(LINK_WINDOW, LINK_WINDOW)
-        self._ours = self._theirs = 0  # streams that are open
-        self._rest = b""  # an incomplete frame without body bytes
-        self._body, self._body_of = 0, 0  # bytes that are still to come of a DATA, and its stream
+        self._ours = self._theirs = 0  # open streams, by the side that opened them
+        self._partial = b""  # an incomplete header or control frame
+        # the remaining length and the stream of a partial DATA frame
+        self._data_left, self._data_stream = 0, 0
 
     # -- sending
 
@@ -97,57 +99,57 @@ class Mux:
         number, self._next = self._next, self._next + 2
         self._ours += 1
         self._flows[number] = _Flow(STREAM_WINDOW, STREAM_WINDOW)
-        self._put(Kind.OPEN, number)
+        self._enqueue(Kind.OPEN, number)
         return number
 
     def credit(self, stream: int) -> int:
-        """How many bytes the stream may send now."""
+        """Returns the number of bytes that the stream may send now."""
         flow = self._flows.get(stream)
         return 0 if flow is None else min(flow.credit, self._link.credit)
 
     def data(self, stream: int, data: memoryview) -> None:
-        """Sends body bytes, at most `credit`. They must not change before `take`."""
+        """Queues at most `credit` bytes without copying them. They must not change until `take` is called."""
         assert len(data) <= self.credit(stream)
         self._flows[stream].credit -= len(data)
         self._link.credit -= len(data)
         if data:
-            self._put(Kind.DATA, stream, data)
+            self._enqueue(Kind.DATA, stream, data)
 
     def end(self, stream: int) -> None:
         """Ends the sending side of the stream."""
         if stream in self._flows:
-            self._put(Kind.END, stream)
+            self._enqueue(Kind.END, stream)
 
     def close(self, stream: int, *, kind: Kind = Kind.CLOSE) -> None:
-        """Forgets the stream, and sends CLOSE or RESET unless the peer has closed it already."""
-        if self._forget(stream):
-            self._put(kind, stream)
+        """Removes the stream, and queues CLOSE or RESET unless the peer has already closed it."""
+        if self._remove_stream(stream):
+            self._enqueue(kind, stream)
 
     def consumed(self, stream: int, count: int) -> None:
-        """Counts bytes that were read. The peer gets new credit in larger steps."""
+        """Records that `count` bytes were read. Credit is returned to the peer in batches of a quarter window."""
         self._return_credit(self._link, _LINK, count, LINK_WINDOW)
         flow = self._flows.get(stream)
         if flow is not None and not flow.has_peer_ended:
             self._return_credit(flow, stream, count, STREAM_WINDOW)
 
     def ping(self) -> None:
-        """Asks for a PONG."""
-        self._put(Kind.PING, _LINK)
+        """Queues a PING."""
+        self._enqueue(Kind.PING, _LINK)
 
     def _return_credit(self, flow: _Flow, stream: int, count: int, window: int) -> None:
         flow.unreported += count
         if flow.unreported >= window // 4:
             flow.granted += flow.unreported
-            self._put(Kind.CREDIT, stream, _CREDIT.pack(flow.unreported))
+            self._enqueue(Kind.CREDIT, stream, _CREDIT.pack(flow.unreported))
             flow.unreported = 0
 
-    def _put(self, kind: Kind, stream: int, payload: bytes | memoryview = b"") -> None:
+    def _enqueue(self, kind: Kind, stream: int, payload: bytes | memoryview = b"") -> None:
         self._queue.append(_HEADER.pack(kind << 24 | len(payload), stream))
         if payload:
             self._queue.append(payload)
         self.queued += MUX_HEADER_BYTES + len(payload)
 
-    def _forget(self, stream: int) -> bool:
+    def _remove_stream(self, stream: int) -> bool:
         if self._flows.pop(stream, None) is None:
             return False
         if self._is_ours(stream):
@@ -162,16 +164,16 @@ class Mux:
     # -- receiving
 
     def receive(self, data_untrusted: bytes) -> Iterator[Frame]:
-        """Decodes the bytes that have arrived into frames, in order. Raises MuxError.
+        """Decodes received bytes into frames. Raises MuxError.
 
-        The bytes of a DATA are handed on as they come, in as many frames.
+        The payload of a DATA frame is not buffered: each fragment is yielded as a frame of its own.
         """
-        data, at = self._rest + data_untrusted, 0
+        data, at = self._partial + data_untrusted, 0
         view, size = memoryview(data), len(data)
         while at < size:
-            if self._body:
-                kind, stream, end = Kind.DATA, self._body_of, min(size, at + self._body)
-                self._body -= end - at
+            if self._data_left:
+                kind, stream, end = Kind.DATA, self._data_stream, min(size, at + self._data_left)
+                self._data_left -= end - at
             elif size - at < MUX_HEADER_BYTES:
                 break
             else:
@@ -179,30 +181,30 @@ class Mux:
                 kind, length = _check_header(word, stream)
                 at += MUX_HEADER_BYTES
                 if kind is Kind.DATA:
-                    self._body, self._body_of = length, stream
+                    self._data_left, self._data_stream = length, stream
                     continue
                 end = at + length
                 if end > size:
                     at -= MUX_HEADER_BYTES
                     break
-            # A view keeps all of `data` in memory.
+            # Small payloads are copied, because a view would keep all of `data` in memory.
             payload = view[at:end] if end - at > size // 2 else data[at:end]
             at = end
-            if self._take(kind, stream, payload):
+            if self._apply_frame(kind, stream, payload):
                 yield Frame(kind, stream, payload)
-        self._rest = data[at:]
+        self._partial = data[at:]
 
-    def _take(self, kind: Kind, stream: int, payload: bytes | memoryview) -> bool:
-        """Accounts for a frame. False: it crossed our CLOSE on its way, and can be ignored."""
+    def _apply_frame(self, kind: Kind, stream: int, payload: bytes | memoryview) -> bool:
+        """Applies a frame to the state. Returns False for a frame that was in flight when we closed its stream."""
         if kind is Kind.DATA:
             self._link.granted -= len(payload)
             if self._link.granted < 0:
                 raise MuxError("more bytes than the connection was granted")
         if stream == _LINK:
             if kind is Kind.CREDIT:
-                _take_credit(self._link, payload, LINK_WINDOW)
+                _add_credit(self._link, payload, LINK_WINDOW)
             elif kind is Kind.PING:
-                self._put(Kind.PONG, _LINK)
+                self._enqueue(Kind.PONG, _LINK)
             return True
         if kind is Kind.OPEN:
             self._accept(stream)
@@ -215,10 +217,10 @@ class Mux:
                 self._link, _LINK, len(payload) if kind is Kind.DATA else 0, LINK_WINDOW
             )
             return False
-        self._take_of_stream(kind, stream, flow, payload)
+        self._apply_stream_frame(kind, stream, flow, payload)
         return True
 
-    def _take_of_stream(
+    def _apply_stream_frame(
         self, kind: Kind, stream: int, flow: _Flow, payload: bytes | memoryview
     ) -> None:
         if kind is Kind.DATA:
@@ -226,15 +228,15 @@ class Mux:
             if flow.granted < 0 or flow.has_peer_ended:
                 raise MuxError("more bytes than the stream was granted")
         elif kind is Kind.CREDIT:
-            _take_credit(flow, payload, STREAM_WINDOW)
+            _add_credit(flow, payload, STREAM_WINDOW)
         elif kind is Kind.END:
             flow.has_peer_ended = True
         else:
-            self._forget(stream)
+            self._remove_stream(stream)
 
     def _accept(self, stream: int) -> None:
         if self._is_ours(stream) or stream <= self._highest:
-            raise MuxError(f"stream {stream} is not the peer's to open")
+            raise MuxError(f"stream {stream} may not be opened by the peer")
         if self._theirs >= self._max_streams:
             raise MuxError(f"more than {self._max_streams} streams at once")
         self._theirs += 1
@@ -243,23 +245,23 @@ class Mux:
 
 
 def _check_header(word: int, stream: int) -> tuple[Kind, int]:
-    """Checks a frame's header before its payload has arrived."""
+    """Validates a frame header, and returns the kind and the payload length."""
     kind, length = _KINDS.get(word >> 24), word & 0xFFFFFF
     if kind is None:
         raise MuxError(f"an unknown frame of kind {word >> 24}")
     if kind is Kind.DATA:
-        is_fit = 0 < length <= MAX_PAYLOAD
+        is_valid = 0 < length <= MAX_PAYLOAD
     else:
-        is_fit = length == (_CREDIT.size if kind is Kind.CREDIT else 0)
-    if not is_fit:
-        raise MuxError(f"a {kind.name} of {length} bytes")
-    is_of_link = kind in {Kind.PING, Kind.PONG} or (kind is Kind.CREDIT and stream == _LINK)
-    if is_of_link is not (stream == _LINK):
-        raise MuxError(f"a {kind.name} of stream {stream}")
+        is_valid = length == (_CREDIT.size if kind is Kind.CREDIT else 0)
+    if not is_valid:
+        raise MuxError(f"a {kind.name} of {length} bytes is invalid")
+    is_link_frame = kind in {Kind.PING, Kind.PONG} or (kind is Kind.CREDIT and stream == _LINK)
+    if is_link_frame is not (stream == _LINK):
+        raise MuxError(f"a {kind.name} of stream {stream} is invalid")
     return kind, length
 
 
-def _take_credit(flow: _Flow, payload: bytes | memoryview, window: int) -> None:
+def _add_credit(flow: _Flow, payload: bytes | memoryview, window: int) -> None:
     (count,) = _CREDIT.unpack(payload)
     flow.credit += count
     if flow.credit > window:

@@ -1,4 +1,4 @@
-"""Drives a Mux over the bytes of one connection: QUIC, TLS over TCP, or a socket pair."""
+"""Runs a Mux over one connection: QUIC, TLS over TCP, or a socket pair."""
 
 from collections.abc import Callable
 
@@ -9,16 +9,15 @@ from cluster.transport.mux.frames import MAX_STREAMS, Frame, Kind, Mux, MuxError
 from cluster.transport.mux.pipe import Pipe
 from cluster.transport.mux.stream import PeerStream, Waiter
 
-# The end of a stream waits so long for company. Most calls end when the next one is near: a datagram is saved, and its
-# acknowledgement.
-_END_SECONDS = 0.005
-# Length of the send queue: a stream may add to a shorter one, and at most make it twice as long. So a run of body bytes
-# goes out as one frame with its header.
+# A CLOSE or RESET waits this long for other frames. Most RPCs are soon followed by another, so this saves a datagram
+# and its acknowledgement.
+_CLOSE_DELAY_SECONDS = 0.005
+# A stream may write while the send queue is shorter than this, and may fill it to twice this size. A run of shard
+# blocks therefore goes out in one frame with its header.
 _QUEUE_BYTES = 256 << 10
-_SMALL_BYTES = (
-    16 << 10
-)  # less than this waits for the end of the tick, and goes out with other streams' bytes
-# Beyond the data there are answers to what the peer says: one that asks and never reads is cut off.
+# Smaller writes wait for the end of the scheduler tick, and are coalesced with those of other streams.
+_SMALL_BYTES = 16 << 10
+# The queue also holds replies to control frames. A peer that requests them and never reads is disconnected.
 _MAX_QUEUE_BYTES = 2 * _QUEUE_BYTES + (1 << 20)
 
 
@@ -31,18 +30,18 @@ class MuxLink:
     def __init__(
         self, pipe: Pipe, on_stream: OnStream, *, dialled: bool, max_streams: int = MAX_STREAMS
     ) -> None:
-        """`on_stream` gets each stream that the peer opens."""
+        """`on_stream` is called with each stream that the peer opens."""
         self._pipe, self._on_stream = pipe, on_stream
         self._mux = Mux(dialled=dialled, max_streams=max_streams)
         self._streams: dict[int, PeerStream] = {}
-        self._starved: dict[int, PeerStream] = {}  # their senders wait for credit or for the queue
-        self._wanted = Waiter()  # the task that sends
-        self._is_urgent = False  # what is queued: more than ends of streams
+        self._starved: dict[int, PeerStream] = {}  # streams that wait for credit or queue space
+        self._writer = Waiter()  # wakes the writer task
+        self._is_urgent = False  # whether anything other than CLOSE and RESET is queued
         self._slots = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
         self._reason = ""
         self.heard_at = trio.current_time()  # when bytes last arrived
-        self.is_cut = False  # nothing passes any more: see PeerTransport.cut_off
+        self.is_cut = False  # drops all traffic; see PeerTransport.cut_off
 
     @property
     def is_up(self) -> bool:
@@ -51,11 +50,11 @@ class MuxLink:
 
     @property
     def open_streams(self) -> int:
-        """The number of open streams of both sides."""
+        """The number of open streams, whichever side opened them."""
         return len(self._streams)
 
     async def open_stream(self) -> PeerStream:
-        """Opens a stream. Waits while the peer accepts no more. Raises PeerDownError."""
+        """Opens a stream, waiting while the stream limit is reached. Raises PeerDownError."""
         while self.is_up and not self._mux.may_open:
             await self._slots.park()
         if not self.is_up:
@@ -65,40 +64,40 @@ class MuxLink:
         return stream
 
     def ping(self) -> None:
-        """Asks the peer for an answer."""
+        """Sends a PING. The peer's PONG updates `heard_at`."""
         self._mux.ping()
         self._send_soon()
 
     def close(self, reason: str) -> None:
-        """Breaks all streams off, and tells the peer the reason if possible."""
+        """Aborts all streams, and sends the reason to the peer if possible."""
         if self.is_up:
             self._reason = reason
             self._scope.cancel()
             for stream in list(self._streams.values()):
-                stream.break_off(reason)
+                stream.abort(reason)
             self._streams.clear()
             self._starved.clear()
             self._slots.unpark_all()
             self._pipe.close(reason)
 
     async def run(self) -> None:
-        """Runs the connection until it ends or is cancelled. Raises nothing that a peer could cause."""
+        """Runs the connection until it ends or is cancelled. A peer cannot make it raise an exception."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._write)
                     self.close(await self._pipe.run(self._receive, self._flush))
         finally:
-            self.close("the connection was given up")
+            self.close("the connection was aborted")
 
     async def _write(self) -> None:
-        """Sends the queued frames of all streams together, at the end of a tick."""
+        """Sends the queued frames of all streams in one write per scheduler tick."""
         while True:
             while not self._may_flush():
-                await self._wanted.sleep()
+                await self._writer.sleep()
             if not self._is_urgent:
-                with trio.move_on_after(_END_SECONDS):
-                    await self._wanted.sleep()
+                with trio.move_on_after(_CLOSE_DELAY_SECONDS):
+                    await self._writer.sleep()
             self._flush()
 
     def _may_flush(self) -> bool:
@@ -114,21 +113,21 @@ class MuxLink:
                     stream.wake_sender()
 
     def _receive(self, data_untrusted: bytes) -> None:
-        """Takes the bytes that have arrived. Raises nothing."""
+        """Handles received bytes. A protocol error closes the connection instead of raising."""
         if self.is_cut or not self.is_up:
             return
         self.heard_at = trio.current_time()
         try:
             for frame in self._mux.receive(data_untrusted):
-                self._take(frame)
+                self._dispatch(frame)
         except MuxError as error:
             self.close(f"the peer broke the protocol: {error}")
         if self._mux.queued > _MAX_QUEUE_BYTES:
-            self.close("the peer does not read what it asks for")
+            self.close("the peer does not read the replies to its frames")
         if self._mux.queued:
             self._send_soon()
 
-    def _take(self, frame: Frame) -> None:
+    def _dispatch(self, frame: Frame) -> None:
         kind, number, payload = frame
         stream = self._streams.get(number)
         if kind is Kind.DATA and stream is not None:
@@ -154,13 +153,13 @@ class MuxLink:
         self._free_slot()
         if kind is Kind.CLOSE:
             stream.note_end()
-            stream.note_deaf()
+            stream.note_stopped_reading()
         else:
-            stream.break_off("the peer has reset the stream")
+            stream.abort("the peer has reset the stream")
 
     def _send_soon(self) -> None:
         self._is_urgent = True
-        self._wanted.wake()
+        self._writer.wake()
 
     def _free_slot(self) -> None:
         if self._slots:
@@ -184,7 +183,7 @@ class MuxLink:
         """See Carrier."""
         at_once = at_once or self._mux.queued + len(data) >= _SMALL_BYTES
         if not at_once or self.is_cut or not self._pipe.is_ready:
-            data = _own(data)  # it stays in the queue, and the caller may change it
+            data = _immutable(data)  # it stays queued, and the caller may reuse its buffer
         self._mux.data(stream.number, data)
         if end:
             self._mux.end(stream.number)
@@ -212,10 +211,10 @@ class MuxLink:
         if self._streams.pop(stream.number, None) is not None:
             self._mux.close(stream.number, kind=kind)
             self._free_slot()
-            self._wanted.wake()  # which is not urgent
+            self._writer.wake()  # without marking the queue as urgent
 
 
-def _own(data: memoryview) -> memoryview:
-    """The same bytes, where nobody changes them. Without a copy if they are a whole bytes object."""
+def _immutable(data: memoryview) -> memoryview:
+    """Returns an immutable view of the same bytes, copying them unless they are a whole bytes object."""
     whole = data.obj
     return data if isinstance(whole, bytes) and len(whole) == len(data) else memoryview(bytes(data))

@@ -1,4 +1,4 @@
-"""Defines what carries the bytes of a MuxLink, and implements it over a socket, with or without TLS."""
+"""The byte transport under a MuxLink, and its implementation for a socket with or without TLS."""
 
 import os
 from collections.abc import Callable
@@ -10,44 +10,44 @@ from cluster.transport.mux.stream import Waiter
 from cluster.transport.tls.stream import TlsStream
 
 _READ_BYTES: Final = 256 << 10
-_LOST: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
+_CONNECTION_ERRORS: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class Pipe(Protocol):
-    """Carries bytes to and from a peer, in order. The task that hears the network hands them on."""
+    """An ordered byte stream to a peer. Received bytes go to a callback, in the task that reads the socket."""
 
     @property
     def is_ready(self) -> bool:
-        """Whether `write` may be called. If not, the `on_ready` of `run` is called once it may."""
+        """Whether `write` may be called. If it is false, the `on_ready` callback of `run` is called when it changes."""
         ...
 
     def write(self, data: bytes) -> None:
-        """Sends at once what the network takes, and the rest later. Never waits or raises; call it when ready."""
+        """Sends what the socket accepts, and buffers the rest. Requires `is_ready`, and never waits or raises."""
         ...
 
     def close(self, reason: str) -> None:
-        """Ends the connection, and tells the peer the reason if possible."""
+        """Closes the connection, and sends the reason to the peer if possible."""
         ...
 
     async def run(self, receive: Callable[[bytes], None], on_ready: Callable[[], None]) -> str:
-        """Gives `receive` all that arrives, until the connection ends. Returns the reason."""
+        """Passes all received bytes to `receive` until the connection ends, and returns the reason why it ended."""
         ...
 
 
 class SocketPipe:
-    """Implements Pipe over a connected TCP or unix socket."""
+    """A Pipe over a connected TCP or Unix socket."""
 
     def __init__(self, stream: trio.SocketStream, tls: TlsStream | None = None) -> None:
-        """`tls` runs over the stream, and has done its handshake."""
+        """`tls`, if given, must wrap `stream` and have completed its handshake."""
         self._stream, self._tls = stream, tls
-        self._rest = memoryview(b"")  # what the socket did not take
-        self._wanted = Waiter()  # the task that sends it
+        self._unsent = memoryview(b"")  # bytes that the socket has not accepted yet
+        self._writer = Waiter()  # wakes the task that sends them
         self._reason = ""
 
     @property
     def is_ready(self) -> bool:
         """See Pipe."""
-        return not self._rest
+        return not self._unsent
 
     def write(self, data: bytes) -> None:
         """See Pipe."""
@@ -59,12 +59,12 @@ class SocketPipe:
             sent = os.write(self._stream.socket.fileno(), data)
         except BlockingIOError:
             sent = 0
-        except _LOST as error:
+        except _CONNECTION_ERRORS as error:
             self.close(f"the connection was lost: {error}")
             return
         if sent < len(data):
-            self._rest = memoryview(data)[sent:]
-            self._wanted.wake()
+            self._unsent = memoryview(data)[sent:]
+            self._writer.wake()
 
     def close(self, reason: str) -> None:
         """See Pipe."""
@@ -76,18 +76,18 @@ class SocketPipe:
         """See Pipe."""
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._send_rest, on_ready)
+                nursery.start_soon(self._send_unsent, on_ready)
                 await self._read(receive)
                 nursery.cancel_scope.cancel()
         finally:
-            self.close("the connection was given up")
+            self.close("the connection was aborted")
         return self._reason
 
     async def _read(self, receive: Callable[[bytes], None]) -> None:
         socket, tls = self._stream.socket, self._tls
         try:
             if tls is not None:
-                receive(tls.decrypt(b""))  # what came with the greeting
+                receive(tls.decrypt(b""))  # records that arrived together with the greeting
             while not self._reason:
                 await trio.lowlevel.wait_readable(socket)
                 data = os.read(socket.fileno(), _READ_BYTES)
@@ -95,16 +95,16 @@ class SocketPipe:
                     receive(data if tls is None else tls.decrypt(data))
                 else:
                     self.close("the peer has closed the connection")
-        except _LOST as error:
+        except _CONNECTION_ERRORS as error:
             self.close(f"the connection was lost: {error}")
 
-    async def _send_rest(self, on_ready: Callable[[], None]) -> None:
+    async def _send_unsent(self, on_ready: Callable[[], None]) -> None:
         try:
             while True:
-                while not self._rest:
-                    await self._wanted.sleep()
-                await self._stream.send_all(self._rest)
-                self._rest = memoryview(b"")
+                while not self._unsent:
+                    await self._writer.sleep()
+                await self._stream.send_all(self._unsent)
+                self._unsent = memoryview(b"")
                 on_ready()
-        except _LOST as error:
+        except _CONNECTION_ERRORS as error:
             self.close(f"the connection was lost: {error}")

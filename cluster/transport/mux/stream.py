@@ -1,4 +1,4 @@
-"""Implements one end of a stream over a connection to a peer, for every kind of connection."""
+"""One endpoint of a multiplexed stream, independent of the underlying connection."""
 
 import operator
 from collections import deque
@@ -8,40 +8,40 @@ import trio
 
 from cluster.transport.base import CallStream, Take
 
-READ_BYTES = 256 * 1024  # what one receive_some returns at most, unless it is asked for less
+READ_BYTES = 256 * 1024  # the default limit of receive_some
 
 
 class Carrier(Protocol):
-    """A connection that carries streams. Its methods never wait, and accept that the connection is lost."""
+    """A connection that carries streams. Its methods never wait, and may be called after the connection is lost."""
 
     def capacity(self, stream: "PeerStream") -> int:
-        """How many bytes the stream may send now. At 0, its `wake_sender` is called when there is capacity."""
+        """Returns how many bytes the stream may send now. If none, its `wake_sender` is called when that changes."""
         ...
 
     def send(
         self, stream: "PeerStream", data: memoryview, *, end: bool, at_once: bool = False
     ) -> None:
-        """Copies and sends at most `capacity` bytes. With `end`, they are the last.
+        """Copies and sends at most `capacity` bytes.
 
-        `at_once`: they are not to wait for those of other streams.
+        `end` half-closes the stream after them. `at_once` sends them without waiting for the writes of other streams.
         """
         ...
 
     def consumed(self, stream: "PeerStream", count: int) -> None:
-        """Counts bytes that the reader has taken."""
+        """Records that the reader has consumed `count` bytes."""
         ...
 
     def close_stream(self, stream: "PeerStream") -> None:
-        """Closes the stream in both directions. What was sent still arrives."""
+        """Closes the stream in both directions. Data that was already sent is still delivered."""
         ...
 
     def reset_stream(self, stream: "PeerStream") -> None:
-        """Resets the stream. What is on its way is lost."""
+        """Resets the stream. Data in flight may be lost."""
         ...
 
 
 class Waiter:
-    """Lets one task sleep until another wakes it."""
+    """A lightweight, reusable event for a single waiting task."""
 
     __slots__ = ("_task",)
 
@@ -49,7 +49,7 @@ class Waiter:
         self._task: trio.lowlevel.Task | None = None
 
     async def sleep(self) -> None:
-        """Sleeps until `wake`. Check first whether there is anything to wait for."""
+        """Sleeps until the next `wake`. Earlier calls of `wake` are not remembered, so check the condition first."""
         self._task = trio.lowlevel.current_task()
         await trio.lowlevel.wait_task_rescheduled(self._abort)
 
@@ -65,41 +65,41 @@ class Waiter:
 
 
 class PeerStream(CallStream):
-    """Implements CallStream.
+    """A CallStream on a Carrier.
 
-    A close in a cancelled task resets the stream, as trio.aclose_forcefully does.
+    Closing it in a cancelled task, as trio.aclose_forcefully does, resets the stream.
     """
 
     def __init__(self, carrier: Carrier, number: int) -> None:
-        """`number` is the carrier's name for the stream."""
+        """`number` identifies the stream within its carrier."""
         self.number = number
         self._carrier = carrier
         self._received: deque[bytes | memoryview] = deque()
-        self._take_all: Take | None = None  # see `deliver`
-        self._has_enough = False  # and so has no further use for it
-        self._failure: Exception | None = None  # of that
+        self._callback: Take | None = None  # see `deliver`
+        self._callback_done = False  # the callback has returned True
+        self._failure: Exception | None = None  # raised by the callback
         self._unread = 0
-        self.broken = ""  # why neither side can use it
+        self.broken = ""  # why the stream was aborted; empty if it was not
         self.peer_has_ended = False
         self.has_ended = False
-        self.is_deaf = False  # the peer reads no more
+        self.peer_stopped_reading = False  # the peer has stopped reading
         self.is_closed = False
         self._is_sending = self._is_receiving = False
         self._sender, self._receiver = Waiter(), Waiter()
 
-    # -- what the connection tells
+    # -- called by the carrier
 
     def feed(self, data: bytes | memoryview) -> None:
-        """Takes bytes that have arrived."""
+        """Handles received bytes."""
         if self.is_closed or self._failure is not None:
             self._carrier.consumed(self, len(data))
-        elif self._take_all is not None:
+        elif self._callback is not None:
             self._carrier.consumed(self, len(data))
             try:
-                if self._take_all(data):
-                    self._take_all, self._has_enough = None, True
+                if self._callback(data):
+                    self._callback, self._callback_done = None, True
                     self._receiver.wake()
-            except Exception as error:  # noqa: BLE001 - `deliver` raises it, in the task whose work this is
+            except Exception as error:  # noqa: BLE001 - re-raised by `deliver` in its own task
                 self._failure = error
                 self._receiver.wake()
         else:
@@ -108,17 +108,17 @@ class PeerStream(CallStream):
             self._receiver.wake()
 
     def note_end(self) -> None:
-        """Notes that the peer sends nothing more."""
+        """Records that the peer has finished sending."""
         self.peer_has_ended = True
         self._receiver.wake()
 
-    def note_deaf(self) -> None:
-        """Notes that the peer reads no more."""
-        self.is_deaf = True
+    def note_stopped_reading(self) -> None:
+        """Records that the peer has stopped reading."""
+        self.peer_stopped_reading = True
         self._sender.wake()
 
-    def break_off(self, reason: str) -> None:
-        """Ends the stream after a reset or the loss of its connection."""
+    def abort(self, reason: str) -> None:
+        """Aborts the stream after a reset or the loss of its connection."""
         self.broken = self.broken or reason
         self._receiver.wake()
         self._sender.wake()
@@ -185,13 +185,13 @@ class PeerStream(CallStream):
 
     def _begin_sending(self) -> None:
         if self._is_sending:
-            raise trio.BusyResourceError("another task sends")
+            raise trio.BusyResourceError("another task is sending")
         self._is_sending = True
 
     def _check_sender(self) -> None:
         if self.is_closed or self.has_ended:
             raise trio.ClosedResourceError("nothing more can be sent")
-        if self.broken or self.is_deaf:
+        if self.broken or self.peer_stopped_reading:
             raise trio.BrokenResourceError(self.broken or "the peer has closed the stream")
 
     # -- receiving
@@ -204,7 +204,7 @@ class PeerStream(CallStream):
         self._begin_receiving()
         try:
             if self._received or self.is_closed or self.broken or self.peer_has_ended:
-                await trio.lowlevel.checkpoint()  # otherwise there is one in the wait
+                await trio.lowlevel.checkpoint()  # otherwise the wait below is the checkpoint
             while not self._received:
                 if self.is_closed:
                     raise trio.ClosedResourceError("the stream was closed")
@@ -213,7 +213,7 @@ class PeerStream(CallStream):
                 if self.broken:
                     raise trio.BrokenResourceError(self.broken)
                 await self._receiver.sleep()
-            return self._take(limit)
+            return self._pop_received(limit)
         finally:
             self._is_receiving = False
 
@@ -222,15 +222,15 @@ class PeerStream(CallStream):
         self._begin_receiving()
         try:
             while self._received:
-                if take(self._take(READ_BYTES)):
+                if take(self._pop_received(READ_BYTES)):
                     return
-            self._take_all, self._has_enough = take, False
+            self._callback, self._callback_done = take, False
             while not (self.is_closed or self.broken or self.peer_has_ended or self._failure):
                 await self._receiver.sleep()
-                if self._has_enough:
+                if self._callback_done:
                     return
         finally:
-            self._take_all, self._is_receiving = None, False
+            self._callback, self._is_receiving = None, False
         if self._failure is not None:
             raise self._failure
         if self.is_closed:
@@ -240,10 +240,10 @@ class PeerStream(CallStream):
 
     def _begin_receiving(self) -> None:
         if self._is_receiving:
-            raise trio.BusyResourceError("another task receives")
+            raise trio.BusyResourceError("another task is receiving")
         self._is_receiving = True
 
-    def _take(self, limit: int) -> bytes:
+    def _pop_received(self, limit: int) -> bytes:
         received = self._received
         taken = [received.popleft()]
         size = len(taken[0])
@@ -260,7 +260,7 @@ class PeerStream(CallStream):
         self._carrier.consumed(self, size)
         return data
 
-    # -- the end
+    # -- closing
 
     async def aclose(self) -> None:
         """See trio.abc.AsyncResource."""

@@ -1,1 +1,1 @@
-"""Connects peers by QUIC (RFC 9000): aioquic's sans-IO core, driven by one Trio pump for each UDP socket."""
+"""Peer connections over QUIC (RFC 9000): aioquic's sans-I/O core, with one Trio driver per UDP socket."""

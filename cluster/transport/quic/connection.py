@@ -18,19 +18,19 @@ from cluster.transport.tls.contexts import PEER_ALPN
 from cluster.transport.tls.identity import PeerCredentials
 
 _IDLE_SECONDS: Final = 10.0  # longer than the keepalive of cluster.transport.links
-_WINDOW_BYTES: Final = 256 << 10  # grows sixteenfold, which must fit into the socket's buffer
+_WINDOW_BYTES: Final = 256 << 10  # may grow sixteenfold, and must still fit the socket buffer
 
 
 class MutualTlsConnection(QuicConnection):
-    """A QUIC connection whose handshake proves that each side has the key of its certificate.
+    """A QUIC connection whose handshake proves that each side holds the private key of its certificate.
 
-    It does not verify the certificate: the caller passes `peer_certificate` to the keyring.
+    It does not verify the certificate chain. The caller must pass `peer_certificate` to Keyring.verify.
     """
 
     def __init__(
         self, credentials: PeerCredentials, datagram_bytes: int, destination: bytes | None = None
     ) -> None:
-        """`destination` is the connection id in a client's first packet; None makes a client."""
+        """A server passes the destination connection id of the client's first packet. A client passes None."""
         configuration = QuicConfiguration(
             is_client=destination is None,
             alpn_protocols=[PEER_ALPN],
@@ -48,7 +48,10 @@ class MutualTlsConnection(QuicConnection):
 
     @property
     def end_reason(self) -> str | None:
-        """Why the connection is closed or closing; None: it is open. aioquic's own event comes three timeouts later."""
+        """The reason why the connection is closed or closing, or None if it is open.
+
+        aioquic's own event arrives only after three probe timeouts (RFC 9000, section 10.2).
+        """
         if not self._close_pending and self._state not in END_STATES:
             return None
         return (self._close_event and self._close_event.reason_phrase) or ""
@@ -72,7 +75,7 @@ class MutualTlsConnection(QuicConnection):
 
 
 class _ServerContext(tls.Context):
-    """The TLS context of a server that requires a certificate of the client."""
+    """A server TLS context that requires a client certificate."""
 
     def _server_handle_certificate(self, input_buf: Buffer) -> None:
         super()._server_handle_certificate(input_buf)

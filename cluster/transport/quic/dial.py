@@ -14,12 +14,12 @@ from cluster.transport.quic.pump import Pump
 from cluster.transport.quic.udp import Address, UdpSocket
 from cluster.transport.tls.identity import PeerCredentials
 
-_MAX_ADDRESSES = 8  # of one name
-_PROOF_SECONDS = 0.15  # less than aioquic waits before it sends its first packet again
+_MAX_ADDRESSES = 8  # per host name
+_PROOF_SECONDS = 0.15  # shorter than aioquic's first retransmission timeout
 
 
-class _One:
-    """See pump.Router: the socket's only connection."""
+class _SingleRouter:
+    """The Router of a client socket, which has only one connection."""
 
     def __init__(self, link: QuicLink, scope: trio.CancelScope) -> None:
         self._link, self._scope = link, scope
@@ -45,9 +45,9 @@ class _One:
 async def dial_quic(
     credentials: PeerCredentials, host: str, port: int, background: Background
 ) -> QuicLink:
-    """Connects to an address, and completes the handshake. The caller checks which node the peer is.
+    """Connects to an address and completes the handshake. The caller must verify the peer's certificate.
 
-    The connection's pump runs in the background. Raises PeerDownError.
+    The connection's Pump runs in `background`. Raises PeerDownError.
     """
     path = await _find_path(host, port)
     pump = Pump(path.udp)
@@ -62,12 +62,12 @@ async def dial_quic(
                 return link
             path.send_proof()  # it may have been lost
     except BaseException:
-        link.close("the handshake was given up")
+        link.close("the handshake was aborted")
         raise
 
 
 async def _find_path(host: str, port: int) -> ProbedPath:
-    """Asks all addresses of the host at once, and takes the first that answers. Raises PeerDownError."""
+    """Probes all addresses of the host concurrently, and returns the first that answers. Raises PeerDownError."""
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
     except OSError as error:
@@ -75,10 +75,10 @@ async def _find_path(host: str, port: int) -> ProbedPath:
     answered: list[ProbedPath] = []
     errors: list[OSError] = []
 
-    async def ask(family: int, peer: Address, scope: trio.CancelScope) -> None:
+    async def probe(family: int, peer: Address, scope: trio.CancelScope) -> None:
         try:
             udp = UdpSocket(family, peer=peer)
-        except OSError as error:  # this machine has no way there
+        except OSError as error:  # no route, or an unsupported address family
             errors.append(error)
             return
         path = None
@@ -95,7 +95,7 @@ async def _find_path(host: str, port: int) -> ProbedPath:
         async with trio.open_nursery() as nursery:
             for family, *_, address in found[:_MAX_ADDRESSES]:
                 peer = str(address[0]), int(address[1])
-                nursery.start_soon(ask, family, peer, nursery.cancel_scope)
+                nursery.start_soon(probe, family, peer, nursery.cancel_scope)
     except BaseException:
         for path in answered:
             path.udp.close()
@@ -107,10 +107,10 @@ async def _find_path(host: str, port: int) -> ProbedPath:
 
 
 async def _serve(pump: Pump, link: QuicLink) -> None:
-    """Runs the connection until it has ended and the peer has been told."""
+    """Runs the connection until it has ended and the peer has been notified."""
     try:
         with trio.CancelScope() as scope:
-            await pump.run(_One(link, scope))
+            await pump.run(_SingleRouter(link, scope))
     finally:
-        link.close("the node stops")
+        link.close("the node is stopping")
         pump.udp.close()

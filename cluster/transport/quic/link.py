@@ -1,4 +1,4 @@
-"""Implements a connection to a peer by QUIC. Its one stream carries a MuxLink, with no task between the two."""
+"""A QUIC connection to a peer. Its single QUIC stream carries a MuxLink, which it calls without a task switch."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -13,17 +13,17 @@ from cluster.transport.base import PeerDownError
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.udp import Address, Datagrams
 
-_QUEUE_BYTES: Final = 256 << 10  # that aioquic may hold before the sender has to wait
-_MAX_GREETING: Final = 4096  # bytes that a caller may send before it is accepted
-_STREAM: Final = 0  # the first that the dialling side opens
+_QUEUE_BYTES: Final = 256 << 10  # unacknowledged bytes at which the sender must wait
+_MAX_GREETING: Final = 4096  # bytes that a client may send before it is accepted
+_STREAM: Final = 0  # the first client-initiated bidirectional stream
 _CONFIRM_SECONDS: Final = 0.3  # for the peer to refute an ICMP "port unreachable"
-# An acknowledgement waits this long for data to travel with. Peers allow 25 ms (RFC 9000, 13.2.1).
+# An acknowledgement waits this long to be sent along with data. Peers allow 25 ms (RFC 9000, section 13.2.1).
 _ACK_DELAY_SECONDS: Final = 0.02
-_ACK_BYTES: Final = 8 << 10  # received bytes that are acknowledged without that delay
+_ACK_BYTES: Final = 8 << 10  # this many received bytes are acknowledged without delay
 
 
 class QuicLink(Stream):
-    """A stream of bytes for the greeting, then a Pipe. The pump calls `take_events` after each input."""
+    """A QUIC connection that serves as a Trio Stream during the greeting, and as a Pipe afterwards."""
 
     def __init__(
         self, core: MutualTlsConnection, address: Address, flush: Callable[["QuicLink"], None]
@@ -32,13 +32,14 @@ class QuicLink(Stream):
         self.core, self.address = core, address
         self.timer: float | None = None  # when `handle_timer` is to be called
         self.is_established = False  # the handshake is complete
-        self.reason = ""  # why the connection is over
-        self.on_id: Callable[[bytes], None] | None = None  # gets each new connection id of ours
+        self.reason = ""  # why the connection has ended; empty while it is open
+        # called with each new local connection id
+        self.on_id: Callable[[bytes], None] | None = None
         self._flush = flush
         self._has_failed = False  # aioquic has raised an error, and is not used any more
         self._unreachable_at: float | None = None
         self._unacknowledged = 0  # bytes received since the last datagram was sent
-        self._greeting = bytearray()  # what came before `run`
+        self._greeting = bytearray()  # bytes received before `run` was called
         self._has_ended = False
         self._receive: Callable[[bytes], None] | None = None  # see `run`
         self._on_ready: Callable[[], None] | None = None
@@ -52,7 +53,7 @@ class QuicLink(Stream):
 
     @contextmanager
     def _isolated(self) -> Iterator[None]:
-        """Ends this connection alone if aioquic raises an error, which a crafted packet may cause."""
+        """Closes only this connection if aioquic raises an exception, which a crafted packet may cause."""
         try:
             yield
         except Exception as error:  # noqa: BLE001 - see the docstring
@@ -140,23 +141,23 @@ class QuicLink(Stream):
     # -- called by the pump
 
     def receive(self, data_untrusted: bytes, now: float) -> None:
-        """Takes a datagram. Call `take_events` afterwards."""
+        """Passes a received datagram to aioquic. Call `take_events` afterwards."""
         self._unacknowledged += len(data_untrusted)
         if not self._has_failed:
             with self._isolated():
                 self.core.receive_datagram(data_untrusted, self.address, now)
 
     def handle_timer(self, now: float) -> None:
-        """Does what is due at `timer`. Call `take_events` afterwards."""
+        """Handles the expiry of `timer`. Call `take_events` afterwards."""
         if self._unreachable_at is not None and self._unreachable_at <= now:
             self._unreachable_at = None
-            self.close("nobody listens at the peer's address")
+            self.close("the peer's port is closed")
         if not self._has_failed:
             with self._isolated():
                 self.core.handle_timer(now)
 
     def note_unreachable(self, now: float) -> None:
-        """Handles an ICMP "port unreachable". It may be forged, so the peer gets a moment to answer a ping."""
+        """Handles an ICMP "port unreachable". It may be forged, so the peer is pinged before the connection closes."""
         if self.is_established and not self.reason and self._unreachable_at is None:
             self._unreachable_at = now + _CONFIRM_SECONDS
             self.core.send_ping(1)
@@ -176,7 +177,7 @@ class QuicLink(Stream):
         return datagrams
 
     def delay_ack(self, now: float) -> float | None:
-        """Postpones the answer to a few small datagrams, and returns the new `timer`. None: flush at once."""
+        """Delays the acknowledgement of a few small datagrams. Returns the new `timer`, or None to flush at once."""
         is_urgent = self.reason or self.core.buffered or self._unacknowledged >= _ACK_BYTES
         if is_urgent or not self.is_established:
             return None
@@ -188,7 +189,7 @@ class QuicLink(Stream):
         arrived: list[bytes] = []
         while (event := self.core.next_event()) is not None:
             self._unreachable_at = None
-            self._take(event, arrived)
+            self._handle_event(event, arrived)
         if data := b"".join(arrived):
             self._deliver(data)
         reason = self.core.end_reason
@@ -200,7 +201,7 @@ class QuicLink(Stream):
         if self._is_full and self.is_ready and self._on_ready is not None:
             self._on_ready()
 
-    def _take(self, event: events.QuicEvent, arrived: list[bytes]) -> None:
+    def _handle_event(self, event: events.QuicEvent, arrived: list[bytes]) -> None:
         match event:
             case events.StreamDataReceived() if event.stream_id == _STREAM:
                 arrived.append(event.data)
@@ -223,5 +224,5 @@ class QuicLink(Stream):
             return
         self._greeting += data
         if len(self._greeting) > _MAX_GREETING and not self.core.configuration.is_client:
-            self.close("the peer sends too much before it is accepted")
+            self.close("the peer sent too much data before it was accepted")
         self._note_change()

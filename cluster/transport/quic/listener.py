@@ -25,16 +25,17 @@ class QuicListener:
         rng: Random,
         on_link: Callable[[QuicLink, Callable[[], None]], None],
     ) -> None:
-        """`on_link` gets each connection before its handshake, and a function to call once the caller is accepted.
+        """Creates the listener.
 
-        It must close all other connections. They hold their slot until they have ended.
+        `on_link` is called before each handshake, with the connection and a function to call when the client has been
+        accepted. It must close the connections that it does not accept, because they hold a slot until they end.
         """
         self._keyring, self._on_link = keyring, on_link
         self._pump = Pump(udp)
         self._probes = ProbeResponder(rng)
         self._handshakes = FairSlots[QuicLink](MAX_HANDSHAKES, self._evict)
         self._by_id: dict[bytes, QuicLink] = {}
-        self._links: dict[QuicLink, list[bytes]] = {}  # and the ids of each
+        self._links: dict[QuicLink, list[bytes]] = {}  # the connection ids of each link
 
     async def run(self) -> None:
         """Serves the socket until cancelled."""
@@ -49,8 +50,8 @@ class QuicListener:
     def forget(self, link: QuicLink) -> None:
         """See Router."""
         self._handshakes.release(link)
-        for name in self._links.pop(link, []):
-            self._by_id.pop(name, None)
+        for connection_id in self._links.pop(link, []):
+            self._by_id.pop(connection_id, None)
 
     def find(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
         """See Router. The packet formats are those of RFC 9000, sections 17.2 and 17.3."""
@@ -73,7 +74,7 @@ class QuicListener:
             self._pump.udp.send(reply, address)
 
     def _accept(self, destination: bytes, address: Address) -> QuicLink | None:
-        """Begins a handshake if the address is validated, so that a forged one uses up nobody's share."""
+        """Starts a handshake if the source address is validated, so that spoofed packets cannot occupy slots."""
         size = self._probes.take(address)
         if size is None or not self._handshakes.admits(address[0]):
             return None
@@ -82,8 +83,8 @@ class QuicListener:
         self._handshakes.acquire(address[0], link)
         self._links[link] = []
         link.on_id = partial(self._add_id, link)
-        for name in (destination, core.host_cid):
-            self._add_id(link, name)
+        for connection_id in (destination, core.host_cid):
+            self._add_id(link, connection_id)
         self._on_link(link, partial(self._handshakes.release, link))
         return link
 
@@ -91,7 +92,7 @@ class QuicListener:
         link.close("too many handshakes are in progress")
         self.forget(link)
 
-    def _add_id(self, link: QuicLink, name: bytes) -> None:
+    def _add_id(self, link: QuicLink, connection_id: bytes) -> None:
         if link in self._links:
-            self._by_id[name] = link
-            self._links[link].append(name)
+            self._by_id[connection_id] = link
+            self._links[link].append(connection_id)

@@ -1,12 +1,12 @@
-"""Probes the path to a peer before the handshake: its largest datagram (RFC 8899), and the caller's address.
+"""Path MTU discovery (RFC 8899) and validation of the client's address, both before the QUIC handshake.
 
     PROBE   0x01 ‖ "size" ‖ padding                    at least 1200 bytes
     ECHO    0x03 ‖ "size" ‖ cookie(8) ‖ padding        as long as the probe
     PROOF   0x02 ‖ "size" ‖ cookie(8) ‖ size(2)        the echo of that size has arrived
 
-The first two bits of a QUIC packet are never both zero (RFC 9000, section 17), which tells these datagrams apart. Only
-a probe is answered, and an echo is not a probe, so two nodes never answer each other in a loop. The cookie proves that
-the caller receives at its address (RFC 9000, section 8.1): no handshake begins without it.
+These datagrams start with two zero bits, which a QUIC packet never does (RFC 9000, section 17). Only a PROBE is
+answered, so two nodes cannot answer each other in a loop. The cookie proves that the client can receive at its source
+address (RFC 9000, section 8.1), and no handshake starts without it.
 """
 
 import hashlib
@@ -30,14 +30,14 @@ _MAX_VALIDATED = 4096
 
 
 class ProbeResponder:
-    """Answers probes without keeping state, and remembers the last addresses that have sent a valid proof."""
+    """The server side, which answers probes statelessly and remembers the most recently validated addresses."""
 
     def __init__(self, rng: Random) -> None:
         self._key = rng.randbytes(32)
         self._validated: OrderedDict[Address, int] = OrderedDict()
 
     def answer(self, data_untrusted: bytes, address: Address) -> bytes | None:
-        """Returns the reply to a datagram that is not QUIC, never longer than the datagram; None: there is none."""
+        """Returns the reply to a non-QUIC datagram, if any. It is never longer, which prevents amplification."""
         if data_untrusted.startswith(_PROBE) and len(data_untrusted) >= MIN_DATAGRAM:
             return (_ECHO + self._cookie(address)).ljust(len(data_untrusted), b"\0")
         is_proof = data_untrusted.startswith(_PROOF) and len(data_untrusted) == _PROOF_BYTES
@@ -49,7 +49,7 @@ class ProbeResponder:
         return None
 
     def take(self, address: Address) -> int | None:
-        """Uses up the proof of an address, and returns its datagram size in bytes; None: it has sent no proof."""
+        """Consumes the proof of an address. Returns its datagram size in bytes, or None if it has sent no proof."""
         return self._validated.pop(address, None)
 
     def _cookie(self, address: Address) -> bytes:
@@ -65,14 +65,14 @@ class ProbedPath(msgspec.Struct, frozen=True):
     cookie: bytes
 
     def send_proof(self) -> None:
-        """Tells the peer the size and the cookie, so that it accepts a handshake from this socket."""
+        """Sends the PROOF, after which the peer accepts a handshake from this socket."""
         self.udp.send(_PROOF + self.cookie + self.size.to_bytes(2, "big"), self.peer)
 
 
 async def probe_path(udp: UdpSocket, peer: Address) -> ProbedPath | None:
-    """Probes with all sizes at once, for about a second at most. None: no echo has arrived.
+    """Sends probes of all sizes at once. Returns None if no echo arrives within about a second.
 
-    The socket must be connected, and no other task may read it.
+    The socket must be connected, and no other task may read from it.
     """
     limit = udp.path_limit
     sizes = [size for size in SIZES if size <= limit] or [MIN_DATAGRAM]

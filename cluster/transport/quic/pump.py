@@ -17,10 +17,10 @@ _FULL_BYTES = 1200  # a shorter datagram is rarely followed by another at once
 
 
 class Router(Protocol):
-    """Finds the connection that a datagram belongs to."""
+    """The mapping from the datagrams of one socket to its connections."""
 
     def find(self, data_untrusted: bytes, address: Address) -> QuicLink | None:
-        """Finds the connection. None: the datagram is dropped."""
+        """Returns the datagram's connection, or None to drop the datagram."""
         ...
 
     def answer(self, data_untrusted: bytes, address: Address) -> None:
@@ -28,7 +28,7 @@ class Router(Protocol):
         ...
 
     def links(self) -> Iterable[QuicLink]:
-        """All connections of the socket."""
+        """Returns all connections of the socket."""
         ...
 
     def forget(self, link: QuicLink) -> None:
@@ -37,18 +37,18 @@ class Router(Protocol):
 
 
 class Pump:
-    """The tasks of one socket. `run` must be running."""
+    """The I/O and timer tasks of one UDP socket. `run` must be running."""
 
     def __init__(self, udp: UdpSocket) -> None:
         self.udp = udp
-        self._alarm = trio.CancelScope()  # its deadline: the next timer
+        self._alarm = trio.CancelScope()  # its deadline is the next timer
         self._earliest_alarm = 0.0
 
     def flush(self, link: QuicLink) -> None:
         """Sends what a connection has queued, and schedules its next timer."""
         for data, address in link.take_datagrams(trio.current_time()):
             self.udp.send(data, address)
-        # A connection that is over and has nothing more to say is forgotten at once.
+        # A closed connection with nothing left to send is removed at once.
         wake_at = -math.inf if link.reason and link.timer is None else link.timer
         if wake_at is not None:
             self._set_alarm(wake_at)
@@ -62,15 +62,15 @@ class Pump:
         """Moves datagrams until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.udp.run)
-            nursery.start_soon(self._keep_timers, router)
+            nursery.start_soon(self._run_timers, router)
             while True:
                 await self.udp.wait_readable()
                 self._read(router)
 
-    async def _keep_timers(self, router: Router) -> None:
-        """Wakes at the earliest timer. Most timers are postponed before they expire, so the next is computed only then."""
+    async def _run_timers(self, router: Router) -> None:
+        """Runs the timers. Most are postponed before they expire, so the earliest is recomputed only on waking."""
         while True:
-            # Waiting datagrams are read first: after a pause of this process, timers would accuse the peer.
+            # Read pending datagrams first, or a stall of this process would look like a timeout of the peer.
             self._read(router)
             now = trio.current_time()
             self._earliest_alarm = now + _TIMER_SECONDS
@@ -94,7 +94,7 @@ class Pump:
             if received is None:
                 break
             data, address = received
-            if not data[0] & 0xC0:  # not a packet of QUIC (RFC 9000, section 17)
+            if not data[0] & 0xC0:  # not a QUIC packet (RFC 9000, section 17)
                 router.answer(data, address)
             elif (link := router.find(data, address)) is not None:
                 link.receive(data, trio.current_time())

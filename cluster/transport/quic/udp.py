@@ -1,4 +1,4 @@
-"""Wraps a UDP socket that never blocks, never fragments, and replies from the address at which it was reached."""
+"""A non-blocking UDP socket that never fragments, and replies from the local address at which it was reached."""
 
 import socket
 from collections import OrderedDict, deque
@@ -11,10 +11,8 @@ import trio
 Address = tuple[str, int]
 Datagrams = list[tuple[bytes, Address]]
 
-BUFFER_BYTES: Final = 8 << 20  # the usual 208 KiB lose datagrams under load
-_MAX_QUEUED = (
-    1024  # datagrams that wait for a full socket; further ones are lost, as on any network
-)
+BUFFER_BYTES: Final = 8 << 20  # the default of 208 KiB drops datagrams under load
+_MAX_QUEUED = 1024  # datagrams queued while the socket buffer is full; further ones are dropped
 _MAX_REPLIES = 4096
 # Linux constants that Python's socket module lacks.
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE = 32, 33
@@ -24,16 +22,16 @@ _IP_MTU, _IPV6_MTU = 14, 24
 
 
 class _PacketInfo(msgspec.Struct, frozen=True):
-    """The kernel's note of the local address that a datagram came to. The answer must leave from there."""
+    """The use of IP_PKTINFO or IPV6_PKTINFO, which report a datagram's local address and set that of the reply."""
 
     level: int
-    option: int  # of the socket
-    kind: int  # of the ancillary data
-    to_send: Callable[[bytes], bytes]  # what was received, as it is to be sent
+    option: int  # the socket option that enables it
+    kind: int  # the type of the ancillary data
+    to_send: Callable[[bytes], bytes]  # converts received ancillary data for sendmsg
 
 
 _PKTINFO: dict[int, _PacketInfo] = {
-    # struct in_pktinfo: interface, the address that answers leave from, the address in the header
+    # struct in_pktinfo: interface, local address, destination address in the header
     socket.AF_INET: _PacketInfo(
         socket.IPPROTO_IP, 8, 8, lambda info: bytes(4) + info[4:8] + bytes(4)
     ),
@@ -43,7 +41,7 @@ _PKTINFO: dict[int, _PacketInfo] = {
 
 
 class UdpSocket:
-    """A bound or connected UDP socket. Sending never waits; `run` sends what the kernel did not take at once."""
+    """A bound or connected UDP socket. Sending never waits; `run` sends what the kernel did not accept at once."""
 
     def __init__(
         self, family: int, *, bind: Address | None = None, peer: Address | None = None
@@ -63,8 +61,8 @@ class UdpSocket:
         if peer is None:
             self._socket.setsockopt(self._pktinfo.level, self._pktinfo.option, 1)
         self._queued: deque[tuple[bytes, Address]] = deque()
-        self._wanted = trio.Event()
-        # The peer's machine says that nobody listens there. Only a connected socket hears of it.
+        self._has_queued = trio.Event()
+        # Set by an ICMP "port unreachable", which only a connected socket receives.
         self.is_refused = False
         self._replies_from: OrderedDict[Address, bytes] = OrderedDict()  # see _PKTINFO
 
@@ -76,7 +74,7 @@ class UdpSocket:
 
     @property
     def path_limit(self) -> int:
-        """The largest datagram to the peer that this machine's route allows by its MTU, in bytes."""
+        """The largest UDP payload that the MTU of the local route to the peer allows, in bytes."""
         is_v6 = self._socket.family == socket.AF_INET6
         level, option = (socket.IPPROTO_IPV6, _IPV6_MTU) if is_v6 else (socket.IPPROTO_IP, _IP_MTU)
         return self._socket.getsockopt(level, option) - (48 if is_v6 else 28)
@@ -93,7 +91,7 @@ class UdpSocket:
         await trio.lowlevel.wait_readable(self._socket)
 
     def receive(self) -> tuple[bytes, Address] | None:
-        """Returns the next datagram that is not empty, and its sender. None: nothing has arrived."""
+        """Returns the next non-empty datagram and its sender, or None if none is pending."""
         while True:
             try:
                 data, ancillary, _, sender = self._socket.recvmsg(65535, 128)
@@ -103,15 +101,15 @@ class UdpSocket:
                 self.is_refused = True
                 continue
             except OSError:
-                continue  # what ICMP has to say of an earlier datagram
+                continue  # an ICMP error about an earlier datagram
             address: Address = self._peer or sender[:2]
             for level, kind, value in ancillary:
                 if level == self._pktinfo.level and kind == self._pktinfo.kind:
-                    self._note_reply(address, self._pktinfo.to_send(value))
+                    self._remember_source(address, self._pktinfo.to_send(value))
             if data:
                 return data, address
 
-    def _note_reply(self, address: Address, source: bytes) -> None:
+    def _remember_source(self, address: Address, source: bytes) -> None:
         if self._replies_from.get(address) != source:
             self._replies_from[address] = source
             if len(self._replies_from) > _MAX_REPLIES:
@@ -124,7 +122,7 @@ class UdpSocket:
         if self._queued or not self._try_send(data, address):
             if len(self._queued) < _MAX_QUEUED:
                 self._queued.append((data, address))
-            self._wanted.set()
+            self._has_queued.set()
 
     def _try_send(self, data: bytes, address: Address) -> bool:
         """Returns False if the socket's buffer is full."""
@@ -146,19 +144,19 @@ class UdpSocket:
     async def run(self) -> None:
         """Sends the queued datagrams, until cancelled."""
         while True:
-            await self._wanted.wait()
+            await self._has_queued.wait()
             while self._queued:
                 await trio.lowlevel.wait_writable(self._socket)
                 while self._queued and self._try_send(*self._queued[0]):
                     self._queued.popleft()
-            self._wanted = trio.Event()
+            self._has_queued = trio.Event()
 
 
 def _open(family: int) -> socket.socket:
     opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     for force, plain in ((_SO_RCVBUFFORCE, socket.SO_RCVBUF), (_SO_SNDBUFFORCE, socket.SO_SNDBUF)):
         try:
-            opened.setsockopt(socket.SOL_SOCKET, force, BUFFER_BYTES)  # for root alone
+            opened.setsockopt(socket.SOL_SOCKET, force, BUFFER_BYTES)  # needs CAP_NET_ADMIN
         except OSError:
             opened.setsockopt(socket.SOL_SOCKET, plain, BUFFER_BYTES)
     if family == socket.AF_INET6:

@@ -1,1 +1,1 @@
-"""Runs one remote procedure call over one stream: its frames, its flow control, and replay detection."""
+"""Remote procedure calls, one per stream: framing, flow control and replay detection."""

@@ -1,4 +1,4 @@
-"""Drives one call over one stream with Trio; Framing decides. Both sides hold a Call."""
+"""The Trio driver of one RPC on one stream. The protocol logic is in cluster.transport.rpc.framing."""
 
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -28,23 +28,23 @@ from cluster.transport.rpc.framing import (
 )
 
 _RECEIVE_BYTES = 256 * 1024
-_GOODBYE_SECONDS = 1.0
-# A quarter of the window is withheld at most; what is left is more than one run of blocks (rpc_messages.MAX_RUN), or
-# both sides would wait: the receiver for the rest of the run, the sender for credit.
+_CLOSE_SECONDS = 1.0
+# At most a quarter of the window is withheld. The rest must exceed one run of blocks (MAX_RUN), or both sides would
+# deadlock: the receiver waiting for the rest of the run, and the sender for credit.
 _GRANT_BYTES = INITIAL_CREDIT // 4
 
 
 class Call:
-    """One side of a call: sends and receives messages and body bytes.
+    """The client or the server side of an RPC, which sends and receives messages and body bytes.
 
-    All methods raise TransportError and FramingError. One task may send while another receives.
+    Its methods may raise TransportError and FramingError. One task may send while another receives.
     """
 
     def __init__(self, stream: CallStream) -> None:
         self._stream = stream
         self._framing = Framing()
         self._events: deque[Event] = deque()
-        self._unreported = 0  # body bytes dealt with, of which the peer has not heard
+        self._unreported = 0  # processed body bytes that were not yet returned as credit
         self._is_closed = False
 
     # -- sending
@@ -57,20 +57,21 @@ class Call:
         await self._send(frames)
 
     def send_message_now(self, payload: bytes) -> bool:
-        """Sends a message without waiting. False: the send queue is full."""
+        """Sends a message without waiting. Returns False if the send queue is full."""
         try:
             return self._stream.send_now(self._framing.message(payload) + payload)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise StreamBrokenError("the stream was cut") from error
+            raise StreamBrokenError("the stream was broken") from error
 
     async def send_body(self, message: bytes, blobs: Sequence[Blob], *, last: bool = False) -> bool:
-        """Sends a message and the body bytes that it announces, as the peer takes them. With `last`, nothing follows.
+        """Sends a message and the body that it announces, subject to flow control. `last` ends this side afterwards.
 
-        Returns whether all was sent. If not, the peer has sent a message instead, see `receive`.
+        Returns:
+            False if the peer sent a message before the body was complete. `receive` returns that message.
         """
         views = deque(memoryview(blob) for blob in blobs if len(blob))
         left = sum(map(len, views))
-        # One piece for the transport: the copy costs less than a system call for each header and each blob.
+        # Join the pieces, because the copy costs less than a system call for each header and blob.
         pieces: list[Blob] = [self._framing.message(message), message]
         while left:
             if not self._framing.credit:
@@ -80,7 +81,7 @@ class Call:
                     return False
             count = min(left, self._framing.credit, MAX_DATA)
             left -= count
-            pieces += (self._framing.data(count), *_take(views, count))
+            pieces += (self._framing.data(count), *_pop_bytes(views, count))
             if left:
                 await self._send(b"".join(pieces))
                 pieces.clear()
@@ -90,44 +91,44 @@ class Call:
         return True
 
     async def grant(self, count: int) -> None:
-        """Counts `count` body bytes as processed. The peer gets new credit in larger steps."""
+        """Records `count` body bytes as processed. Credit is returned to the peer in batches."""
         self._unreported += count
         if self._unreported >= _GRANT_BYTES:
             count, self._unreported = self._unreported, 0
-            # A peer that has sent everything may have closed; if it broke off, `receive` tells.
+            # The peer may have closed after sending everything. `receive` reports a real failure.
             with suppress(StreamBrokenError):
                 await self._send(self._framing.grant(count))
 
     async def end(self) -> None:
-        """Ends this side: it sends nothing more."""
+        """Signals that this side will send nothing more."""
         await self._send(self._framing.end())
 
     async def cancel(self, reason: str) -> None:
-        """Cancels the call and closes the stream. Takes a second at most, and raises nothing."""
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + _GOODBYE_SECONDS):
+        """Cancels the RPC and closes the stream. Takes at most a second for each step, and never raises."""
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + _CLOSE_SECONDS):
             with suppress(StreamBrokenError):
                 await self._send(self._framing.cancel(reason))
         await self.close()
 
     async def close(self) -> None:
-        """Closes the stream after all that was sent has arrived. Takes a second at most."""
+        """Closes the stream gracefully, so that sent data is still delivered. Takes at most a second."""
         self._is_closed = True
-        with trio.CancelScope(shield=True, deadline=trio.current_time() + _GOODBYE_SECONDS):
+        with trio.CancelScope(shield=True, deadline=trio.current_time() + _CLOSE_SECONDS):
             await self._stream.aclose()
 
     async def abandon(self) -> None:
-        """Resets the stream at once, also in a cancelled task. Does nothing on a closed stream."""
+        """Resets the stream at once, even in a cancelled task. Does nothing if the stream is closed."""
         if not self._is_closed:
             self._is_closed = True
             with trio.CancelScope(shield=True) as scope:
-                scope.cancel()  # what makes it a reset, see trio.aclose_forcefully
+                scope.cancel()  # makes the close a reset, as in trio.aclose_forcefully
                 await self._stream.aclose()
 
     async def _send(self, data: Blob) -> None:
         try:
             await self._stream.send_all(data)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise StreamBrokenError("the stream was cut") from error
+            raise StreamBrokenError("the stream was broken") from error
 
     async def _wait_for_credit(self) -> bool:
         while not self._framing.credit:
@@ -140,7 +141,7 @@ class Call:
     # -- receiving
 
     async def receive(self) -> Message | Data | Ended:
-        """Receives the peer's next message or body bytes. Raises CallCancelledError if the peer cancelled the call."""
+        """Receives the peer's next message or body bytes. Raises CallCancelledError if the peer cancelled the RPC."""
         while True:
             event = await self._next()
             if isinstance(event, Cancelled):
@@ -152,13 +153,13 @@ class Call:
         """Receives the next message. Raises FramingError if body bytes come instead."""
         event = await self.receive()
         if not isinstance(event, Message):
-            raise FramingError("a message was to come")
+            raise FramingError("expected a message")
         return event.payload
 
     async def deliver(self, take: Callable[[bytes], None]) -> None:
-        """Gives `take` each further message as soon as it has arrived, without a change of tasks.
+        """Passes each further message to the callback `take` as soon as it arrives, without a task switch.
 
-        Ends with an error: what `take` raises, or why no more will come.
+        It never returns normally: it raises the callback's exception, or the error that ended the stream.
         """
 
         def take_event(event: Event) -> None:
@@ -167,7 +168,7 @@ class Call:
             elif isinstance(event, Cancelled):
                 raise CallCancelledError(event.reason)
             elif isinstance(event, Data):
-                raise FramingError("messages were to come")
+                raise FramingError("expected a message, but received body bytes")
 
         def take_bytes(data_untrusted: Blob) -> None:
             for event in self._framing.receive(data_untrusted):
@@ -179,9 +180,9 @@ class Call:
         raise StreamBrokenError("the peer has closed the stream")
 
     async def receive_body(self, into: memoryview, *, grant: bool = True) -> None:
-        """Receives the body bytes that a message has announced, into a buffer of their size.
+        """Receives the body that a message has announced. `into` must have exactly the body's size.
 
-        With `grant`, they count as processed, and the peer gets what credit it lacks for the rest.
+        With `grant`, the bytes count as processed on arrival, and the peer gets the credit that it needs for the rest.
         """
         body = _Body(into)
         while body.left:
@@ -190,7 +191,7 @@ class Call:
             if self._events:
                 event = await self.receive()
                 if not isinstance(event, Data) or not body.add(event.payload):
-                    raise FramingError("the body is not as long as it was said to be")
+                    raise FramingError("the body does not have the announced length")
                 self._unreported += len(event.payload) * grant
             else:
                 await self._fill(body, grant=grant)
@@ -199,7 +200,7 @@ class Call:
         return self._unreported >= _GRANT_BYTES and body.left > self._framing.granted
 
     async def _fill(self, body: "_Body", *, grant: bool) -> None:
-        """Fills the body while its bytes arrive, without a change of tasks for each piece."""
+        """Copies arriving bytes into the body, without a task switch for each fragment."""
 
         def take_bytes(data_untrusted: Blob) -> bool:
             for event in self._framing.receive(data_untrusted):
@@ -218,14 +219,14 @@ class Call:
         try:
             await self._stream.deliver(take)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise StreamBrokenError("the stream was cut") from error
+            raise StreamBrokenError("the stream was broken") from error
 
     async def _next(self) -> Event:
         while not self._events:
             try:
                 data = await self._stream.receive_some(_RECEIVE_BYTES)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise StreamBrokenError("the stream was cut") from error
+                raise StreamBrokenError("the stream was broken") from error
             if not data:
                 raise StreamBrokenError("the peer has closed the stream")
             self._events.extend(self._framing.receive(data))
@@ -233,9 +234,9 @@ class Call:
 
     @asynccontextmanager
     async def while_wanted(self) -> AsyncIterator[None]:
-        """Cancels the block when the caller cancels or disconnects. Nothing else may receive meanwhile.
+        """Cancels the block, and raises TransportError, if the client cancels the RPC or disconnects.
 
-        Raises TransportError in place of the cancelled block.
+        No other task may receive while the block runs.
         """
         lost: list[Exception] = []
 
@@ -243,7 +244,7 @@ class Call:
             try:
                 while isinstance(await self.receive(), Ended):
                     pass
-                lost.append(FramingError("nothing was to come"))
+                lost.append(FramingError("received data after the end of the request"))
             except (TransportError, FramingError) as error:
                 lost.append(error)
             scope.cancel()
@@ -263,13 +264,13 @@ class Call:
 
 
 class _Body:
-    """Body bytes, as they come."""
+    """A buffer that is being filled with a body."""
 
     def __init__(self, into: memoryview) -> None:
         self._into, self.left = into, len(into)
 
     def add(self, payload: Blob) -> bool:
-        """Adds bytes. False: they are more than was announced."""
+        """Appends bytes. Returns False if they exceed the announced length."""
         if len(payload) > self.left:
             return False
         at = len(self._into) - self.left
@@ -278,7 +279,7 @@ class _Body:
         return True
 
 
-def _take(views: deque[memoryview], count: int) -> Iterator[memoryview]:
+def _pop_bytes(views: deque[memoryview], count: int) -> Iterator[memoryview]:
     """Removes the first `count` bytes from `views`, and returns them."""
     while count:
         view = views.popleft()

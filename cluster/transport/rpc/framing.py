@@ -1,9 +1,10 @@
-"""Encodes the frames of one call: messages, body bytes under credit, end, cancel. Pure (docs/formats/rpc.md).
+"""The sans-I/O framing of one RPC: messages, flow-controlled body bytes, end and cancellation.
 
     frame   version(1) ‖ kind(1) ‖ zero(2) ‖ length(4, big-endian) ‖ payload
 
-Body bytes flow only against credit that the receiver has granted, because a transport's own window is refilled when its
-library has read, not when a slow drive has written. Messages need no credit: they are few, and their size is capped.
+Body bytes need credit from the receiver. The transport's own window cannot provide this backpressure, because it
+reopens when the bytes have been read, not when a slow drive has written them. Messages need no credit, since they are
+few and their size is limited. See docs/formats/rpc.md.
 """
 
 import enum
@@ -31,9 +32,9 @@ class _Kind(enum.IntEnum):
 
     MESSAGE = 1
     DATA = 2
-    CREDIT = 3  # payload: how many more body bytes the receiver takes
+    CREDIT = 3  # payload: the number of additional body bytes that the receiver accepts
     END = 4  # neither messages nor body bytes will follow
-    CANCEL = 5  # payload: why, UTF-8. The sender has given the call up
+    CANCEL = 5  # the sender has aborted the RPC; payload: the reason, UTF-8
 
 
 _MAX_PAYLOAD = {
@@ -52,21 +53,21 @@ class Message(msgspec.Struct, frozen=True):
 
 
 class Data(msgspec.Struct, frozen=True):
-    """Body bytes, cut anywhere. Grant as many bytes once they are processed."""
+    """A fragment of a body. Grant its length as credit once it has been processed."""
 
     payload: bytes | memoryview
 
 
 class CreditGranted(msgspec.Struct, frozen=True):
-    """The peer takes more body bytes."""
+    """The peer accepts more body bytes."""
 
 
 class Ended(msgspec.Struct, frozen=True):
-    """The peer sends nothing more, except perhaps a cancel."""
+    """The peer has finished sending, but may still cancel."""
 
 
 class Cancelled(msgspec.Struct, frozen=True):
-    """The peer cancelled the call."""
+    """The peer cancelled the RPC."""
 
     reason: str
 
@@ -75,17 +76,15 @@ Event = Message | Data | CreditGranted | Ended | Cancelled
 
 
 class Framing:
-    """One side of one call. The sending methods return bytes for the stream; `receive` takes the bytes that came."""
+    """One side of an RPC. The sending methods return bytes to write to the stream, and `receive` decodes input."""
 
     def __init__(self) -> None:
         self.credit = INITIAL_CREDIT  # body bytes that we may send
         self.granted = INITIAL_CREDIT  # body bytes that the peer may send
-        self._buffer = bytearray()  # of the frame that comes, unless it has body bytes
-        self._kind: _Kind | None = None  # of that frame; None: its header is incomplete
-        self._wanted = (
-            FRAME_HEADER_BYTES  # bytes of it that must have come before anything can be done
-        )
-        self._body = 0  # bytes that are still to come of a frame with body bytes
+        self._buffer = bytearray()  # the incomplete frame, without the payload if it is DATA
+        self._kind: _Kind | None = None  # of that frame; None until its header is complete
+        self._wanted = FRAME_HEADER_BYTES  # the buffer length that the parser needs to advance
+        self._body = 0  # remaining payload bytes of the current DATA frame
         self._has_ended = False
         self._peer_has_ended = False
         self._is_cancelled = False  # by this side
@@ -104,20 +103,20 @@ class Framing:
         return self._frame(_Kind.DATA, length)
 
     def grant(self, count: int) -> bytes:
-        """Allows the peer to send `count` more body bytes, 0 < count."""
+        """Returns a CREDIT frame that allows the peer to send `count` more body bytes, 0 < count."""
         assert 0 < count <= MAX_CREDIT - self.granted
         self.granted += count
         assert not self._is_cancelled
         return _HEADER.pack(_VERSION, _Kind.CREDIT, 0, _CREDIT.size) + _CREDIT.pack(count)
 
     def end(self) -> bytes:
-        """Ends this side: nothing follows."""
+        """Returns an END frame, after which this side may send no message or body bytes."""
         frame = self._frame(_Kind.END, 0)
         self._has_ended = True
         return frame
 
     def cancel(self, reason: str) -> bytes:
-        """Cancels the call, also after the end."""
+        """Returns a CANCEL frame. It may be sent after END."""
         assert not self._is_cancelled
         self._is_cancelled = True
         payload = reason.encode()[: _MAX_PAYLOAD[_Kind.CANCEL]]
@@ -131,15 +130,15 @@ class Framing:
     # -- receiving
 
     def receive(self, data_untrusted: bytes | bytearray | memoryview) -> list[Event]:
-        """Decodes the bytes that have arrived into events, in order. Raises FramingError.
+        """Decodes received bytes into events. Raises FramingError.
 
-        Body bytes are handed on as they come, without a copy.
+        Body bytes are returned as they arrive, without buffering or copying.
         """
         events: list[Event] = []
         data = memoryview(data_untrusted)
         while not (self._body or self._buffer or self._kind is not None):
-            # Whole messages, which are nearly all that comes, need no buffer.
-            message = self._take_message(data)
+            # Fast path: nearly all input consists of complete messages, which need no buffering.
+            message = self._decode_message(data)
             if message is None:
                 break
             events.append(message)
@@ -158,8 +157,8 @@ class Framing:
             data = data[len(piece) :]
         return events
 
-    def _take_message(self, data: memoryview) -> Message | None:
-        """Takes a message that has arrived as a whole; None: something else comes first."""
+    def _decode_message(self, data: memoryview) -> Message | None:
+        """Returns the message at the start of `data`, or None if `data` does not start with a complete message."""
         if len(data) < FRAME_HEADER_BYTES or self._peer_has_ended:
             return None
         version, kind, zero, length = _HEADER.unpack_from(data)
@@ -169,7 +168,7 @@ class Framing:
         return Message(bytes(data[FRAME_HEADER_BYTES:end])) if len(data) >= end else None
 
     def _advance(self) -> list[Event]:
-        """Goes on after the header of a frame has come, or all of it."""
+        """Advances the parser once the buffer holds a complete header or a complete frame."""
         if self._kind is None:
             kind, length = self._check_header()
             if kind is _Kind.DATA:
@@ -182,37 +181,37 @@ class Framing:
         kind, payload = self._kind, bytes(self._buffer[FRAME_HEADER_BYTES:])
         self._kind, self._wanted = None, FRAME_HEADER_BYTES
         self._buffer.clear()
-        return [self._take(kind, payload)]
+        return [self._decode_frame(kind, payload)]
 
     def _check_header(self) -> tuple[_Kind, int]:
         version, number, zero, length = _HEADER.unpack(self._buffer)
         if version != _VERSION:
-            raise FramingError(f"version {version}; we speak {_VERSION}")
+            raise FramingError(f"unsupported frame version {version}; expected {_VERSION}")
         if zero != 0 or number not in _MAX_PAYLOAD:
             raise FramingError(f"an unknown frame of kind {number}")
         kind = _Kind(number)
         if length > _MAX_PAYLOAD[kind]:
-            raise FramingError(f"a {kind.name} of {length} bytes")
-        # Judged by the header, before the payload is waited for.
+            raise FramingError(f"a {kind.name} of {length} bytes is too long")
+        # These checks need only the header, so they do not wait for the payload.
         if kind is _Kind.DATA and not 0 < length <= self.granted:
             raise FramingError(f"{length} body bytes against a credit of {self.granted}")
         if self._peer_has_ended and kind in {_Kind.MESSAGE, _Kind.DATA, _Kind.END}:
             raise FramingError(f"a {kind.name} after the end")
         return kind, length
 
-    def _take(self, kind: _Kind, payload: bytes) -> Event:
+    def _decode_frame(self, kind: _Kind, payload: bytes) -> Event:
         match kind:
             case _Kind.MESSAGE:
                 return Message(payload)
             case _Kind.CREDIT:
-                return self._take_credit(payload)
+                return self._add_credit(payload)
             case _Kind.END:
                 self._peer_has_ended = True
                 return Ended()
             case _:
                 return Cancelled(payload.decode(errors="replace"))
 
-    def _take_credit(self, payload: bytes) -> Event:
+    def _add_credit(self, payload: bytes) -> Event:
         if len(payload) != _CREDIT.size:
             raise FramingError("a credit without a number")
         (count,) = _CREDIT.unpack(payload)

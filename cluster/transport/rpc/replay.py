@@ -1,32 +1,32 @@
-"""Finds calls of a peer that came before: a sliding window over their numbers (RFC 4303, section 3.4.3). Pure.
+"""Detects replayed RPCs with a sliding window over their sequence numbers (RFC 4303, section 3.4.3). Pure.
 
-A transport may deliver a call twice (0-RTT data, a relay that tries again). Registers bear that, a shard that is
-written under one name twice does not; so every call is carried out at most once. What is too old to tell counts as
-repeated.
+A transport may deliver an RPC twice, for example as 0-RTT data or through a relay that retries. Registers tolerate
+that, but writing a shard twice under one name is not safe, so every RPC is executed at most once. An RPC that is older
+than the window is treated as a replay.
 """
 
 from collections import OrderedDict
 
 import attrs
 
-WINDOW = 4096  # calls that may overtake one another
-MAX_STARTS = 256  # processes of one node that are remembered: its storage process and its gateways
+WINDOW = 4096  # how far RPCs may be reordered
+MAX_STARTS = 256  # processes remembered per node, including its gateways
 
 
 @attrs.define
 class _Window:
     highest: int = -1
-    seen: int = 0  # bit i: number highest - i
+    seen: int = 0  # bit i is set if the number highest - i was seen
 
 
 class ReplayGuard:
-    """The window over the calls of one peer."""
+    """The replay windows of one peer, one for each start of one of its processes."""
 
     def __init__(self) -> None:
         self._starts: OrderedDict[int, _Window] = OrderedDict()
 
     def is_new(self, start: int, number: int) -> bool:
-        """Notes a call. False: it came before, or is too old to tell."""
+        """Records an RPC. Returns False if it was seen before or is older than the window."""
         window = self._starts.get(start)
         if window is None:
             window = self._starts[start] = _Window()

@@ -1,1 +1,1 @@
-"""Authenticates nodes: the cluster's certificates, and TLS 1.3 over TCP."""
+"""Node authentication: the cluster's certificates, and TLS 1.3 over TCP."""

@@ -1,4 +1,4 @@
-"""Makes TLS 1.3 contexts from credentials that are in memory."""
+"""Creates TLS 1.3 contexts from in-memory credentials."""
 
 import os
 import ssl
@@ -6,15 +6,14 @@ from typing import Final
 
 from cluster.transport.tls.identity import PeerCredentials
 
-_NO_CHECK_TIME: Final = ssl.VerifyFlags(
-    0x200000
-)  # X509_V_FLAG_NO_CHECK_TIME: Credentials.verify_peer judges that
+# X509_V_FLAG_NO_CHECK_TIME. PeerCredentials.verify_peer checks the validity period instead.
+_NO_CHECK_TIME: Final = ssl.VerifyFlags(0x200000)
 PEER_ALPN: Final = "storectl/1"
 JOIN_ALPN: Final = "storectl-join/1"
 
 
 def make_client_context(credentials: PeerCredentials) -> ssl.SSLContext:
-    """Makes the context of a dialling node. It ignores host names: the caller checks the peer's certificate."""
+    """Creates a client context. It does not check host names, so the caller must verify the peer's certificate."""
     context = _make_context(ssl.PROTOCOL_TLS_CLIENT, [PEER_ALPN])
     context.verify_mode = ssl.CERT_REQUIRED
     _load(context, credentials)
@@ -22,7 +21,7 @@ def make_client_context(credentials: PeerCredentials) -> ssl.SSLContext:
 
 
 def make_server_context(credentials: PeerCredentials) -> ssl.SSLContext:
-    """Makes the context of an accepting node. A client without a certificate gets in, because it may want to join."""
+    """Creates a server context. The client certificate is optional, because a joining node has none yet."""
     context = _make_context(ssl.PROTOCOL_TLS_SERVER, [PEER_ALPN, JOIN_ALPN])
     context.verify_mode = ssl.CERT_OPTIONAL
     _load(context, credentials)
@@ -30,7 +29,7 @@ def make_server_context(credentials: PeerCredentials) -> ssl.SSLContext:
 
 
 def make_joining_context() -> ssl.SSLContext:
-    """Makes the context of a node that has no certificate yet. It checks the authority by its fingerprint."""
+    """Creates a client context for a joining node. It verifies nothing, so the caller must use `verify_pinned`."""
     context = _make_context(ssl.PROTOCOL_TLS_CLIENT, [JOIN_ALPN])
     context.verify_mode = ssl.CERT_NONE
     return context
@@ -46,7 +45,7 @@ def _make_context(protocol: int, names: list[str]) -> ssl.SSLContext:
 
 
 def _load(context: ssl.SSLContext, credentials: PeerCredentials) -> None:
-    """Loads the credentials through a file without a name, because Python's ssl reads keys only from files."""
+    """Loads the credentials through an anonymous in-memory file, because Python's ssl reads keys only from files."""
     context.load_verify_locations(cadata=b"".join(credentials.authorities).decode())
     handle = os.memfd_create("credentials")
     try:

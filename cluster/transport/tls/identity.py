@@ -1,7 +1,7 @@
-"""Proves which node a peer is, by certificates that the cluster's authority signs. Pure: `now_ms` is passed in.
+"""Issues and verifies node certificates under the cluster's certificate authority (CA). Pure: `now_ms` is passed in.
 
-A node is named by the URI `urn:storectl:CLUSTER:node:ID` in its certificate (CLUSTER in hexadecimal, ID in decimal).
-The authority signs node certificates directly: there are no intermediate certificates, and no names of hosts.
+A certificate names its node by the URI `urn:storectl:CLUSTER:node:ID` (CLUSTER in hexadecimal, ID in decimal), and
+contains no host names. The CA signs node certificates directly, without intermediates.
 """
 
 import datetime as dt
@@ -22,35 +22,33 @@ from cluster.base.ids import ClusterId, NodeId
 
 NODE_DAYS: Final = 90
 AUTHORITY_DAYS: Final = 20 * 365
-SLACK: Final = dt.timedelta(
-    days=1
-)  # clocks of nodes may differ: a new certificate is valid since yesterday
+SLACK: Final = dt.timedelta(days=1)  # certificates are backdated by this much, for clock skew
 MAX_REQUEST_BYTES: Final = 16 << 10
 _URI = re.compile(r"urn:storectl:([0-9a-f]{32}):node:([1-9][0-9]{0,9})")
 _EPOCH = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 
 
 class IdentityError(Exception):
-    """A certificate, key or request does not prove what it should. The message says why."""
+    """A certificate, key or signing request is invalid. The message gives the reason."""
 
 
 class ValidityError(IdentityError):
-    """A genuine certificate has expired, or is not valid yet. Nodes renew theirs, so one of two clocks is wrong."""
+    """A genuine certificate has expired or is not valid yet. Since nodes renew theirs, this suggests a wrong clock."""
 
     def __init__(self, reason: str, name: "PeerName") -> None:
         super().__init__(f"{reason}: compare the clocks")
-        self.name = name  # that the certificate has
+        self.name = name  # the name in the certificate
 
 
 class PeerName(msgspec.Struct, frozen=True):
-    """Names a node of a cluster."""
+    """The identity of a node: its cluster id and node id."""
 
     cluster: ClusterId
     node: NodeId
 
     @property
     def uri(self) -> str:
-        """The name as it stands in a certificate."""
+        """The name as it appears in a certificate."""
         return f"urn:storectl:{self.cluster.hex()}:node:{self.node}"
 
 
@@ -62,7 +60,7 @@ class Authority:
     key: bytes = attrs.field(repr=False)
 
     def is_of(self, cluster: ClusterId) -> bool:
-        """Whether the authority was made for this cluster. Raises IdentityError for a malformed certificate."""
+        """Returns whether this CA was created for the cluster. Raises IdentityError for a malformed certificate."""
         return cluster.hex() in _load_certificate(self.certificate).subject.rfc4514_string()
 
     @property
@@ -77,18 +75,16 @@ class Authority:
 
 @attrs.frozen
 class PeerCredentials:
-    """A node's certificate and key, and the authorities that it trusts, all as PEM.
+    """A node's certificate and key, and the CAs that it trusts, all as PEM.
 
-    Raises IdentityError for parts that do not belong together. There are two authorities while one replaces the other.
+    There are two CAs during a rotation. The constructor raises IdentityError if the parts do not belong together.
     """
 
     certificate: bytes
     key: bytes = attrs.field(repr=False)
     authorities: tuple[bytes, ...]
     name: PeerName = attrs.field(init=False)
-    issuer: bytes = attrs.field(
-        init=False, repr=False
-    )  # the one of `authorities` that has signed the certificate
+    issuer: bytes = attrs.field(init=False, repr=False)  # the CA that signed the certificate
     _anchors: tuple[x509.Certificate, ...] = attrs.field(init=False, repr=False, eq=False)
 
     def __attrs_post_init__(self) -> None:
@@ -110,14 +106,14 @@ class PeerCredentials:
         return name
 
     def needs_renewal(self, now_ms: int) -> bool:
-        """Whether two thirds of the certificate's life are over, or it was signed by a clock that was ahead."""
+        """Returns whether two thirds of the certificate's lifetime have passed, or the signer's clock was ahead."""
         leaf, now = _load_certificate(self.certificate), _EPOCH + dt.timedelta(milliseconds=now_ms)
         signed = leaf.not_valid_after_utc - dt.timedelta(days=NODE_DAYS)
         return not signed - SLACK / 2 <= now < signed + dt.timedelta(days=NODE_DAYS) * 2 / 3
 
 
 def make_authority(cluster: ClusterId, now_ms: int) -> Authority:
-    """Makes a certificate authority for a new cluster."""
+    """Creates the CA of a new cluster."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"storectl {cluster.hex()}")])
     usage = _key_usage(key_cert_sign=True, crl_sign=True)
@@ -131,12 +127,12 @@ def make_authority(cluster: ClusterId, now_ms: int) -> Authority:
 
 
 def make_key() -> bytes:
-    """Makes a private key for a node, as PEM."""
+    """Generates a P-256 private key for a node, as PEM."""
     return _pack_key(ec.generate_private_key(ec.SECP256R1()))
 
 
 def make_request(key: bytes) -> bytes:
-    """Makes a signing request (DER), which proves that the sender has the key. The signer decides which node it is."""
+    """Creates a certificate signing request (DER). It only proves possession of the key; the CA assigns the name."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
     return builder.sign(_load_key(key), hashes.SHA256()).public_bytes(serialization.Encoding.DER)
 
@@ -149,7 +145,7 @@ def request_fingerprint(request_untrusted: bytes) -> bytes:
 def issue_certificate(
     authority: Authority, request_untrusted: bytes, name: PeerName, now_ms: int
 ) -> bytes:
-    """Signs a certificate (PEM) for the key of a request (DER), and ignores the rest of it. Raises IdentityError."""
+    """Signs a certificate (PEM) for the key in a request (DER), ignoring its other fields. Raises IdentityError."""
     key = _read_request(request_untrusted)
     issuer, issuer_key = _load_certificate(authority.certificate), _load_key(authority.key)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"node {name.node}")])
@@ -170,14 +166,14 @@ def issue_certificate(
 def verify_certificate(
     certificate_untrusted: bytes, anchors: Sequence[x509.Certificate], now_ms: int
 ) -> PeerName:
-    """Returns the node that a certificate (DER) names, if one of the authorities signed it. Raises IdentityError."""
+    """Verifies a certificate (DER) against the CAs, and returns the node that it names. Raises IdentityError."""
     leaf = _parse_certificate(certificate_untrusted)
     begin, end = leaf.not_valid_before_utc, leaf.not_valid_after_utc
     _find_issuer(leaf, anchors)
     now = _EPOCH + dt.timedelta(milliseconds=now_ms)
     name = _read_name(leaf)
     if now < begin:
-        raise ValidityError(f"the certificate is valid from {begin:%Y-%m-%d %H:%M} UTC on", name)
+        raise ValidityError(f"the certificate is not valid until {begin:%Y-%m-%d %H:%M} UTC", name)
     if now > end:
         raise ValidityError(f"the certificate expired at {end:%Y-%m-%d %H:%M} UTC", name)
     return name
@@ -186,7 +182,10 @@ def verify_certificate(
 def verify_pinned(
     certificate_untrusted: bytes, authority_untrusted: bytes, pin: bytes, now_ms: int
 ) -> PeerName:
-    """Returns the node whose certificate an authority with this fingerprint signed; both DER. Raises IdentityError."""
+    """Verifies a certificate against a CA certificate (both DER) whose SHA-256 must be `pin`.
+
+    Returns the node that the certificate names. Raises IdentityError.
+    """
     if hashlib.sha256(authority_untrusted).digest() != pin:
         raise IdentityError("the seed belongs to another cluster than the token")
     anchor = _parse_certificate(authority_untrusted)
@@ -204,18 +203,18 @@ def to_pem(certificate: bytes) -> bytes:
 
 
 def fingerprint(authority: bytes) -> bytes:
-    """Hashes an authority's certificate (PEM) with SHA-256. Join tokens carry the result. Raises IdentityError."""
+    """Returns the SHA-256 of a CA certificate (given as PEM), as carried in join tokens. Raises IdentityError."""
     return hashlib.sha256(to_der(authority)).digest()
 
 
 def key_fingerprint(certificate: bytes) -> bytes:
-    """Hashes a certificate's public key (PEM) with SHA-256. The layout holds the result. Raises IdentityError."""
+    """Returns the SHA-256 of the public key of a certificate (PEM), as pinned in the layout. Raises IdentityError."""
     try:
         key = _load_certificate(certificate).public_key()
     except (ValueError, UnsupportedAlgorithm) as error:
         raise IdentityError("the certificate has no valid key") from error
     if not _is_p256(key):
-        raise IdentityError("the key is not of the curve P-256")
+        raise IdentityError("the key is not a P-256 key")
     return _spki_hash(key)
 
 
@@ -223,14 +222,14 @@ def key_fingerprint(certificate: bytes) -> bytes:
 
 
 def _parse_certificate(der_untrusted: bytes) -> x509.Certificate:
-    """Parses a certificate completely; cryptography reads some parts only when asked. Raises IdentityError."""
+    """Parses a certificate completely, including the fields that the library parses lazily. Raises IdentityError."""
     try:
         certificate = x509.load_der_x509_certificate(der_untrusted)
         _ = certificate.not_valid_before_utc, certificate.not_valid_after_utc
         _ = certificate.issuer, certificate.extensions, certificate.signature_hash_algorithm
     except Exception as error:
         # ValueError, InvalidVersion, UnsupportedAlgorithm, DuplicateExtension and others, without a common base.
-        raise IdentityError("this is no certificate") from error
+        raise IdentityError("this is not a valid certificate") from error
     return certificate
 
 
@@ -242,12 +241,12 @@ def _read_request(request_untrusted: bytes) -> ec.EllipticCurvePublicKey:
         request = x509.load_der_x509_csr(request_untrusted)
         key, is_signed = request.public_key(), request.is_signature_valid
     except Exception as error:
-        # cryptography raises ValueError, UnsupportedAlgorithm and others for bytes of a stranger.
-        raise IdentityError("this is no signing request") from error
+        # cryptography raises ValueError, UnsupportedAlgorithm and others for malformed input.
+        raise IdentityError("this is not a valid signing request") from error
     if not is_signed:
         raise IdentityError("the signing request is not signed with its own key")
     if not _is_p256(key):
-        raise IdentityError("the key is not of the curve P-256")
+        raise IdentityError("the key is not a P-256 key")
     return key
 
 
@@ -291,7 +290,8 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(max(now - SLACK, _EPOCH))  # a machine without a battery starts in 1970
+        # The clock of a machine without a battery starts in 1970.
+        .not_valid_before(max(now - SLACK, _EPOCH))
         .not_valid_after(now + dt.timedelta(days=days))
     )
 
@@ -312,16 +312,16 @@ def _load_certificate(pem: bytes) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(pem)
     except ValueError as error:
-        raise IdentityError("this is no certificate") from error
+        raise IdentityError("this is not a valid certificate") from error
 
 
 def _load_key(pem: bytes) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(pem, None)
     except (ValueError, TypeError) as error:
-        raise IdentityError("this is no private key") from error
+        raise IdentityError("this is not a valid private key") from error
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise IdentityError("the key is not of the curve P-256")
+        raise IdentityError("the key is not a P-256 key")
     return key
 
 

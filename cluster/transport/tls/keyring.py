@@ -1,4 +1,4 @@
-"""Holds this node's current credentials, and the TLS contexts that are made of them."""
+"""Holds this node's current credentials and the TLS contexts built from them."""
 
 import ssl
 from collections.abc import Callable
@@ -17,7 +17,7 @@ from cluster.transport.tls.identity import (
 
 
 class Keyring:
-    """The node's current credentials. Established connections keep those that they were made with."""
+    """The node's current credentials. Replacing them does not affect established connections."""
 
     credentials: PeerCredentials
     client_context: ssl.SSLContext
@@ -41,15 +41,15 @@ class Keyring:
         return self.credentials.name
 
     def verify(self, certificate_untrusted: bytes | None) -> PeerName:
-        """Returns the node that a peer's certificate (DER) names, if it has that node's key. Raises IdentityError.
+        """Verifies a peer's certificate (DER) and pinned key, and returns the node's name. Raises IdentityError.
 
-        The signature alone is not enough: a removed node still has the authority's key, and can sign any name.
+        The signature alone is not enough, because a removed node still has the CA's key and can sign any name.
         """
         if certificate_untrusted is None:
             raise IdentityError("the peer has no certificate")
         try:
             name = self.credentials.verify_peer(certificate_untrusted, self.wall_ms())
-        except ValidityError as error:  # a member is told about the dates, but an impostor is not
+        except ValidityError as error:  # report a wrong date only to a genuine member
             self._check_key(error.name, certificate_untrusted)
             raise
         self._check_key(name, certificate_untrusted)
@@ -59,5 +59,5 @@ class Keyring:
         pinned = self._peers.pinned_key(name.node, fingerprint(self.credentials.issuer))
         if pinned and key_fingerprint(to_pem(certificate)) != pinned:
             raise IdentityError(
-                f"the certificate of node {name.node} has another key than the layout"
+                f"the certificate of node {name.node} does not have the key that the layout pins"
             )

@@ -1,4 +1,4 @@
-"""Runs TLS over a stream, for much data: it reads all records that have arrived in one step, not one by one."""
+"""TLS over a Trio stream, optimized for bulk data: all records that have arrived are decrypted in one step."""
 
 import ssl
 import sys
@@ -12,21 +12,22 @@ _RECORD_BYTES: Final = 16 << 10
 
 
 class TlsStream(Stream):
-    """Implements trio.abc.Stream. One task may send while another receives. Call `do_handshake` first.
+    """A TLS stream. Call `do_handshake` first. One task may send while another receives.
 
-    Neither side sends a TLS close: the protocols above mark their own ends, and treat the end of the stream as a loss.
+    Neither side sends close_notify. The protocols above mark their own ends, and treat the end of the stream as a lost
+    connection, so truncation is detected.
     """
 
     def __init__(
-        self, below: Stream, context: ssl.SSLContext, *, server_side: bool = False
+        self, transport: Stream, context: ssl.SSLContext, *, server_side: bool = False
     ) -> None:
-        self._below = below
+        self._transport = transport
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
 
     @property
     def protocol(self) -> str | None:
-        """The protocol that both sides have agreed on (ALPN)."""
+        """The protocol negotiated by ALPN."""
         return self._tls.selected_alpn_protocol()
 
     @property
@@ -35,7 +36,7 @@ class TlsStream(Stream):
         return self._tls.getpeercert(binary_form=True)
 
     async def do_handshake(self) -> None:
-        """Does the handshake. Raises trio.BrokenResourceError, ssl.SSLError."""
+        """Performs the handshake. Raises trio.BrokenResourceError or ssl.SSLError."""
         while True:
             failure, is_done = None, False
             try:
@@ -45,7 +46,7 @@ class TlsStream(Stream):
                 pass
             except ssl.SSLError as error:
                 failure = error
-            await self._flush()  # also what tells the peer of a failure
+            await self._flush()  # after a failure, this sends the alert
             if failure is not None:
                 raise failure
             if is_done:
@@ -55,15 +56,15 @@ class TlsStream(Stream):
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         """See trio.abc.SendStream."""
-        await self._below.send_all(self.encrypt(data))
+        await self._transport.send_all(self.encrypt(data))
 
     def encrypt(self, data: bytes | bytearray | memoryview) -> bytes:
-        """Returns the records of the data, to be sent in order. Raises trio.BrokenResourceError."""
+        """Encrypts data into TLS records, which must be sent in order. Raises trio.BrokenResourceError."""
         try:
             if data:
                 self._tls.write(data)
         except ssl.SSLError as error:
-            raise trio.BrokenResourceError(f"TLS has ended: {error}") from error
+            raise trio.BrokenResourceError(f"TLS failed: {error}") from error
         return self._outgoing.read()
 
     def decrypt(self, data_untrusted: bytes) -> bytes:
@@ -73,7 +74,7 @@ class TlsStream(Stream):
 
     async def wait_send_all_might_not_block(self) -> None:
         """See trio.abc.SendStream."""
-        await self._below.wait_send_all_might_not_block()
+        await self._transport.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """See trio.abc.ReceiveStream."""
@@ -98,18 +99,18 @@ class TlsStream(Stream):
         except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
             pass
         except ssl.SSLError as error:
-            raise trio.BrokenResourceError(f"TLS has ended: {error}") from error
+            raise trio.BrokenResourceError(f"TLS failed: {error}") from error
         return b"".join(pieces)
 
     async def _receive_records(self) -> bool:
-        """Waits for more bytes. False: there will be none."""
-        data = await self._below.receive_some(_RECEIVE_BYTES)
+        """Waits for more bytes. Returns False at the end of the stream."""
+        data = await self._transport.receive_some(_RECEIVE_BYTES)
         self._incoming.write(data)
         return bool(data)
 
     async def _flush(self) -> None:
-        await self._below.send_all(self._outgoing.read())
+        await self._transport.send_all(self._outgoing.read())
 
     async def aclose(self) -> None:
         """See trio.abc.AsyncResource."""
-        await self._below.aclose()
+        await self._transport.aclose()
