@@ -39,6 +39,11 @@ COPY_SOURCE = _amz(
     "copy-source", "copy-source-if-match", "copy-source-if-modified-since", "copy-source-if-none-match",
     "copy-source-if-unmodified-since", "source-expected-bucket-owner", *(f"copy-source-{n}" for n in _CUSTOMER_KEY),
 )  # fmt: skip
+# The AWS Common Runtime splits a large PUT or copy into an upload, and repeats these with all of its requests. The
+# copied parts and the completion evaluate them.
+SPLIT_REQUEST = (COPY_SOURCE - _amz("copy-source")) | _amz("mp-object-size")
+# Other servers have extensions with these names, but in the URL of an object they are the parameters of a web page.
+PAGE_PARAMETERS = frozenset({"append", "billing", "compose", "events", "layout", "usage"})
 
 _ACCEPTED_EVERYWHERE = _amz(
     # These sign, frame or trace a request, or are honoured by every operation.
@@ -51,7 +56,8 @@ _ACCEPTED_EVERYWHERE = _amz(
     # These give consent, and do not request a feature.
     "bypass-governance-retention", "request-payer",
     # Clients that change metadata send back the headers of a response.
-    "bucket-region", "expiration", "id-2", "mp-parts-count", "request-id", "tagging-count", "version-id",
+    "bucket-region", "expiration", "id-2", "mp-parts-count", "replication-status", "request-id", "restore",
+    "tagging-count", "version-id",
 )  # fmt: skip
 # These restrict a change, so ignoring one would change too much (RFC 9110, 13.1 and 14.5).
 _RESTRICTING_HEADERS = ETAG_CONDITIONS | {"content-range", "if-unmodified-since"}

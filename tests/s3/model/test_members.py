@@ -255,6 +255,13 @@ async def test_a_copy_with_a_body_is_refused(operation):
     assert outcome.code == "InvalidRequest"
 
 
+# The AWS Common Runtime splits a large copy into an upload, and sends these with all of its requests.
+REPEATED_BY_THE_CRT = {
+    "x-amz-source-expected-bucket-owner": "root",
+    "x-amz-copy-source-if-match": "etag",
+}
+
+
 async def send(operation, headers=(), query=()):
     def edit(request):
         request["headers"].update(headers)
@@ -300,6 +307,13 @@ async def test_extensions_and_unknown_features_are_refused(operation):
         ("UploadPart", {"x-amz-storage-class": "STANDARD", "Content-Type": "text/plain"}, {}, 200),
         ("GetObject", {"x-amz-te": "append-md5", "x-amz-unknown": "1"}, {"cache-buster": "1"}, 200),
         ("ListObjectsV2", {}, {"metadata": "true"}, 200),
+        ("GetObject", {}, {"layout": "grid", "events": "all", "usage": "thumbnail"}, 200),
+        ("HeadObject", {}, {"layout": "grid"}, 200),
+        ("PutObject", {"x-amz-replication-status": "COMPLETED", "x-amz-restore": 'ongoing-request="false"'}, {}, 200),
+        ("CreateMultipartUpload", REPEATED_BY_THE_CRT, {}, 200),
+        ("UploadPart", {"x-amz-mp-object-size": "1"}, {}, 200),
+        ("CompleteMultipartUpload", REPEATED_BY_THE_CRT, {}, 200),
+        ("AbortMultipartUpload", REPEATED_BY_THE_CRT, {}, 204),
     ],
 )  # fmt: skip
 async def test_a_request_is_refused_if_it_would_be_answered_in_part(
