@@ -53,7 +53,7 @@ class RequestAccess:
         self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need
     ) -> None:
         self._context, self._lookup, self._facts = context, lookup, facts
-        self._of_account = target.action in _OF_ACCOUNT
+        self._action, self._of_account = target.action, target.action in _OF_ACCOUNT
         self._buckets: dict[str, Bucket | NotFoundError] = {}
         self._fresh_until = -math.inf
         self._versions: dict[tuple[str, bytes | None, bytes | None], Object | NotFoundError] = {}
@@ -148,7 +148,9 @@ class RequestAccess:
             await self._look_up(need.bucket)
         attributes = None
         if need.existing:
-            if self.allows(need):
+            # Another account may own the version. The handler checks that for the operation's own action. Other
+            # actions must read it now, unless a listing would show its ETag, size and date anyway.
+            if self.allows(need) and (need.action == self._action or self._may_list(need)):
                 return True
             if self._decide(need, None, optimistic=True) is not Decision.ALLOW:
                 return False

@@ -4,6 +4,7 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
+from tests.s3.client import etag
 from tests.s3.test_accounts import SALES, Store, allow, policy
 from tests.s3.test_bucket_policy import block
 
@@ -183,3 +184,16 @@ async def test_an_upload_with_a_public_acl_is_not_completed_after_the_block(stor
     assert await store.status("nobody", "GET", "/bkt/k") == 403
     assert await store.status("ann", "DELETE", target) == 204
     assert await store.status("rob", "PUT", "/bkt?acl", x_amz_acl="log-delivery-write") == 200
+
+
+@pytest.mark.parametrize("method", ["PUT", "DELETE"])
+async def test_a_conditional_write_does_not_confirm_the_content_of_a_foreign_object(store, method):
+    await store.ask("ann", "PUT", "/bkt/k", b"secret")
+    await store.ask("rob", "PUT", "/bkt/own", b"secret")
+    unlisted = policy(allow("*", "GetObject", "PutObject", "DeleteObject"))
+    assert await store.status("rob", "PUT", "/bkt?policy", unlisted) == 204
+    for guess in (b"wrong", b"secret"):
+        assert await store.status("nobody", method, "/bkt/k", if_match=etag(guess)) == 403
+    assert await store.status("nobody", method, "/bkt/own", if_match=etag(b"secret")) < 300
+    # A listing shows the ETag anyway.
+    assert await store.status("rob", method, "/bkt/k", if_match=etag(b"secret")) < 300
