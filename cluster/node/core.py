@@ -166,6 +166,7 @@ class Core(Coordinator):
             layout=self.agreement.encoded if known_epoch < self.layout.epoch else b"",
             master_key=self.vault.key if self.vault.is_open else None,
             peers_up=tuple(peer.peer for peer in self.peers.known() if peer.is_up),
+            hybrid_clock=self.clock.tick(),
             clock_offset_ms=self.clock_watch.own().offset_ms,
             clock_doubt=self.clock_watch.doubt(),
             notices=self.store.context.stop_notices.copy_all(trio.current_time()),

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 import trio
 
-from cluster.base.clock import MAX_SKEW_MS
+from cluster.base.clock import MAX_SKEW_MS, Ballot
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.gateways import GatewayWorld, gateway_scenario
@@ -98,5 +98,19 @@ def test_a_gateway_that_hangs_is_given_up():
         with trio.fail_after(15):
             await world.gateways[FIRST, 0].died.wait()
         assert not world.gateways[FIRST, 1].died.is_set()
+
+    in_quiet_world(work)
+
+
+def test_a_new_gateway_has_the_hybrid_clock_of_its_node_before_any_ping_is_answered():
+    async def work(world, _):
+        clock = world.processes[FIRST].core.clock
+        ahead = Ballot(clock.tick().hlc + 86_400_000, 0, 0)
+        clock.advance_past(ahead)
+        world.gateways[FIRST, 0].die()
+        gateway = world.start_gateway(FIRST, 0)
+        while gateway.core is None:  # noqa: ASYNC110 - half a network delay
+            await trio.sleep(0.0005)
+        assert gateway.core.clock.tick() > ahead
 
     in_quiet_world(work)

@@ -80,16 +80,14 @@ class GatewayCore(Coordinator):
         )
 
     async def wait_for_peers(self, seconds: float) -> None:
-        """Waits until the storage process answers, and for at most `seconds` until the nodes do that are up.
-
-        Their answers also raise the hybrid clock, from which data ids are drawn, to that of the cluster.
-        """
+        """Waits at most `seconds` until the storage process and the other nodes that are up have answered a ping."""
         with trio.move_on_after(seconds):
             for node in (self.me, *self._state.peers_up):
                 await self.peers.node(node).wait_up()
 
     async def apply(self, state: NodeState) -> GatewayReport:
         """Takes over the state of the storage process. From now on no request goes by an earlier one."""
+        self.clock.advance_past(state.hybrid_clock)
         if state.invalidated:
             self.credentials.invalidate(state.invalidated)
         notices = self.store.context.stop_notices

@@ -10,6 +10,7 @@ from typing import Literal, TypeAlias
 import attrs
 import msgspec
 
+from cluster.base.clock import Ballot
 from cluster.base.ids import DriveId, NodeId
 from cluster.objects.stop_notices import NoticeCopy
 
@@ -23,6 +24,7 @@ class NodeState:
     layout: bytes  # in its stored form; empty: the gateway has reported this epoch already
     master_key: bytes | None = attrs.field(repr=False)  # None: the node does not have it yet
     peers_up: tuple[NodeId, ...]  # the other nodes that answer the storage process
+    hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
     clock_doubt: str  # see ClockWatch.doubt
     clock_offset_ms: int  # of the wall clock from the steady clock, when `clock_doubt` was judged
     notices: tuple[NoticeCopy, ...]
