@@ -69,6 +69,7 @@ class HttpServer:
         self._settings = settings if settings is not None else ServerSettings()
         self._connections: set[Connection] = set()
         self._counts = counts if counts is not None else ConnectionCounts()
+        self._counts.clear()  # the process that this one replaces may have counted until it was killed
         self._accepting = trio.CancelScope()
         self._refused = 0  # since the last sweep
         self._no_clients = trio.lowlevel.ParkingLot()  # where the sweep waits while idle

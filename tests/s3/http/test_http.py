@@ -14,6 +14,7 @@ from cluster.base.errors import UnavailableError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
 from s3.http.connection import ResponseBroken, SlowClientDisconnected
+from s3.http.connection_counts import ConnectionCounts
 from s3.http.guard import HeadError, check_head, parse_head
 from s3.http.lingering import linger
 from s3.http.proxies import TrustedProxies
@@ -627,3 +628,14 @@ async def test_a_client_is_not_blamed_for_the_servers_time():
     ):
         _, body = await ask(await connect(), b"GET /late HTTP/1.1\r\nHost: h\r\n\r\n")
         assert len(body) == 1 << 20
+
+
+def test_a_server_does_not_inherit_the_counts_of_the_process_that_it_replaces():
+    counts = ConnectionCounts(2)
+    counts.add("192.0.2.1", 1)
+    former = counts.for_process(1)
+    former.add("192.0.2.1", 1)
+    former.clear()  # it was given up as hung
+    former.add("192.0.2.1", -1)  # but closed its connection before it was killed
+    HttpServer(Echo(), emit=[].append, counts=counts.for_process(1))
+    assert (counts.total, counts.of_address("192.0.2.1")) == (1, 1)
