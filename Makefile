@@ -1,4 +1,4 @@
-# Everything a newcomer needs: `make start` runs one node on local folders, `make cluster` runs three as a cluster,
+# Everything a newcomer needs: `make start` runs one node on local directories, `make cluster` runs three as a cluster,
 # `make test` runs every check and test. Each creates the environment (.venv) first; nothing is needed beforehand but
 # Python 3.11 or newer, and make.
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from storectl.__main__ import STORECTL_COMMAND
 
-_MEMORY = Path("/dev/shm")  # noqa: S108 - the store makes a private folder there
+_MEMORY = Path("/dev/shm")  # noqa: S108 - the store makes a private directory there
 _NEEDED_BYTES = 256 << 20  # containers often have 64 MiB of it
 _START_SECONDS = 60.0  # the machine may be busy
 _STOP_SECONDS = 10.0
@@ -63,31 +63,31 @@ def running_store(
 ) -> Iterator[TemporaryStore]:
     """Runs an empty store while the block runs. Raises StoreError.
 
-    The store lies in a new folder `below` the given one. None: in memory, or where temporary files are if there is too
+    The store lies in a new directory `below` the given one. None: in memory, or where temporary files are if there is too
     little. It ends with this process, too, however that ends.
     """
-    folder = Path(tempfile.mkdtemp(prefix="storectl-", dir=below or _find_memory()))
-    log = folder / "log"
+    directory = Path(tempfile.mkdtemp(prefix="storectl-", dir=below or _find_memory()))
+    log = directory / "log"
     with log.open("wb") as output:
         process = subprocess.Popen(  # noqa: S603
-            [*STORECTL_COMMAND, "node", "temporary", str(folder), listen],
+            [*STORECTL_COMMAND, "node", "temporary", str(directory), listen],
             stdin=subprocess.PIPE, stdout=output, stderr=output, env=_environment(), start_new_session=True,
         )  # fmt: skip
     try:
-        yield _wait_until_it_serves(process, folder)
+        yield _wait_until_it_serves(process, directory)
     finally:
         assert process.stdin is not None
-        process.stdin.close()  # the node removes the folder, and ends
+        process.stdin.close()  # the node removes the directory, and ends
         try:
             process.wait(_STOP_SECONDS)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def _find_memory() -> Path | None:
-    """Returns a folder in memory with enough room; None: there is none."""
+    """Returns a directory in memory with enough room; None: there is none."""
     try:
         return _MEMORY if shutil.disk_usage(_MEMORY).free >= _NEEDED_BYTES else None
     except OSError:
@@ -100,12 +100,12 @@ def _environment() -> dict[str, str]:
     return kept | {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
-def _wait_until_it_serves(process: "subprocess.Popen[bytes]", folder: Path) -> TemporaryStore:
-    state = folder / "state"
+def _wait_until_it_serves(process: "subprocess.Popen[bytes]", directory: Path) -> TemporaryStore:
+    state = directory / "state"
     deadline = time.monotonic() + _START_SECONDS
     while not (state / "endpoint.json").exists():
         if process.poll() is not None or time.monotonic() > deadline:
-            raise StoreError(f"the store did not start:\n{(folder / 'log').read_text()}")
+            raise StoreError(f"the store did not start:\n{(directory / 'log').read_text()}")
         time.sleep(0.005)
     keys = json.loads((state / "root-credentials.json").read_text())
     endpoint = json.loads((state / "endpoint.json").read_text())["s3"]

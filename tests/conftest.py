@@ -25,7 +25,7 @@ settings.load_profile("steady")
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 MEMORY = "/dev/shm"
-NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose folders are kept
+NEEDED_BYTES = 4 << 30  # most of it for tests that fail, whose directories are kept
 
 
 def pytest_addoption(parser):
@@ -38,7 +38,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
-    """Puts the folders of tests in memory where there is room: the tests sync many thousands of files."""
+    """Puts the directories of tests in memory where there is room: the tests sync many thousands of files."""
     with suppress(OSError):
         found = os.statvfs(MEMORY)
         has_room = found.f_bavail * found.f_frsize >= NEEDED_BYTES

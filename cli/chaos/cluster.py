@@ -33,7 +33,7 @@ class ChaosDrive:
 
     name: str  # its id
     node: LocalNode
-    folder: Path
+    directory: Path
 
 
 class ChaosCluster:
@@ -64,7 +64,7 @@ class ChaosCluster:
     def drives(self) -> list[ChaosDrive]:
         """The drives that belong to an erasure set, in the order of their paths."""
         rows = [row for row in self.status().drives if row.set is not None]
-        nodes = {node.folder: node for node in self.nodes}
+        nodes = {node.directory: node for node in self.nodes}
         return [
             ChaosDrive(row.drive, nodes[Path(row.path).parent], Path(row.path))
             for row in sorted(rows, key=lambda one: one.path)

@@ -89,7 +89,7 @@ def chaos(
         if is_good and not keep:
             shutil.rmtree(root, ignore_errors=True)
         else:
-            print(f"the store's folders and logs are in {root}", file=sys.stderr)
+            print(f"the store's directories and logs are in {root}", file=sys.stderr)
     sys.exit(exits.OK if is_good else exits.FAILED)
 
 
@@ -104,10 +104,10 @@ def chaos_node() -> None:
 
 
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
-    """The state folder, if the store may be broken. Ends the command otherwise."""
+    """The state directory, if the store may be broken. Ends the command otherwise."""
     state = require_state(state)
     if not i_may_lose_data and not any(
-        (folder / faults.MARK).exists() for folder in state.absolute().parents
+        (directory / faults.MARK).exists() for directory in state.absolute().parents
     ):
         fail(
             f"the store of {state} was not made by `storectl chaos`: add --i-may-lose-data if you want to break it",
@@ -117,11 +117,11 @@ def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
 
 
 class _Drive(NamedTuple):
-    """A drive, with the state folder of its node."""
+    """A drive, with the state directory of its node."""
 
     state: Path
     drive_id: str
-    folder: Path
+    directory: Path
 
 
 def _find_drive(state: Path, name: str) -> _Drive:
@@ -144,20 +144,20 @@ def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) ->
     @_OWN_STORE
     @STATE
     def command(*, drive: str, i_may_lose_data: bool, state: Path | None) -> None:
-        folder = _find_store(state, i_may_lose_data=i_may_lose_data)
-        found = _find_drive(folder, drive)
+        directory = _find_store(state, i_may_lose_data=i_may_lose_data)
+        found = _find_drive(directory, drive)
         try:
             work(found)
         except (OSError, AdminError) as error:
-            fail(f"{found.folder}: {error}", exits.FAILED)
+            fail(f"{found.directory}: {error}", exits.FAILED)
 
 
-def _on_folder(work: Callable[[Path], None]) -> Callable[[_Drive], None]:
-    return lambda drive: work(drive.folder)
+def _on_directory(work: Callable[[Path], None]) -> Callable[[_Drive], None]:
+    return lambda drive: work(drive.directory)
 
 
 def _corrupt(drive: _Drive) -> None:
-    damaged = faults.corrupt_drive(drive.folder, random.Random())  # noqa: S311 - no secret
+    damaged = faults.corrupt_drive(drive.directory, random.Random())  # noqa: S311 - no secret
     print(f"{damaged} shard files were damaged")
 
 
@@ -169,9 +169,9 @@ def _pretend(fault: DriveFaultKind) -> Callable[[_Drive], None]:
 
 
 for _name, _help, _work in (
-    ("kill", "Move the drive's directory away; `return` puts it back.", _on_folder(faults.kill_drive)),
-    ("return", "Put a killed drive's directory back.", _on_folder(faults.return_drive)),
-    ("wipe", "Replace the drive's directory with an empty one.", _on_folder(faults.wipe_drive)),
+    ("kill", "Move the drive's directory away; `return` puts it back.", _on_directory(faults.kill_drive)),
+    ("return", "Put a killed drive's directory back.", _on_directory(faults.return_drive)),
+    ("wipe", "Replace the drive's directory with an empty one.", _on_directory(faults.wipe_drive)),
     ("corrupt", "Overwrite some bytes of every shard file.", _corrupt),
     ("hang", "Let no call to the disk return, until `heal`.", _pretend("hang")),
     ("errors", "Let every commit to the disk fail with an I/O error, until `heal`.", _pretend("errors")),
@@ -187,11 +187,11 @@ def _node_command(name: str, help_text: str, number: signal.Signals) -> None:
     @_OWN_STORE
     @STATE
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
-        folder = _find_store(state, i_may_lose_data=i_may_lose_data)
+        directory = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
-            faults.signal_node(folder, number)
+            faults.signal_node(directory, number)
         except (OSError, ValueError) as error:
-            fail(f"no node runs at {folder}: {error}", exits.UNREACHABLE)
+            fail(f"no node runs at {directory}: {error}", exits.UNREACHABLE)
 
 
 _node_command(
@@ -218,9 +218,9 @@ def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:
     @_OWN_STORE
     @STATE
     def command(*, i_may_lose_data: bool, state: Path | None) -> None:
-        folder = _find_store(state, i_may_lose_data=i_may_lose_data)
+        directory = _find_store(state, i_may_lose_data=i_may_lose_data)
         try:
-            faults.cut_off(folder, is_cut_off=is_cut_off)
+            faults.cut_off(directory, is_cut_off=is_cut_off)
         except (OSError, AdminError) as error:
             fail(str(error), exits.FAILED)
 

@@ -19,34 +19,34 @@ from cluster.admin.api.faults import (
 from cluster.state.directory import ENDPOINT_FILE
 
 MARK = "made-by-storectl-chaos"  # a file above a store that may be broken without being asked
-_AWAY = ".killed"  # behind the name of a drive's folder that is away
+_AWAY = ".killed"  # behind the name of a drive's directory that is away
 _DAMAGED_BYTES = 8
 
 
-def kill_drive(folder: Path) -> None:
-    """Take a drive's folder away, as if its disk were unplugged."""
-    folder.rename(folder.with_name(folder.name + _AWAY))
+def kill_drive(directory: Path) -> None:
+    """Take a drive's directory away, as if its disk were unplugged."""
+    directory.rename(directory.with_name(directory.name + _AWAY))
 
 
-def return_drive(folder: Path) -> None:
+def return_drive(directory: Path) -> None:
     """Put a killed drive back."""
-    away = folder.with_name(folder.name + _AWAY)
+    away = directory.with_name(directory.name + _AWAY)
     if away.exists():
-        away.rename(folder)
+        away.rename(directory)
 
 
-def wipe_drive(folder: Path) -> None:
+def wipe_drive(directory: Path) -> None:
     """Replace a drive by an empty one."""
-    scrap = folder.with_name(folder.name + ".wiped")
-    folder.rename(scrap)
-    folder.mkdir(mode=0o700)
+    scrap = directory.with_name(directory.name + ".wiped")
+    directory.rename(scrap)
+    directory.mkdir(mode=0o700)
     shutil.rmtree(scrap, ignore_errors=True)
 
 
-def corrupt_drive(folder: Path, rng: random.Random) -> int:
+def corrupt_drive(directory: Path, rng: random.Random) -> int:
     """Write over some bytes of each shard file, without a trace in times and sizes. Returns how many."""
     damaged = 0
-    for path in sorted((folder / "shards").glob("*/*")):
+    for path in sorted((directory / "shards").glob("*/*")):
         try:
             with path.open("r+b") as file:
                 stat = os.fstat(file.fileno())

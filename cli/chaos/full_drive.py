@@ -23,7 +23,7 @@ def fill_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
         f"full/{size}": body_of("full", (cluster.rng.getrandbits(32), size)) for size in _SIZES
     }
     faults.pretend(drive.node.state, drive.name, "full")
-    cluster.wait(lambda status: any(row.state == "crowded" for row in status.drives))
+    cluster.wait(lambda status: any(row.state == "out_of_space" for row in status.drives))
     with closing(ClientConnection(f"http://{survivor.s3}", cluster.keys())) as client:
         stored = {key: body for key, body in bodies.items() if _put(client, key, body)}
         if not stored:

@@ -58,7 +58,7 @@ class Verdict:
 
 
 class ChaosRun:
-    """One run on a cluster below `root`, a new folder. Call `run` once."""
+    """One run on a cluster below `root`, a new directory. Call `run` once."""
 
     def __init__(self, root: Path, seed: int, say: Callable[[str], None]) -> None:
         self._root, self._say = root, say

@@ -32,17 +32,17 @@ class Scenario(NamedTuple):
         if self.scope == "cluster":
             return "all nodes"
         node = f"node {drive.node.number}"
-        return node if self.scope == "node" else f"{node}, {drive.folder.name}"
+        return node if self.scope == "node" else f"{node}, {drive.directory.name}"
 
 
 def _kill_drive(_: ChaosCluster, drive: ChaosDrive) -> None:
-    faults.kill_drive(drive.folder)
+    faults.kill_drive(drive.directory)
     time.sleep(15)  # a node polls its drives' directories every ten seconds
-    faults.return_drive(drive.folder)
+    faults.return_drive(drive.directory)
 
 
 def _wipe_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
-    faults.wipe_drive(drive.folder)
+    faults.wipe_drive(drive.directory)
     cluster.wait(lambda status: _state_of(status, drive) != "active")
     subprocess.run(  # noqa: S603
         [*STORECTL_COMMAND, "drive", "replace", drive.name, "--yes", "--force", "--no-wait",
@@ -52,7 +52,7 @@ def _wipe_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
 
 
 def _corrupt_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
-    faults.corrupt_drive(drive.folder, cluster.rng)
+    faults.corrupt_drive(drive.directory, cluster.rng)
     cluster.start_scrub(drive.node)
 
 

@@ -19,7 +19,7 @@ from cli.output.console import show
 from cli.output.text import escaped
 from cluster.admin.api.iam import ListAccessKeys, ReplaceMasterKey, RotateAccessKey
 from cluster.base.errors import ConfigError, SealedError
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 from cluster.state.secrets import describe_exposure, write_private
 
 if TYPE_CHECKING:
@@ -94,11 +94,11 @@ def new_authority(drive: Path, state: Path | None) -> None:
     `restore` instead: that also keeps the master key, and with it the access keys and the encrypted objects.
     """
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.drives.slots.start_plan import inspect_folders  # noqa: PLC0415 - slow to load
+    from cluster.drives.slots.start_plan import inspect_directories  # noqa: PLC0415 - slow to load
     from cluster.state.backup import create_authority  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
-    (found,) = inspect_folders([drive])
+    (found,) = inspect_directories([drive])
     if found.format is None:
         fail(f"{drive} {found.detail or 'is empty'}: name a drive of the cluster", exits.CONFIG)
     with _exit_on_error():
@@ -193,8 +193,8 @@ def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
     return str(click.prompt("Passphrase", hide_input=True, confirmation_prompt=is_new, err=True))
 
 
-def _state_directory(state: Path | None) -> StateFolder:
-    return StateFolder(require_state(state).absolute())
+def _state_directory(state: Path | None) -> StateDirectory:
+    return StateDirectory(require_state(state).absolute())
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from cli.output.console import paragraph, show
 from cli.output.drives import name_drive
 from cluster.admin.api.drives import ReadmitDrives, ReadmittedDrive
 from cluster.base.errors import ConfigError
-from cluster.state.directory import NODE_FILE, StateFolder
+from cluster.state.directory import NODE_FILE, StateDirectory
 
 _SHORTEST_ID = 4  # hexadecimal digits by which a drive may be named
 _NOT_ANSWERING = (
@@ -69,7 +69,7 @@ def drive_readmit(
 def _is_running(state: Path) -> bool:
     """Returns whether a node uses the state directory. If none does, none can start until this process ends."""
     try:
-        StateFolder(state).lock()
+        StateDirectory(state).lock()
     except ConfigError:
         return True
     return False
@@ -77,7 +77,7 @@ def _is_running(state: Path) -> bool:
 
 def _select(state: Path, names: Sequence[str]) -> list[str]:
     """Returns the ids of the named drives of a stopped node, or of all. Ends the command if a name is not unique."""
-    record = StateFolder(state).read_record()
+    record = StateDirectory(state).read_record()
     known = {} if record is None else {drive.hex(): path for drive, path in record.drives.items()}
     selected = []
     for text in names:
@@ -108,7 +108,7 @@ def _verify_stopped(state: Path, drives: Sequence[str]) -> list[ReadmittedDrive]
         )
     os.umask(0o077)
     problems: list[Any] = []
-    results = trio.run(readmit_stopped, StateFolder(state), drives, problems.append)
+    results = trio.run(readmit_stopped, StateDirectory(state), drives, problems.append)
     if problems:
         raise ConfigError(f"{problems[0].path} cannot be written: {problems[0].reason}")
     return [ReadmittedDrive(**asdict(result)) for result in results]

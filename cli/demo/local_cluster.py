@@ -1,4 +1,4 @@
-"""Runs a cluster on this machine: each node is a `storectl node start` with folders of its own."""
+"""Runs a cluster on this machine: each node is a `storectl node start` with directories of its own."""
 
 import http.client
 import os
@@ -37,24 +37,24 @@ class LocalNode:
     process: "subprocess.Popen[bytes] | None" = None
 
     @property
-    def folder(self) -> Path:
+    def directory(self) -> Path:
         """Everything of this node lies there."""
         return self.root / f"node{self.number}"
 
     @property
     def state(self) -> Path:
-        """The node's state folder."""
-        return self.folder / "state"
+        """The node's state directory."""
+        return self.directory / "state"
 
     @property
     def log(self) -> Path:
         """What the node says since its last start."""
-        return self.folder / "log"
+        return self.directory / "log"
 
     @property
     def command(self) -> str:
         """What starts the node once it is a member, for people to copy."""
-        drives = f"'{self.folder}/drive{{1...{DRIVES}}}'"
+        drives = f"'{self.directory}/drive{{1...{DRIVES}}}'"
         return (
             f".venv/bin/storectl node start --name node{self.number} --state {self.state} "
             f"--drives {drives} --listen {self.s3} --peer-listen {self.peers}"
@@ -62,14 +62,14 @@ class LocalNode:
 
     def start(self, *arguments: str) -> None:
         """Start the process."""
-        self.folder.mkdir(mode=0o700, exist_ok=True)
+        self.directory.mkdir(mode=0o700, exist_ok=True)
         (self.state / ENDPOINT_FILE).unlink(missing_ok=True)
         command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(  # noqa: S603
                 command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**_ONE_WORKER, **os.environ, **self.settings}
             )  # fmt: skip
-        (self.folder / "pid").write_text(f"{self.process.pid}\n")
+        (self.directory / "pid").write_text(f"{self.process.pid}\n")
 
     def is_ready(self) -> bool:
         """Whether the node serves clients. Raises StartError where its process has ended."""

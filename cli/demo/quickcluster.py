@@ -1,4 +1,4 @@
-"""`make cluster`: three nodes of two local folders each as one cluster, and what to try next. Each is a `storectl node start`."""
+"""`make cluster`: three nodes of two local directories each as one cluster, and what to try next. Each is a `storectl node start`."""
 
 import os
 import signal
@@ -10,7 +10,7 @@ from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cl
 from cli.demo.quickstart import write_environment
 from cluster.state.directory import CREDENTIALS_FILE
 
-_FOLDER = Path("storectl-cluster")
+_DIRECTORY = Path("storectl-cluster")
 _NODES = 3
 _LOOK_SECONDS = 0.1
 
@@ -20,14 +20,14 @@ def main() -> int:
     s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
     nodes = [
-        LocalNode(_FOLDER, number + 1, f"127.0.0.1:{s3 + number}", f"127.0.0.1:{peers + number}")
+        LocalNode(_DIRECTORY, number + 1, f"127.0.0.1:{s3 + number}", f"127.0.0.1:{peers + number}")
         for number in range(_NODES)
     ]
-    _FOLDER.mkdir(mode=0o700, exist_ok=True)
+    _DIRECTORY.mkdir(mode=0o700, exist_ok=True)
     for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
         signal.signal(number, signal.default_int_handler)
     try:
-        print(f"starting {_NODES} nodes; their logs are {_FOLDER}/node*/log", flush=True)
+        print(f"starting {_NODES} nodes; their logs are {_DIRECTORY}/node*/log", flush=True)
         start_cluster(nodes)
         _explain(nodes)
         _stay(nodes)
@@ -42,11 +42,11 @@ def main() -> int:
 
 
 def _explain(nodes: list[LocalNode]) -> None:
-    environment = write_environment(_FOLDER, nodes[0].state, f"http://{nodes[0].s3}")
+    environment = write_environment(_DIRECTORY, nodes[0].state, f"http://{nodes[0].s3}")
     endpoints = "\n".join(f"  node {node.number}       http://{node.s3}" for node in nodes)
     print(
         f"""
-storectl is running: a cluster of {_NODES} nodes with {DRIVES} folders each as drives below {_FOLDER}/, erasure code {CODE}.
+storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives below {_DIRECTORY}/, erasure code {CODE}.
 Every node serves every object, and any one of them may die.
 
 {endpoints}
@@ -57,7 +57,7 @@ Things to try, in another terminal:
   . {environment}                    # the keys, for S3 clients
   aws --endpoint-url http://{nodes[0].s3} s3 mb s3://my-bucket
   aws --endpoint-url http://{nodes[0].s3} s3 cp README.md s3://my-bucket/
-  kill -9 $(cat {nodes[1].folder}/pid)
+  kill -9 $(cat {nodes[1].directory}/pid)
   aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
   .venv/bin/storectl cluster status --state {nodes[0].state}
 

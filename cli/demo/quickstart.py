@@ -1,4 +1,4 @@
-"""Runs `make start`: starts a node on six local folders by `storectl node start`, and prints what to try next."""
+"""Runs `make start`: starts a node on six local directories by `storectl node start`, and prints what to try next."""
 
 import json
 import os
@@ -13,13 +13,13 @@ from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
 from cluster.state.secrets import write_private
 from storectl.__main__ import STORECTL_COMMAND
 
-_FOLDER = Path("storectl-data")
+_DIRECTORY = Path("storectl-data")
 _START_SECONDS = 60.0
 
 
 def main() -> int:
     """Starts the node, explains it once it listens, and waits for its end. Returns its exit status."""
-    root = _FOLDER.absolute()
+    root = _DIRECTORY.absolute()
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     root.mkdir(mode=0o700, exist_ok=True)
@@ -45,10 +45,10 @@ def _find_endpoint(state: Path, pid: int) -> str:
     return str(found["s3"]) if found["pid"] == pid else ""
 
 
-def write_environment(folder: Path, state: Path, endpoint: str) -> Path:
+def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
     """Writes a file for shells that gives S3 clients the endpoint and the root key pair."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
-    path, values = folder / "env", {
+    path, values = directory / "env", {
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_DEFAULT_REGION": "us-east-1",
         "AWS_ACCESS_KEY_ID": keys["access_key"],
@@ -60,10 +60,10 @@ def write_environment(folder: Path, state: Path, endpoint: str) -> Path:
 
 
 def _explain(endpoint: str, state: Path) -> None:
-    shown, environment = os.path.relpath(state), write_environment(_FOLDER, state, endpoint)
+    shown, environment = os.path.relpath(state), write_environment(_DIRECTORY, state, endpoint)
     print(
         f"""
-storectl is running: one node, six folders as drives below {_FOLDER}/, erasure code 4+2.
+storectl is running: one node, six directories as drives below {_DIRECTORY}/, erasure code 4+2.
 
   endpoint     {endpoint}
   keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)

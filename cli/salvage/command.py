@@ -19,7 +19,7 @@ from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_drives
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 
 if TYPE_CHECKING:
     from cli.salvage.run import Summary
@@ -80,7 +80,7 @@ def salvage_command(
             target,
             Selection(buckets=frozenset(buckets), prefix=os.fsencode(prefix)),
             read_backup(backup, passphrase_file) if backup is not None else None,
-            StateFolder(state) if state is not None else None,
+            StateDirectory(state) if state is not None else None,
         )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)

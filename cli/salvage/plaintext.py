@@ -30,14 +30,14 @@ def read_plaintext(
         return
     if encryption.algorithm == CUSTOMER:
         raise SealedError("it is encrypted with a key of the client (SSE-C), which is not stored")
-    if encryption.data_key not in secrets:
+    if encryption.key_encryption_key not in secrets:
         raise SealedError(
             "it is encrypted, and its key was not found: name the cluster's backup by --backup, or a state directory "
             "by --state, and the drives of the system set"
         )
     stored, pending = found.read(), bytearray()
     try:
-        key = unwrap(secrets[encryption.data_key], encryption.wrapped, encryption.bound)
+        key = unwrap(secrets[encryption.key_encryption_key], encryption.wrapped, encryption.bound)
         parts = found.parts() if found.version.upload_id is not None else None
         for region in find_regions(key, encryption.size, parts):
             for segment in list_segments(region, 0, region.size):
@@ -63,7 +63,7 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
         return entry | {"delete_marker": True}
     meta = decode(version.attributes)
     lock, encryption = meta.lock, meta.encryption
-    secret, key = secrets.get(encryption.data_key, b""), b""
+    secret, key = secrets.get(encryption.key_encryption_key, b""), b""
     if secret:
         with suppress(DamagedError):  # read_plaintext reports it
             key = unwrap(secret, encryption.wrapped, encryption.bound)
@@ -85,7 +85,7 @@ def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dic
     return {
         **entry,
         "size": size_of(version),
-        "etag": codec.for_client(found.key, version.validator),
+        "etag": codec.for_client(found.key, version.etag),
         "content_type": meta.content_type,
         "storage_class": meta.storage_class or STANDARD,
         **{name: value for name, value in optional.items() if value},

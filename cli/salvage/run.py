@@ -13,7 +13,7 @@ from cluster.offline.drives import open_offline_drives
 from cluster.offline.keys import find_data_secrets
 from cluster.offline.store import OfflineObject, OfflineStore
 from cluster.state.backup import Backup
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 
 
 @attrs.define(kw_only=True)
@@ -52,7 +52,7 @@ def salvage(
     target: Path,
     selection: Selection,
     backup: Backup | None,
-    state: StateFolder | None,
+    state: StateDirectory | None,
 ) -> Summary:
     """Writes the selected objects and the manifest into `target`.
 
@@ -112,7 +112,7 @@ def _directories_first(objects: Iterable[OfflineObject]) -> Iterator[OfflineObje
 
 
 def _given_keys(
-    cluster: ClusterId, backup: Backup | None, state: StateFolder | None, warnings: list[str]
+    cluster: ClusterId, backup: Backup | None, state: StateDirectory | None, warnings: list[str]
 ) -> tuple[list[bytes], list[bytes]]:
     """Returns the master keys and the private keys of authorities that the operator has named. Raises ConfigError."""
     master_keys, authority_keys = [], []

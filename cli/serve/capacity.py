@@ -38,7 +38,7 @@ def fitting_workers(cores: int, memory: int) -> int:
 
 
 def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:
-    """Finds the folders of this process's cgroup and of those above it, in both versions of cgroups."""
+    """Finds the directories of this process's cgroup and of those above it, in both versions of cgroups."""
     with suppress(OSError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)

@@ -4,7 +4,7 @@ from cli.serve.machine import Machine
 from cluster.admin.api.faults import InjectClockError, InjectDriveFault, InjectPartition
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
-from cluster.drives.running import PretendedFault
+from cluster.drives.running import InjectedDiskFault
 
 
 async def _break_drive(context: AdminContext, request: InjectDriveFault) -> None:
@@ -14,7 +14,7 @@ async def _break_drive(context: AdminContext, request: InjectDriveFault) -> None
         raise NotFoundError(
             "drive", f"{request.drive} on this node: name the state directory of its node"
         )
-    slots.pretend(drive, PretendedFault(request.fault))
+    slots.pretend(drive, InjectedDiskFault(request.fault))
 
 
 async def _partition(context: AdminContext, request: InjectPartition) -> None:

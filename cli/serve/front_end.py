@@ -17,14 +17,14 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
 from s3.errors import S3Error
-from s3.gateway import Gateway, GatewaySettings
 from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
+from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
 from s3.http.tls import Certificate
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
-from s3.rate_limits import RateLimit, RateLimits
 from s3.request import Context, Credential, Identity
+from s3.service import S3Service, S3ServiceSettings
 
 
 class FrontEnd:
@@ -48,17 +48,17 @@ class FrontEnd:
         self._certificate, self._log, self._shared = certificate, log, shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._most_connections = files_for_clients(own_drives)
-        self._gateway = Gateway(
+        self._service = S3Service(
             Context(
                 objects=core.store,
                 region=config.region,
                 now=machine.now,
                 clock_doubt=core.clock_doubt,
                 offload=machine.offload,
-                data_keys=core.data_keys,
+                key_encryption_keys=core.key_encryption_keys,
                 find_id=core.directory.find_id,
             ),
-            settings=self._gateway_settings(config),
+            settings=self._service_settings(config),
             credentials=_NodeCredentials(core, refusal),
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
@@ -66,14 +66,14 @@ class FrontEnd:
             operations=[operation for one in extensions for operation in one.s3_operations],
         )
         self._server = HttpServer(
-            self._gateway, self._server_settings(config), emit=machine.emit, certificate=certificate,
+            self._service, self._server_settings(config), emit=machine.emit, certificate=certificate,
             counts=shared.connections.for_process(number),
         )  # fmt: skip
         self.serve, self.stop = self._server.serve, self._server.stop
 
     async def configure(self, config: Config) -> None:
         """Takes over the reloadable settings, and reads the certificate again."""
-        self._gateway.configure(self._gateway_settings(config))
+        self._service.configure(self._service_settings(config))
         self._server.configure(self._server_settings(config))
         if self._certificate is not None:
             await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
@@ -94,9 +94,9 @@ class FrontEnd:
             proxies=TrustedProxies(config.trusted_proxies),
         )
 
-    def _gateway_settings(self, config: Config) -> GatewaySettings:
+    def _service_settings(self, config: Config) -> S3ServiceSettings:
         shared, offset = self._shared, trio_clock_offset()
-        return GatewaySettings(
+        return S3ServiceSettings(
             region=config.region,
             signature_v2=config.signature_v2,
             base_domains=config.domains,

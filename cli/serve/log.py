@@ -18,7 +18,7 @@ from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 from cli.output.text import escaped
 from cli.serve.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
-from s3.gateway import Answered, Failure
+from s3.service import Answered, Failure
 
 _STDERR = 2
 _TIMESTAMP = TimeStamper(fmt="iso", key="time")

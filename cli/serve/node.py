@@ -32,7 +32,7 @@ from cluster.base.supervision import keep_all_running
 from cluster.node.health import NodeHealth
 from cluster.node.join.admission import StartOptions
 from cluster.node.join.server import JoinServer
-from cluster.node.running import Node, find_state_folder, open_node
+from cluster.node.running import Node, find_state_directory, open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from ext.api import Extension, connect_consumers
@@ -97,7 +97,7 @@ class _Running:
         self._operations = admin_socket.node_operations(
             operation for one in extensions.values() for operation in one.admin_operations
         )
-        self._state = find_state_folder(config, expand_drives(config.drives))
+        self._state = find_state_directory(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
         self._node: Node | None = None  # once it serves clients
         self._certificate: Certificate | None = None

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from cluster.base.errors import ConfigError
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import make_private
 from cluster.drives.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
@@ -88,7 +88,7 @@ def _find_owner(state: Path, drives: Sequence[Path]) -> int:
     owner = _owner_of(state / NODE_FILE)
     if owner is not None:
         return owner
-    found = call_for_folders(lambda drive: _owner_of(drive / COPIES[0]), drives)
+    found = call_for_directories(lambda drive: _owner_of(drive / COPIES[0]), drives)
     return max((owner or 0 for owner in found.values()), default=0)
 
 

@@ -11,7 +11,7 @@ from cluster.metadata.write_locks import ProcessLocks
 from cluster.objects.write_counts import COUNTER_BYTES
 from cluster.state.config import MIN_BUFFERS_MIB, Config
 from s3.http.connection_counts import ConnectionCounts
-from s3.rate_limits import RateTable
+from s3.http.rate_limits import RateTable
 
 # With at most so many workers the storage process is one of them. With more it has enough to do for the gateways.
 _FEW_WORKERS = 2

@@ -28,14 +28,14 @@ from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import describe_exit, supervise
 from cluster.base.errors import ConfigError
-from cluster.drives.slots.start_plan import NO_ANSWER, inspect_folders
+from cluster.drives.slots.start_plan import NO_ANSWER, inspect_directories
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
 from cluster.node.join.rejoining import prepare_rejoin
-from cluster.node.preparation import open_state_folder, refuse_worker_store
-from cluster.node.running import NodeWaits, find_state_folder
+from cluster.node.preparation import open_state_directory, refuse_worker_store
+from cluster.node.running import NodeWaits, find_state_directory
 from cluster.state.config import Config, expand_drives, load_config
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 from cluster.state.secrets import root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
@@ -60,11 +60,11 @@ def start_node(
         extensions = load_extensions(config.extensions, config.extension_settings)
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
-        state = find_state_folder(config, drives)
+        state = find_state_directory(config, drives)
         _wait_for_disks(config, drives)
         check_user(state, drives, allow_root=config.allow_root)
         refuse_worker_store(state, drives)
-        open_state_folder(state).lock()
+        open_state_directory(state).lock()
         _warn_of_exposed_secrets(config, state, token_file)
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
@@ -111,7 +111,7 @@ def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | Non
 def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
     """Lets a member with new disks start as a new node. Raises ConfigError."""
     now_ms = system_ms()
-    rejoins = prepare_rejoin(config, StateFolder(state), join.token, now_ms)
+    rejoins = prepare_rejoin(config, StateDirectory(state), join.token, now_ms)
     if rejoins is None:
         return
     with open_log(as_json=config.log_format == "json", requests="none") as log:
@@ -122,7 +122,7 @@ def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
     """Waits while disks hang and no other holds a drive: until one answers, nothing is known about the store."""
     is_reported = False
     while True:
-        founds = inspect_folders(paths)  # takes some seconds if a disk hangs
+        founds = inspect_directories(paths)  # takes some seconds if a disk hangs
         hung = [str(found.path) for found in founds if found.detail == NO_ANSWER]
         if not hung or any(found.format for found in founds):
             return

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 import attrs
 import trio
 
-from cluster.access.leases import Kept, KnownKey, KnownRecord, Leases, LeaseSettings
+from cluster.access.leases import KnownKey, KnownRecord, LeaseEntry, Leases, LeaseSettings
 from cluster.access.records import (
     KEYS,
     ROOT,
@@ -17,7 +17,7 @@ from cluster.access.records import (
     User,
     tag_key_id,
 )
-from cluster.access.registers import read_record, read_stamp
+from cluster.access.registers import read_record, read_version_ballot
 from cluster.access.resolve import Holder, Resolved, resolve_key
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, OverloadedError, SealedError, UnavailableError
@@ -122,13 +122,13 @@ class AccessKeyLookup:
             return True
 
     async def _run_read(
-        self, name: bytes, read: _Read, kept: Kept | None, is_unknown: bool
+        self, name: bytes, read: _Read, kept: LeaseEntry | None, is_unknown: bool
     ) -> None:
         began = trio.current_time()
         try:
-            known, stamp = await self._read_record(name, kept)
+            known, version_ballot = await self._read_record(name, kept)
             if not read.is_outdated:
-                self.leases.keep(name, known, stamp, began)
+                self.leases.keep(name, known, version_ballot, began)
                 if isinstance(known, KeyPair) and known != self.root:
                     self.root = known
                     changed, self.root_changed = self.root_changed, trio.Event()
@@ -146,13 +146,17 @@ class AccessKeyLookup:
             read.done.set()
 
     async def _read_record(
-        self, name: bytes, kept: Kept | None
+        self, name: bytes, kept: LeaseEntry | None
     ) -> tuple[KnownRecord | None, Ballot | None]:
-        if kept is not None and await read_stamp(self._table, name) == kept.stamp:
-            return kept.known, kept.stamp
+        if kept is not None and await read_version_ballot(self._table, name) == kept.version_ballot:
+            return kept.known, kept.version_ballot
         if name == ROOT:
             root = await self._table.read_document(name)
-            return (None, None) if root is None else (self._vault.unseal(root[0]), root[1].stamp)
+            return (
+                (None, None)
+                if root is None
+                else (self._vault.unseal(root[0]), root[1].version_ballot)
+            )
         if name.startswith(KEYS):
             key = await read_record(self._table, name, AccessKey)
             return (None, None) if key is None else (self._decrypt_key(key[0]), key[1])

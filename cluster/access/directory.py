@@ -57,11 +57,11 @@ _MAX_TRIES = 8
 Notify = Callable[[Sequence[bytes]], Awaitable[None]]
 
 
-async def tell_nobody(_names: Sequence[bytes]) -> None:
+async def notify_no_peers(_names: Sequence[bytes]) -> None:
     """Does nothing. It is the `notify` callback of a node without peers."""
 
 
-def tell_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
+def notify_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
     """Returns a `notify` callback that invalidates the registers on all reachable peers concurrently.
 
     Unreachable peers read the registers again when their lease expires.
@@ -96,7 +96,7 @@ class Directory:
 
     def __init__(
         self, *, table: Table, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
-        notify: Notify = tell_nobody,
+        notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
         self._table, self._runtime, self._vault = table, runtime, vault
         self._credentials, self._notify = credentials, notify
@@ -347,9 +347,9 @@ class Directory:
 
     async def _change(self, name: bytes, kind: type[R], change: Callable[[R], R]) -> None:
         for _ in range(_MAX_TRIES):
-            record, stamp = await self._read(name, kind)
+            record, version_ballot = await self._read(name, kind)
             try:
-                return await self._write(change(record), stamp)
+                return await self._write(change(record), version_ballot)
             except PreconditionError:
                 continue  # another request has changed the record
         raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
@@ -357,9 +357,9 @@ class Directory:
     async def _remove(self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
         """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
         for _ in range(_MAX_TRIES):
-            record, stamp = await self._read(name, kind)
+            record, version_ballot = await self._read(name, kind)
             try:
-                await remove_record(self._table, name, stamp)
+                await remove_record(self._table, name, version_ballot)
             except PreconditionError:
                 continue
             except OutcomeUnknownError:

@@ -19,41 +19,41 @@ from cluster.base.errors import ClusterError, ConfigError, SealedError, Unavaila
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
 from cluster.register.mutations import HeadIs
-from cluster.state.directory import KEY_BYTES, StateFolder
+from cluster.state.directory import KEY_BYTES, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import KeyPair, Vault, draw_key_pair, seal, unseal
 
 # The system register that holds the master key for nodes that lack it, encrypted with the members' shared secret.
-HANDED_ON = b"sealing-key"
+ESCROW_DOCUMENT = b"master-key"
 
 
-class SealingKeyMade(msgspec.Struct, frozen=True):
+class MasterKeyMade(msgspec.Struct, frozen=True):
     """The event that a new master key was written to the state directory."""
 
     path: str
     advice: str
 
 
-class SealingKeyRecovered(msgspec.Struct, frozen=True):
+class MasterKeyRecovered(msgspec.Struct, frozen=True):
     """The event that a missing or wrong master key in the state directory was restored from the drives."""
 
     path: str
 
 
-def sealing_key_made(folder: StateFolder) -> SealingKeyMade:
+def master_key_made(directory: StateDirectory) -> MasterKeyMade:
     """Returns the event for a new master key, with advice for the operator."""
     advice = (
         "back this up: storectl cluster backup FILE. If the master key is lost, so are the secrets of all access "
         "keys and all objects encrypted with SSE-S3 or SSE-KMS"
     )
-    return SealingKeyMade(path=str(folder.key_path), advice=advice)
+    return MasterKeyMade(path=str(directory.key_path), advice=advice)
 
 
 @attrs.define(eq=False)
 class ClusterKeys:
     """The cluster's master key and root key pair. `given` is the pair that the operator supplied, if any."""
 
-    folder: StateFolder
+    directory: StateDirectory
     given: KeyPair | None
     _table: Table
     _vault: Vault
@@ -141,27 +141,27 @@ class ClusterKeys:
                 await self._shares.keep(self._shared)
 
     async def _make(self) -> tuple[bytes, KeyPair]:
-        if self.folder.has_key:  # an earlier start was interrupted
-            key = await self._runtime.offload(self.folder.read_key)
+        if self.directory.has_key:  # an earlier start was interrupted
+            key = await self._runtime.offload(self.directory.read_key)
         else:
             key = self._runtime.rng.randbytes(KEY_BYTES)
             await self._keep(key)
         pair = self.given or draw_key_pair(self._runtime.rng)
         sealed = seal(pair, key, self._runtime.rng)
-        await self._table.write_document(ROOT, sealed, expect=(HeadIs(stamp=None),))
+        await self._table.write_document(ROOT, sealed, expect=(HeadIs(version_ballot=None),))
         return key, pair
 
     async def _load_keys(self, document: bytes) -> tuple[bytes, KeyPair]:
-        state = self.folder.path
+        state = self.directory.path
         try:
-            key = await self._runtime.offload(self.folder.read_key)
+            key = await self._runtime.offload(self.directory.read_key)
             return key, unseal(document, key)
         except SealedError as error:
             for key in await self._find_keys():
                 with suppress(SealedError):
                     pair = unseal(document, key)
-                    await self._runtime.offload(partial(self.folder.write_key, key))
-                    self._runtime.emit(SealingKeyRecovered(str(self.folder.key_path)))
+                    await self._runtime.offload(partial(self.directory.write_key, key))
+                    self._runtime.emit(MasterKeyRecovered(str(self.directory.key_path)))
                     return key, pair
             raise SealedError(
                 f"{error}. Without the cluster's master key, access keys cannot be verified and encrypted objects "
@@ -179,8 +179,8 @@ class ClusterKeys:
     async def _read_escrow(self) -> tuple[bytes | None, HeadIs]:
         """Returns the escrowed master key if this node can decrypt it, and a precondition that it is unchanged."""
         secret = await self._runtime.offload(self._members_secret)
-        left = await self._table.read_document(HANDED_ON) if secret is not None else None
-        unchanged = HeadIs(stamp=None if left is None else left[1].stamp)
+        left = await self._table.read_document(ESCROW_DOCUMENT) if secret is not None else None
+        unchanged = HeadIs(version_ballot=None if left is None else left[1].version_ballot)
         if secret is not None and left is not None:
             with suppress(SealedError):  # it was encrypted with an earlier shared secret
                 return bytes.fromhex(unseal(left[0], secret).secret_key), unchanged
@@ -196,19 +196,19 @@ class ClusterKeys:
         """Stores the master key in the escrow register, for the other nodes."""
         secret = await self._runtime.offload(self._members_secret)
         if secret is not None:
-            pair = KeyPair(access_key=HANDED_ON.decode(), secret_key=key.hex())
+            pair = KeyPair(access_key=ESCROW_DOCUMENT.decode(), secret_key=key.hex())
             sealed = seal(pair, secret, self._runtime.rng)
-            await self._table.write_document(HANDED_ON, sealed, expect=expect)
+            await self._table.write_document(ESCROW_DOCUMENT, sealed, expect=expect)
 
     async def _share(self, key: bytes) -> None:
         self._shared = key
         await self.renew_shares()
 
     async def _keep(self, key: bytes) -> None:
-        await self._runtime.offload(partial(self.folder.write_key, key))
-        self._runtime.emit(sealing_key_made(self.folder))
+        await self._runtime.offload(partial(self.directory.write_key, key))
+        self._runtime.emit(master_key_made(self.directory))
 
     async def _save(self, pair: KeyPair) -> None:
         async with self._saving:
-            await self._runtime.offload(partial(self.folder.write_credentials, pair))
+            await self._runtime.offload(partial(self.directory.write_credentials, pair))
             self._saved = pair

@@ -40,11 +40,11 @@ class LeaseSettings:
 
 
 @attrs.define
-class Kept:
+class LeaseEntry:
     """A cache entry: the content of a register at its last read."""
 
     known: KnownRecord | None  # None if the register is empty
-    stamp: Ballot | None
+    version_ballot: Ballot | None
     began: float  # time when the read began
     failed_at: float = NEVER  # when a later read last failed for lack of a quorum
 
@@ -57,25 +57,25 @@ class Leases:
 
     def __init__(self, settings: LeaseSettings) -> None:
         self.settings = settings
-        self._known: dict[bytes, Kept] = {}
-        self._absent: dict[bytes, Kept] = {}
+        self._known: dict[bytes, LeaseEntry] = {}
+        self._absent: dict[bytes, LeaseEntry] = {}
         self.changes = 0  # incremented when an entry changes or is invalidated
 
-    def find(self, name: bytes) -> Kept | None:
+    def find(self, name: bytes) -> LeaseEntry | None:
         """Returns the cached entry regardless of its age, or None."""
         return self._known.get(name) or self._absent.get(name)
 
-    def is_usable(self, kept: Kept, *, now: float, since: float) -> bool:
+    def is_usable(self, kept: LeaseEntry, *, now: float, since: float) -> bool:
         """Returns whether a request that arrived at `since` may use the entry at `now`."""
         if kept.began >= min(since, now - self.settings.lease):
             return True
         return now - kept.failed_at <= self.settings.lease and self._lasts_in_outage(kept, now)
 
-    def _lasts_in_outage(self, kept: Kept, now: float) -> bool:
+    def _lasts_in_outage(self, kept: LeaseEntry, now: float) -> bool:
         return kept.known is not None and now - kept.began <= self.settings.outage
 
     def keep(
-        self, name: bytes, known: KnownRecord | None, stamp: Ballot | None, began: float
+        self, name: bytes, known: KnownRecord | None, version_ballot: Ballot | None, began: float
     ) -> None:
         """Caches the result of a read that started at `began`."""
         before = self._known.pop(name, None) or self._absent.pop(name, None)
@@ -87,7 +87,7 @@ class Leases:
         )
         if len(table) >= limit:
             del table[next(iter(table))]  # the oldest
-        table[name] = Kept(known, stamp, began)
+        table[name] = LeaseEntry(known, version_ballot, began)
 
     def extend_in_outage(self, name: bytes, now: float) -> bool:
         """Extends an entry's lease after a read found no quorum. Returns False if it is missing or too old."""

@@ -17,13 +17,13 @@ _PAGE = 1000
 async def read_record(table: Table, name: bytes, kind: type[R]) -> tuple[R, Ballot] | None:
     """Returns a record and its version ballot, or None if there is none. Raises QuorumError or RecordError."""
     found = await table.read_document(name)
-    return None if found is None else (decode_record(name, found[0], kind), found[1].stamp)
+    return None if found is None else (decode_record(name, found[0], kind), found[1].version_ballot)
 
 
-async def read_stamp(table: Table, name: bytes) -> Ballot | None:
+async def read_version_ballot(table: Table, name: bytes) -> Ballot | None:
     """Returns a record's version ballot, or None if there is no record, without transferring the document."""
     live = (await table.read(table.system_ref(name))).state.live
-    return None if live is None else live.stamp
+    return None if live is None else live.version_ballot
 
 
 async def write_record(table: Table, record: Record, over: Ballot | None) -> None:
@@ -34,13 +34,15 @@ async def write_record(table: Table, record: Record, over: Ballot | None) -> Non
         QuorumError: No quorum responded, and nothing was written.
         OutcomeUnknownError: The write may or may not take effect.
     """
-    expect = Absent() if over is None else HeadIs(stamp=over)
+    expect = Absent() if over is None else HeadIs(version_ballot=over)
     await table.write_document(document_name(record), encode_record(record), expect=(expect,))
 
 
 async def remove_record(table: Table, name: bytes, over: Ballot) -> None:
     """Removes a record if its current version ballot is `over`. Raises the errors of write_record."""
-    await table.commit(table.system_ref(name), DeleteVersion(), expect=(HeadIs(stamp=over),))
+    await table.commit(
+        table.system_ref(name), DeleteVersion(), expect=(HeadIs(version_ballot=over),)
+    )
 
 
 async def list_records(table: Table, prefix: bytes, kind: type[R]) -> Sequence[R]:

@@ -3,7 +3,7 @@
 import attrs
 import msgspec
 
-from cluster.access.leases import Kept, KnownKey, KnownRecord, Leases
+from cluster.access.leases import KnownKey, KnownRecord, LeaseEntry, Leases
 from cluster.access.records import (
     BUILT_IN_POLICIES,
     ROOT,
@@ -64,9 +64,11 @@ def resolve_key(
     return Resolved(holder, min(kept.began for kept in found.values() if kept is not None))
 
 
-def _follow(access_key: str, leases: Leases) -> tuple[Holder | None, dict[bytes, Kept | None]]:
+def _follow(
+    access_key: str, leases: Leases
+) -> tuple[Holder | None, dict[bytes, LeaseEntry | None]]:
     """Returns the holder according to the cache, and the entries of all registers that were consulted."""
-    found: dict[bytes, Kept | None] = {}
+    found: dict[bytes, LeaseEntry | None] = {}
 
     def find(name: bytes) -> KnownRecord | None:
         kept = found[name] = leases.find(name)

@@ -118,10 +118,10 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         total_bytes=usage.total if usage is not None and usage.total else None,
         used_bytes=usage.total - usage.free if usage is not None else None,
         free_bytes=usage.free if usage is not None and usage.total else None,
-        missing_shards=status.heal_debt,
+        missing_shards=status.missing_shards,
         scrub=ScrubProgress() if scrub is None else ScrubProgress(
             checked_ms=scrub.checked_ms, begun_ms=scrub.begun_ms, progress=scrub.share, end_ms=scrub.end_ms,
-            corruptions=scrub.flaws,
+            corruptions=scrub.corruptions,
         ),
     )  # fmt: skip
 

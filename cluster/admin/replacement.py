@@ -27,7 +27,7 @@ from cluster.node.running import Node
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
-    find_place,
+    find_position,
     position_at,
 )
 from cluster.topology.spares import choose_successors
@@ -89,7 +89,7 @@ async def plan_replacement(
     changed = change(node.layout, ref)
     renews_index = False
     if directory is not None:
-        renews_index = await node.node_drives.check_folder(directory, failed.ref.drive)
+        renews_index = await node.node_drives.check_directory(directory, failed.ref.drive)
         await _check_size(node, directory, drives, at.set_id)
         if not force and not renews_index:
             await node.node_drives.check_mount(directory)
@@ -119,7 +119,7 @@ def _assign_position(
     force: bool,
     accept_data_loss: bool,
 ) -> Layout:
-    if find_place(layout, old) != at:
+    if find_position(layout, old) != at:
         raise ConfigError(f"drive {old.hex()[:8]} has been replaced in the meantime")
     return begin_replacement(layout, at, new, force=force, accept_data_loss=accept_data_loss)
 
@@ -141,7 +141,7 @@ async def _choose_new(
                 await _check_unused(node, one)
                 return None, one
         try:
-            await node.node_drives.check_folder(directory, failed.ref.drive)
+            await node.node_drives.check_directory(directory, failed.ref.drive)
             return directory, None
         except ConfigError as error:
             if new:

@@ -17,7 +17,7 @@ from cluster.layout.names import name_of
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.node.running import Node
 from cluster.topology.changes.members import uses_of
-from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_place
+from cluster.topology.changes.positions import PositionRef, begin_move, cancel_move, find_position
 from cluster.topology.growth import FreeDrives
 from cluster.topology.spares import choose_successors
 from cluster.topology.tolerance import set_tolerates
@@ -75,7 +75,7 @@ async def retire_drive(node: Node, old: KnownDrive, new: DriveRef | None) -> Non
         return
 
     def change(layout: Layout) -> Layout:
-        position = find_place(layout, old.ref.drive)
+        position = find_position(layout, old.ref.drive)
         if position is None:
             raise ConfigError(f"{old.name} has lost its position in the meantime")
         return begin_move(layout, position, new)

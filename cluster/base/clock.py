@@ -34,8 +34,8 @@ class Ballot(
     @classmethod
     def unpack(cls, packed: bytes) -> "Ballot":
         """Decodes the result of `pack`."""
-        stamp, proposer = _PACKED.unpack(packed)
-        return cls(stamp >> 16, stamp & MAX_LOGICAL, proposer)
+        version_ballot, proposer = _PACKED.unpack(packed)
+        return cls(version_ballot >> 16, version_ballot & MAX_LOGICAL, proposer)
 
 
 BALLOT_ZERO = Ballot(0, 0, 0)

@@ -27,7 +27,7 @@ class DriveState(enum.Enum):
     SLOW = "slow"  # votes and accepts shards, but is chosen last
     READONLY = "readonly"  # full; votes, reads and deletes, but accepts no shards
     # out of space even for records; refuses all new data so that deletes still work
-    CROWDED = "crowded"
+    OUT_OF_SPACE = "out_of_space"
     REBUILDING = "rebuilding"  # accepts records and shards, but does not vote
     HUNG = "hung"  # a system call timed out; out of service until it returns
     FAULTY = "faulty"  # I/O error, corruption or rollback; out until verified or replaced
@@ -39,7 +39,7 @@ class DriveState(enum.Enum):
     __hash__ = object.__hash__
 
 
-FULL = frozenset({DriveState.READONLY, DriveState.CROWDED})
+FULL = frozenset({DriveState.READONLY, DriveState.OUT_OF_SPACE})
 VOTING = FULL | {DriveState.ACTIVE, DriveState.SLOW}
 ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and shard reads
 STAGING = frozenset({DriveState.ACTIVE, DriveState.SLOW, DriveState.REBUILDING})
@@ -62,11 +62,11 @@ class ShardCorruptError(DriveError):
 
 
 class DriveUsage(msgspec.Struct, frozen=True, kw_only=True):
-    """The size of the drive's file system in bytes. If it reports no size, `total` is 0 and `room` is UNLIMITED."""
+    """The size of the drive's file system in bytes. If it reports no size, `total` is 0 and `available` is UNLIMITED."""
 
     total: int
     free: int
-    room: int  # bytes available for new shards: `free` minus the reserve
+    available: int  # bytes available for new shards: `free` minus the reserve
 
 
 class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -76,7 +76,7 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     begun_ms: int  # start of the current or most recent scrub
     share: float  # fraction of the data verified; 1 when finished
     end_ms: int | None  # estimated end; None if finished or unknown
-    flaws: int  # corrupt or missing shards and rows found
+    corruptions: int  # corrupt or missing shards and rows found
 
 
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,7 +89,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     state: DriveState
     reason: str  # why the drive is not ACTIVE, and what to do
     usage: DriveUsage | None
-    heal_debt: int | None  # length of the repair queue, or None if unavailable
+    missing_shards: int | None  # length of the repair queue, or None if unavailable
     holds_hints: bool = False  # other drives missed rows and may lack shards without knowing it
     scrub: ScrubStatus | None = None  # None if unknown
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
@@ -144,7 +144,7 @@ class LocalShard(Protocol):
     ) -> Sequence[memoryview] | None:
         """Reads and verifies blocks with direct I/O, or returns None if the caller must use Drive.read_blocks.
 
-        The blocks are slices of `buffer`, which must be page-aligned and have the size given by `room_for_pages`.
+        The blocks are slices of `buffer`, which must be page-aligned and have the size given by `direct_io_buffer_size`.
         """
         ...
 
@@ -175,13 +175,13 @@ class Drive(Protocol):
         """
         ...
 
-    def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """Starts writing a shard, without performing any I/O.
 
         Args:
             header: Identifies the shard.
             size_hint: The expected size in bytes, for which space is reserved.
-            is_owed: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve for
+            for_repair: Whether this is the repair of a missing shard. A full local drive gives up part of its reserve for
                 repairs, because a full store could otherwise never be repaired.
 
         Raises:

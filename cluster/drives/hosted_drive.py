@@ -32,7 +32,7 @@ class HostedDrive(Drive, Protocol):
         """The last durable commit. Peers store it, so that they can detect a drive that reopens with fewer commits."""
         ...
 
-    def forgive(self, bodies: Collection[DataId]) -> None:
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
         """Excludes these bodies from the status's count of missing shards, because no record references them."""
         ...
 

@@ -121,7 +121,7 @@ class LayoutDrives:
         if drive is not None:
             return drive
         status = DriveStatus(
-            drive=ref.drive, path="-", set_id=set_id, position=position, usage=None, heal_debt=None,
+            drive=ref.drive, path="-", set_id=set_id, position=position, usage=None, missing_shards=None,
             state=DriveState.MISSING, reason="the layout names a drive of this node that it does not have",
         )  # fmt: skip
         return AbsentDrive(status)

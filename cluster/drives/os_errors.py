@@ -16,23 +16,25 @@ class ErrorClass(enum.Enum):
     """What an error says about the drive."""
 
     FULL = "full"
-    PASSING = "passing"  # a resource shortage, or a changed directory, which FolderGuard detects
+    TRANSIENT = (
+        "passing"  # a resource shortage, or a changed directory, which DirectoryGuard detects
+    )
     BROKEN = "broken"
 
 
 _KINDS = {
     errno.ENOSPC: ErrorClass.FULL,
     errno.EDQUOT: ErrorClass.FULL,
-    errno.EMFILE: ErrorClass.PASSING,
-    errno.ENFILE: ErrorClass.PASSING,
-    errno.ENOMEM: ErrorClass.PASSING,
-    errno.EAGAIN: ErrorClass.PASSING,
-    errno.EINTR: ErrorClass.PASSING,
-    errno.EEXIST: ErrorClass.PASSING,
-    errno.ENOENT: ErrorClass.PASSING,
-    errno.ENOTDIR: ErrorClass.PASSING,
-    errno.EACCES: ErrorClass.PASSING,
-    errno.EPERM: ErrorClass.PASSING,
+    errno.EMFILE: ErrorClass.TRANSIENT,
+    errno.ENFILE: ErrorClass.TRANSIENT,
+    errno.ENOMEM: ErrorClass.TRANSIENT,
+    errno.EAGAIN: ErrorClass.TRANSIENT,
+    errno.EINTR: ErrorClass.TRANSIENT,
+    errno.EEXIST: ErrorClass.TRANSIENT,
+    errno.ENOENT: ErrorClass.TRANSIENT,
+    errno.ENOTDIR: ErrorClass.TRANSIENT,
+    errno.EACCES: ErrorClass.TRANSIENT,
+    errno.EPERM: ErrorClass.TRANSIENT,
 }
 
 
@@ -42,7 +44,7 @@ _TRANSIENT_ERRORS = (apsw.BusyError, apsw.LockedError, apsw.NoMemError, apsw.Can
 def classify_error(error: Exception) -> ErrorClass:
     """Classifies an error from a drive's files or index. An I/O error is BROKEN unless it is known to be harmless.
 
-    An OSError without an errno has already been handled where it arose. It is PASSING, as are errors that say nothing
+    An OSError without an errno has already been handled where it arose. It is TRANSIENT, as are errors that say nothing
     about the drive, such as a lack of memory or threads, or a bug.
     """
     if isinstance(error, OSError) and error.errno is not None:
@@ -51,8 +53,8 @@ def classify_error(error: Exception) -> ErrorClass:
         return ErrorClass.FULL
     if isinstance(error, apsw.Error) and not isinstance(error, _TRANSIENT_ERRORS):
         out_of_memory = getattr(error, "extendedresult", 0) == apsw.SQLITE_IOERR_NOMEM
-        return ErrorClass.PASSING if out_of_memory else ErrorClass.BROKEN
-    return ErrorClass.PASSING
+        return ErrorClass.TRANSIENT if out_of_memory else ErrorClass.BROKEN
+    return ErrorClass.TRANSIENT
 
 
 def describe_index_error(error: Exception, doing: str) -> str:

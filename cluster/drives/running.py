@@ -16,7 +16,7 @@ _MAX_POLL_SECONDS = 15.0
 _SLOW_SECONDS = 0.2  # latency added to each call by the SLOW fault
 
 
-class Brake:
+class DiskFaultInjector:
     """A fault injector that delays or fails the system calls of a drive."""
 
     def __init__(self) -> None:
@@ -47,8 +47,8 @@ class Brake:
 class RunningCalls:
     """The calls in progress on one drive. Threads call `begin` and `end`, and a single task polls `oldest`."""
 
-    def __init__(self, brake: Brake | None = None) -> None:
-        self.brake = brake or Brake()
+    def __init__(self, brake: DiskFaultInjector | None = None) -> None:
+        self.brake = brake or DiskFaultInjector()
         self._numbers = itertools.count()
         self._calls: dict[int, str] = {}  # changed by threads: copy it before iterating
         self._ages: dict[int, float] = {}  # seconds since `oldest` first found each call
@@ -85,7 +85,7 @@ class RunningCalls:
         return self._ages[oldest], calls[oldest]
 
 
-class PretendedFault(enum.Enum):
+class InjectedDiskFault(enum.Enum):
     """A disk fault that `storectl chaos drive` can inject into a running node."""
 
     NONE = "none"
@@ -95,8 +95,8 @@ class PretendedFault(enum.Enum):
     ERRORS = "errors"  # every commit fails with EIO, and so does opening the drive
 
 
-def apply_pretended_fault(brake: Brake, fault: PretendedFault) -> None:
+def inject_disk_fault(brake: DiskFaultInjector, fault: InjectedDiskFault) -> None:
     """Configures the delay and the errors that are injected into a drive's system calls."""
-    delays = {PretendedFault.HANG: math.inf, PretendedFault.SLOW: _SLOW_SECONDS}
-    brake.fails_writes = fault is PretendedFault.ERRORS
+    delays = {InjectedDiskFault.HANG: math.inf, InjectedDiskFault.SLOW: _SLOW_SECONDS}
+    brake.fails_writes = fault is InjectedDiskFault.ERRORS
     brake.set(delays.get(fault, 0.0))

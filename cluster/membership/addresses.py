@@ -71,7 +71,7 @@ class AddressBook:
         self._confirmed[node] = address, stored
         return address != before
 
-    def to_tell(self) -> tuple[NodeAddress, ...]:
+    def to_gossip(self) -> tuple[NodeAddress, ...]:
         """Returns the addresses to gossip: this node's own, and confirmed ones that differ from the layout."""
         known = [NodeAddress(self._me, self.own)] if self.own else []
         for entry in self.layout().nodes:

@@ -71,7 +71,7 @@ class Gossip:
         """Returns the gossip for a peer whose layout has this epoch."""
         is_older = epoch < self._layouts.current.epoch
         layout = self._layouts.encoded if is_older else b""
-        return Rumors(layout, self._addresses.to_tell(), self._list_suspects())
+        return Rumors(layout, self._addresses.to_gossip(), self._list_suspects())
 
     def receive(self, peer: NodeId, rumors: Rumors) -> None:
         """Handles a peer's gossip. A layout is adopted in the background, so that a slow drive cannot delay pings."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import RowKey
-from cluster.drives.nearness import order_by_distance
+from cluster.drives.distance import order_by_distance
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (

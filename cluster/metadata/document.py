@@ -57,11 +57,13 @@ class Document(Generic[_T]):
     async def _read(self) -> tuple[_T, HeadIs]:
         found = await self.table.read_document(self.name)
         if found is None:
-            return self.empty, HeadIs(stamp=None)
+            return self.empty, HeadIs(version_ballot=None)
         data, version = found
         if data.startswith(self.header):
             with suppress(msgspec.DecodeError, UnicodeDecodeError):
-                return self.decoder.decode(data[len(self.header) :]), HeadIs(stamp=version.stamp)
+                return self.decoder.decode(data[len(self.header) :]), HeadIs(
+                    version_ballot=version.version_ballot
+                )
         raise ConfigError(
             f"the system document {self.name.decode()} has a format that this version does not know: upgrade this node"
         )

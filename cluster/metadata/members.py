@@ -15,7 +15,7 @@ from cluster.layout.votes import voters_of
 DrivesOf = Callable[[int], Sequence[Drive]]
 MembersOf = Callable[[int], "Members"]
 _STATE = attrgetter("state")
-_CROWDED = frozenset({DriveState.CROWDED})
+_OUT_OF_SPACE = frozenset({DriveState.OUT_OF_SPACE})
 _UNABLE = frozenset(DriveState) - VOTING
 
 
@@ -41,18 +41,18 @@ class Members:
     def takes_bodies(self) -> bool:
         """Whether the drives have enough free space for inline objects."""
         full = self._bitmap(FULL)
-        return not full or not (self._bitmap(_CROWDED) or self.electorate.cannot_accept(full))
+        return not full or not (self._bitmap(_OUT_OF_SPACE) or self.electorate.cannot_accept(full))
 
     @property
     def takes_records(self) -> bool:
         """Whether the drives have enough free space for new records. Some space is reserved for deletions."""
-        crowded = self._bitmap(_CROWDED)
-        return not crowded or not self.electorate.cannot_accept(crowded)
+        out_of_space = self._bitmap(_OUT_OF_SPACE)
+        return not out_of_space or not self.electorate.cannot_accept(out_of_space)
 
-    def require_room(self) -> None:
+    def require_free_space(self) -> None:
         """Raises StorageFullError unless the drives have enough free space for new records."""
         if not self.takes_records:
-            count = self._bitmap(_CROWDED).bit_count()
+            count = self._bitmap(_OUT_OF_SPACE).bit_count()
             raise StorageFullError(
                 f"{count} of {len(self.drives)} drives are nearly out of space even for metadata"
             )

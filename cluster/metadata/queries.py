@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 
 import trio
 
+from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
-from cluster.drives.nearness import order_by_distance
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
 from cluster.register.messages import (

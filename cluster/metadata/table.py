@@ -350,10 +350,10 @@ class Table:
         version = Version(
             version_id=None,
             delete_marker=False,
-            stamp=BALLOT_ZERO,
+            version_ballot=BALLOT_ZERO,
             op_hlc=0,
             size=len(data),
-            validator=body.digest.hex(),
+            etag=body.digest.hex(),
             attributes=b"",
             mtime_ms=self.wall_ms(),
             body=body,

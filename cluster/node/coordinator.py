@@ -11,8 +11,8 @@ import attrs
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.data_keys import DataKeys
-from cluster.access.directory import Directory, tell_peers
+from cluster.access.directory import Directory, notify_peers
+from cluster.access.key_encryption_keys import KeyEncryptionKeys
 from cluster.access.leases import LeaseSettings
 from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId, NodeId
@@ -128,7 +128,7 @@ class Coordinator(abc.ABC):
         self.credentials = AccessKeyLookup(
             table=self.table, vault=self.vault, nursery=background, settings=settings.access
         )
-        self.data_keys = DataKeys(self.table, self.vault, runtime)
+        self.key_encryption_keys = KeyEncryptionKeys(self.table, self.vault, runtime)
         self.directory = Directory(
             table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=self._notify,
         )  # fmt: skip
@@ -196,7 +196,7 @@ class Coordinator(abc.ABC):
 
     async def _notify(self, names: Sequence[bytes]) -> None:
         """Tells all other processes of the cluster that these system documents have changed."""
-        await tell_peers(self.peers.known)(names)
+        await notify_peers(self.peers.known)(names)
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:
         return RemoteNode(

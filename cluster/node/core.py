@@ -237,6 +237,6 @@ async def ask_status(drive: Drive) -> DriveStatus:
     with trio.move_on_after(STATUS_SECONDS):
         return await drive.status()
     return DriveStatus(
-        drive=drive.drive_id, path="-", set_id=0, position=0, usage=None, heal_debt=None,
+        drive=drive.drive_id, path="-", set_id=0, position=0, usage=None, missing_shards=None,
         state=DriveState.MISSING, reason="it does not answer",
     )  # fmt: skip

@@ -8,7 +8,7 @@ from cluster.drives.drive import DriveState
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.slots import DriveSlots
 from cluster.layout.document import Layout
-from cluster.topology.changes.positions import find_place
+from cluster.topology.changes.positions import find_position
 from cluster.topology.tolerance import set_tolerates, tolerates
 
 _PASSING = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
@@ -21,7 +21,7 @@ def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool
     """
     if tolerates(layout, down).drives < 0:
         return True
-    place = find_place(layout, drive)
+    place = find_position(layout, drive)
     if place is None:
         return False
     others = {one.drive for one in layout.erasure_set(place.set_id).positions} - {drive}

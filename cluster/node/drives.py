@@ -1,4 +1,4 @@
-"""Takes folders into a running node as drives, and lets drives go that have lost their place."""
+"""Takes directories into a running node as drives, and lets drives go that have lost their place."""
 
 from contextlib import suppress
 from functools import partial
@@ -9,13 +9,13 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.base.runtime import Runtime
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.slots.drive_list import check_new_folder
+from cluster.drives.slots.drive_list import check_new_directory
 from cluster.drives.slots.slots import DriveSlots
 from cluster.node.preparation import write_node_record
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import placed_drives
 from cluster.topology.changes.unused_sets import freed_drives
@@ -25,41 +25,43 @@ class NodeDrives:
     """Changes the drives of one node. `follow_layout` must be running."""
 
     def __init__(
-        self, slots: DriveSlots, state: StateFolder, agreement: LayoutAgreement, runtime: Runtime
+        self, slots: DriveSlots, state: StateDirectory, agreement: LayoutAgreement, runtime: Runtime
     ) -> None:
         self._slots, self._state = slots, state
         self._agreement, self._runtime = agreement, runtime
         self._record_lock = trio.Lock()
         self._followed = agreement.current
 
-    async def check_folder(self, path: Path, replacing: DriveId | None = None) -> bool:
-        """Raises ConfigError unless the folder can become a drive of this node.
+    async def check_directory(self, path: Path, replacing: DriveId | None = None) -> bool:
+        """Raises ConfigError unless the directory can become a drive of this node.
 
         Returns whether it holds the faulty drive `replacing`; otherwise it is empty.
         """
         if path == self._state.path or path in self._state.path.parents:
-            raise ConfigError(f"{path} holds the state folder of this node: name another folder")
+            raise ConfigError(
+                f"{path} holds the state directory of this node: name another directory"
+            )
         check = partial(
-            check_new_folder, self._slots.plan, path, self._slots.find_reusable(replacing)
+            check_new_directory, self._slots.plan, path, self._slots.find_reusable(replacing)
         )
         return await self._runtime.offload(check) is not None
 
     async def check_mount(self, path: Path) -> None:
-        """Raises ConfigError where the folder is no mount point, unlike all other drives: its disk may be missing."""
+        """Raises ConfigError where the directory is no mount point, unlike all other drives: its disk may be missing."""
         others = [slot.path for slot in self._slots.plan.slots if slot.path != path]
 
         def is_odd() -> bool:
-            mounts = call_for_folders(Path.is_mount, [path, *others])
+            mounts = call_for_directories(Path.is_mount, [path, *others])
             return mounts.pop(path, None) is False and bool(mounts) and all(mounts.values())
 
         if await self._runtime.offload(is_odd):
             raise ConfigError(
                 f"{path} is no mount point, and the other drives of this node are: mount the new disk there first, or "
-                "--force to take the folder as it is"
+                "--force to take the directory as it is"
             )
 
     async def measure(self, path: Path) -> int:
-        """The bytes of the file system on which the folder is, or will be made."""
+        """The bytes of the file system on which the directory is, or will be made."""
 
         def measure() -> int:
             there = path if path.exists() else path.parent
@@ -68,8 +70,8 @@ class NodeDrives:
         return await self._runtime.offload(measure)
 
     async def add(self, path: Path, replacing: DriveId | None = None) -> DriveId:
-        """Format a folder as a drive without a place, and open it. Raises ConfigError."""
-        is_reused = await self.check_folder(path, replacing)
+        """Format a directory as a drive without a place, and open it. Raises ConfigError."""
+        is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         await self._record(adding=path)
         await self._slots.add(path, drive_id, replacing if is_reused else None)
@@ -83,7 +85,7 @@ class NodeDrives:
         return drive_id
 
     async def remove(self, drive: DriveId) -> None:
-        """Close a drive, and never open it again. Its folder stays as it is. Raises ConfigError."""
+        """Close a drive, and never open it again. Its directory stays as it is. Raises ConfigError."""
         await self._slots.remove(drive)
         await self._record()
 

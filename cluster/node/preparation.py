@@ -1,8 +1,8 @@
-"""Prepares the drives of a node that starts: finds those of its store, or formats folders for a new store.
+"""Prepares the drives of a node that starts: finds those of its store, or formats directories for a new store.
 
-Empty folders become a new store without a question only when the state folder is new. Later, empty folders are taken
+Empty directories become a new store without a question only when the state directory is new. Later, empty directories are taken
 for drives that are not mounted, and a new store needs --bootstrap. That option may stay on a command line for ever: so
-it forms only one store for each state folder, and never replaces that store.
+it forms only one store for each state directory, and never replaces that store.
 """
 
 import os
@@ -15,25 +15,30 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
 from cluster.base.runtime import Runtime
 from cluster.drives.drive import DriveState
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import FileOps, make_private
-from cluster.drives.local.format import SYSTEM_ENTRIES, FolderContent, FoundFolder, heal_copies
+from cluster.drives.local.format import (
+    SYSTEM_ENTRIES,
+    DirectoryContent,
+    FoundDirectory,
+    repair_format_copies,
+)
 from cluster.drives.slots.drive_list import store_list
 from cluster.drives.slots.start_plan import (
     AssignedNames,
     Plan,
     format_drives,
-    inspect_folders,
+    inspect_directories,
     plan_drives,
-    refuse_used_folders,
+    refuse_used_directories,
 )
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import NodeRecord, StateFolder
+from cluster.state.directory import NodeRecord, StateDirectory
 from cluster.topology.formation import assign_positions
 
 
-def open_state_folder(path: Path) -> StateFolder:
-    """Create the state folder, if it is missing. Raises ConfigError if this user cannot write to it."""
+def open_state_directory(path: Path) -> StateDirectory:
+    """Create the state directory, if it is missing. Raises ConfigError if this user cannot write to it."""
     advice = "Give it to this user (chown -R), or name another one with --state"
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -44,15 +49,17 @@ def open_state_folder(path: Path) -> StateFolder:
         ) from error
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
-    # A folder that holds other folders may have other users: its rights stay.
+    # A directory that holds other directories may have other users: its rights stay.
     if not any(entry.is_dir() for entry in entries):
         make_private(path)
-    return StateFolder(path)
+    return StateDirectory(path)
 
 
 def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
     """Raises ConfigError for a store in which each worker process had drives of its own (ADR 13). Blocking."""
-    found = call_for_folders(lambda path: os.access(path / "worker1", os.F_OK), [state, *drives])
+    found = call_for_directories(
+        lambda path: os.access(path / "worker1", os.F_OK), [state, *drives]
+    )
     if path := next((path for path, has_workers in found.items() if has_workers), None):
         raise ConfigError(
             f"this store was made with several workers by a development version of storectl ({path}/worker1), and "
@@ -63,42 +70,42 @@ def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
 
 def are_drives_unused(paths: Sequence[Path]) -> bool:
     """Whether all these directories are empty or absent. Blocking."""
-    unused = {FolderContent.EMPTY, FolderContent.ABSENT}
-    return all(found.content in unused for found in inspect_folders(paths))
+    unused = {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
+    return all(found.content in unused for found in inspect_directories(paths))
 
 
-def find_clusters(config: Config, state: StateFolder, bootstrap: int) -> frozenset[ClusterId]:
+def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> frozenset[ClusterId]:
     """The clusters that the drives belong to: more than one if some drive is in a wrong place. Blocking.
 
     Empty: all drives are new, and a cluster may be formed on them. Raises ConfigError if it may not.
     """
     record = state.read_record()
     added = record.added if record is not None else ()
-    founds = inspect_folders([*expand_drives(config.drives), *added])
+    founds = inspect_directories([*expand_drives(config.drives), *added])
     clusters = frozenset(found.format.cluster for found in founds if found.format is not None)
     if not clusters:
         _check_may_form(config, founds, state, bootstrap)
-        refuse_used_folders(founds)
+        refuse_used_directories(founds)
     return clusters
 
 
 def prepare_drives(
     config: Config,
     paths: Sequence[Path],
-    state: StateFolder,
+    state: StateDirectory,
     bootstrap: int,
     runtime: Runtime,
     files: FileOps,
     names: AssignedNames | None = None,
 ) -> Plan:
-    """Inspect the folders, plan the start, and format the new drives. Blocking. Raises ConfigError.
+    """Inspect the directories, plan the start, and format the new drives. Blocking. Raises ConfigError.
 
     `bootstrap`: the number of nodes with which the operator wants to form a new store; 0: the option was not given.
     `names`: ids from the cluster that the node joins.
     """
     record = state.read_record()
     added = record.added if record is not None else ()
-    founds = inspect_folders(list(dict.fromkeys((*paths, *added))))
+    founds = inspect_directories(list(dict.fromkeys((*paths, *added))))
     if not any(found.format for found in founds):
         _check_may_form(config, founds, state, bootstrap)
     plan = plan_drives(
@@ -107,13 +114,13 @@ def prepare_drives(
         arrange=partial(assign_positions, config.erasure or None),
         new_id=lambda: runtime.rng.randbytes(16),
         owner=(record.cluster, record.node) if record is not None else None,
-        last_places=record.drives if record is not None else None,
+        last_paths=record.drives if record is not None else None,
         names=names,
     )
     if bootstrap and not plan.forming and not (record is not None and record.bootstrapped):
         raise ConfigError(
             f"these drives hold cluster {plan.cluster.hex()[:8]} already: to take it up, start without --bootstrap; "
-            "for a new store name empty folders"
+            "for a new store name empty directories"
         )
     try:
         if plan.is_new and names is None:
@@ -125,17 +132,17 @@ def prepare_drives(
         ) from error
     healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
     with suppress(OSError):  # opening the drive will report the error
-        call_for_folders(partial(heal_copies, files=files), healthy)
+        call_for_directories(partial(repair_format_copies, files=files), healthy)
     store_list(plan, healthy, files)  # some may have been away when drives came or went
     return plan
 
 
 def write_node_record(
-    plan: Plan, state: StateFolder, bootstrap: int = 0, *, adding: Path | None = None
+    plan: Plan, state: StateDirectory, bootstrap: int = 0, *, adding: Path | None = None
 ) -> None:
-    """Store the cluster, the node and the places of its drives in the state folder. Blocking.
+    """Store the cluster, the node and the places of its drives in the state directory. Blocking.
 
-    `adding`: a folder that is about to become a drive. Every later start finds it, too, without being told.
+    `adding`: a directory that is about to become a drive. Every later start finds it, too, without being told.
     """
     before = state.read_record()
     places = {slot.member.drive: slot.path for slot in plan.slots}
@@ -156,9 +163,9 @@ def write_node_record(
 
 
 def _check_may_form(
-    config: Config, founds: Sequence[FoundFolder], state: StateFolder, bootstrap: int
+    config: Config, founds: Sequence[FoundDirectory], state: StateDirectory, bootstrap: int
 ) -> None:
-    """Raise ConfigError if the drives of the state folder's store are missing, and no new store is wanted.
+    """Raise ConfigError if the drives of the state directory's store are missing, and no new store is wanted.
 
     A node that listens for peers may be a member of a cluster that is still running. An empty store at its address
     would tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
@@ -180,16 +187,16 @@ def _check_may_form(
             "--bootstrap"
         )
     elif bootstrap:
-        remedy = "--bootstrap has formed that store and does not replace it: for a new one name a new state folder by --state"
+        remedy = "--bootstrap has formed that store and does not replace it: for a new one name a new state directory by --state"
     else:
         remedy = (
-            "To form a new store on these folders on purpose: storectl node start --bootstrap 1"
+            "To form a new store on these directories on purpose: storectl node start --bootstrap 1"
         )
     raise ConfigError(
-        f"no drive is there: {missing}. The state folder {state.path} belongs to {store}{were}: mount the drives. "
+        f"no drive is there: {missing}. The state directory {state.path} belongs to {store}{were}: mount the drives. "
         f"{remedy}"
     )
 
 
-def _describe(found: FoundFolder) -> str:
-    return f"{found.path} {'is empty' if found.content is FolderContent.EMPTY else found.detail}"
+def _describe(found: FoundDirectory) -> str:
+    return f"{found.path} {'is empty' if found.content is DirectoryContent.EMPTY else found.detail}"

@@ -44,14 +44,14 @@ from cluster.node.join.key_copies import copy_node_key
 from cluster.node.join.member import ClusterMember, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.token_uses import add_uses
-from cluster.node.preparation import open_state_folder, prepare_drives, write_node_record
+from cluster.node.preparation import open_state_directory, prepare_drives, write_node_record
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
 from cluster.objects.write_counts import WriteCounts
 from cluster.register.mutations import HeadIs
 from cluster.state.config import BUFFERS_MIB, Config, expand_drives
-from cluster.state.directory import CLOCK_JUMP_FILE, StateFolder
+from cluster.state.directory import CLOCK_JUMP_FILE, StateDirectory
 from cluster.state.key_shares import KeyShares
 from cluster.state.secrets import KeyPair, read_root_key_pair
 from cluster.topology import agreement
@@ -70,8 +70,8 @@ class NodeWaits(msgspec.Struct, frozen=True):
     reason: str
 
 
-class FolderLeftOut(msgspec.Struct, frozen=True):
-    """Event: a folder that the operator named holds no drive of this node. Nothing is ever written there."""
+class DirectoryLeftOut(msgspec.Struct, frozen=True):
+    """Event: a directory that the operator named holds no drive of this node. Nothing is ever written there."""
 
     path: str
     reason: str
@@ -143,7 +143,7 @@ class Node:
         up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
         return bool(up) and up[number % len(up)] == self.core.me
 
-    async def replace_sealing_key(self) -> KeyPair | None:
+    async def replace_master_key(self) -> KeyPair | None:
         """See ClusterKeys.replace_key. Nodes that join from now on get the new key."""
         pair = await self.keyring.replace_key()
         if pair is not None and self.member is not None and self.member.join_server is not None:
@@ -171,7 +171,7 @@ class Node:
             case QuorumError():
                 what = "drives: too few answer to read the layout and the keys"
             case SealedError():
-                what = "the sealing key"
+                what = "the master key"
             case UnavailableError():
                 what = "the first node"
             case _:
@@ -214,12 +214,12 @@ class Node:
         return not lost, lost or "ready"
 
 
-def find_state_folder(config: Config, paths: Sequence[Path]) -> Path:
-    """The folder for the node's identity, keys and sockets. Raises ConfigError for a folder on a drive."""
+def find_state_directory(config: Config, paths: Sequence[Path]) -> Path:
+    """The directory for the node's identity, keys and sockets. Raises ConfigError for a directory on a drive."""
     state = Path(config.state).absolute() if config.state else paths[0].parent / "storectl-state"
     if set(paths) & {state, *state.parents}:
         raise ConfigError(
-            f"node.state: {state} lies on a drive, and its keys would be lost, or stolen, with that: name another folder"
+            f"node.state: {state} lies on a drive, and its keys would be lost, or stolen, with that: name another directory"
         )
     return state
 
@@ -237,12 +237,12 @@ async def open_node(
     """Run the node while the block runs. Raises ConfigError for mistakes of the operator, QuorumError at a first start.
 
     `write_counters` and `write_locks` are shared with the node's gateways, if it has any.
-    At a later start the node waits for its sealing key, and for enough drives to read the other keys. `ready` tells
+    At a later start the node waits for its master key, and for enough drives to read the other keys. `ready` tells
     that it waits.
     """
     options = options if options is not None else StartOptions()
     paths = expand_drives(config.drives)
-    state = open_state_folder(find_state_folder(config, paths))
+    state = open_state_directory(find_state_directory(config, paths))
     given, files = read_root_key_pair(environment), FileOps()
     admission = await enter_cluster(config, options, paths, state, runtime)
     names = admission.names if admission is not None else None
@@ -250,7 +250,7 @@ async def open_node(
         partial(prepare_drives, config, paths, state, options.bootstrap, runtime, files, names)
     )
     for found in plan.left_out:
-        runtime.emit(FolderLeftOut(str(found.path), found.detail))
+        runtime.emit(DirectoryLeftOut(str(found.path), found.detail))
     profile = parse_profile(plan.code)
     codec_for(profile.k, profile.m)
     async with AsyncExitStack() as stack:
@@ -322,7 +322,7 @@ class _Start(msgspec.Struct, frozen=True):
     """The last step of a node's start. It needs a quorum of drives, and is repeated until there is one."""
 
     node: Node
-    state: StateFolder
+    state: StateDirectory
     runtime: Runtime
     files: FileOps
     bootstrap: int
@@ -369,7 +369,7 @@ class _Start(msgspec.Struct, frozen=True):
                 self.node.set_waiting(error)
 
 
-async def _open_core(core: Core, state: StateFolder) -> None:
+async def _open_core(core: Core, state: StateDirectory) -> None:
     await core.agreement.open()
     await core.clock_watch.keep_jumps_in(state.path / CLOCK_JUMP_FILE)
 
@@ -463,7 +463,7 @@ async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
                 f"the cluster is still being formed: node {first} has to finish its first start"
             )
         await table.write_document(
-            agreement.LAYOUT_DOCUMENT, core.agreement.encoded, expect=(HeadIs(stamp=None),)
+            agreement.LAYOUT_DOCUMENT, core.agreement.encoded, expect=(HeadIs(version_ballot=None),)
         )
         return
     agreed = await core.agreement.refresh(table)

@@ -34,7 +34,7 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
                 f"`storectl layout remove {erasure_set.set_id}`"
             )
         for drive in members:
-            if drive.state in FULL and drive.heal_debt:
+            if drive.state in FULL and drive.missing_shards:
                 yield (
                     f"{drive.path} has no space for the shards that it lacks. Objects that were written while "
                     "it was full have all their parity on other drives; others may have less until it has space"

@@ -220,7 +220,7 @@ class Lease:
 
 
 @attrs.define
-class ClientPace:
+class ClientWindow:
     """An adaptive limit, from 1 to `most`, on the stripes that one client may hold in memory.
 
     The limit starts at `most`, and follows the number of stripes that the client transfers in `seconds`.

@@ -48,7 +48,7 @@ class StoreContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def key_ref(self, bucket: Bucket, key: bytes) -> RegisterRef:
         """Returns a reference to the register of an object key, in its home set."""
-        home = home_set(bucket.bucket_id, key, bucket.generation)
+        home = home_set(bucket.bucket_id, key, bucket.placement_sets)
         return RegisterRef(object_row(bucket.bucket_id, key), home, bucket.epoch)
 
     def draw_data_id(self) -> DataId:

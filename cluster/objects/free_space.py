@@ -85,7 +85,7 @@ class FreeSpaceMeter:
             with suppress(DriveError):
                 status = await drive.status()
                 if status.usage is not None and status.usage.total:
-                    found.append(status.usage.room)
+                    found.append(status.usage.available)
 
         with trio.move_on_after(MEASURED_SECONDS):
             async with trio.open_nursery() as nursery:

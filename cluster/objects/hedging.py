@@ -107,7 +107,7 @@ class ReadTimes:
         """Whether the budget allows another hedged read."""
         return self._tokens >= 1
 
-    def try_double(self) -> bool:
+    def try_hedge(self) -> bool:
         """Takes one hedged read from the budget. Returns False if the budget is exhausted."""
         if not self.can_hedge:
             return False

@@ -11,9 +11,9 @@ from cluster.objects.model import (
     Listing,
     VersionEntry,
     VersionListing,
-    VersionPlace,
+    VersionPosition,
 )
-from cluster.objects.spill.listing import read_versions, versions_behind
+from cluster.objects.spill.listing import read_versions, versions_after
 from cluster.register.keys import object_key, object_row, successor
 from cluster.register.records import KeyState, decode_outline
 
@@ -36,7 +36,7 @@ async def list_objects(
         start=low, stop=RowKey(stop) if stop is not None else None, bucket_epoch=bucket.epoch,
         delimiter=delimiter, prefix_len=len(object_row(bucket.bucket_id, prefix)),
     )  # fmt: skip
-    found, cursor = await Scanner(context.table).scan(bucket.generation, span, limit)
+    found, cursor = await Scanner(context.table).scan(bucket.placement_sets, span, limit)
     entries = tuple(
         Entry(
             key=object_key(item.row), versions=decode_outline(item.encoded) if item.encoded else ()
@@ -54,7 +54,7 @@ async def list_versions(
     *,
     prefix: bytes,
     delimiter: bytes,
-    start: VersionPlace,
+    start: VersionPosition,
     limit: int,
 ) -> VersionListing:
     """Lists a page of versions and delete markers, newest first within each key.
@@ -66,14 +66,14 @@ async def list_versions(
     end = successor(object_row(bucket.bucket_id, prefix))
     assert end is not None  # an object's row begins with a bucket id and a kind
     stop = RowKey(end)
-    position = start if start.key >= prefix else VersionPlace(prefix)
+    position = start if start.key >= prefix else VersionPosition(prefix)
     cursor: RowKey | None = object_row(bucket.bucket_id, position.key)
     entries: list[VersionEntry] = []
     scanner = Scanner(context.table)
     while cursor is not None and cursor < stop:
         span = Span(start=cursor, stop=stop, bucket_epoch=bucket.epoch)
         rows = min(_PAGE_ROWS, limit - len(entries) + 1)
-        found, cursor = await scanner.scan(bucket.generation, span, rows, only_live=False)
+        found, cursor = await scanner.scan(bucket.placement_sets, span, rows, only_live=False)
         # The first key after the common prefix that was listed last, or None if no key can follow it.
         after_prefix: bytes | None = b""
         for item in found:
@@ -92,7 +92,9 @@ async def list_versions(
                 row = await _entries(context, bucket, key, state, behind, missing)
             for entry in row:
                 if len(entries) == limit:
-                    return VersionListing(entries=tuple(entries), resume=resume_behind(entries[-1]))
+                    return VersionListing(
+                        entries=tuple(entries), resume=position_after(entries[-1])
+                    )
                 entries.append(entry)
         if after_prefix is None:
             break
@@ -110,16 +112,18 @@ async def _entries(
     count: int,
 ) -> Iterator[VersionEntry]:
     """Returns at least `count` versions of a key that follow the position `behind`, or all if there are fewer."""
-    current, versions = state.versions[0].stamp, versions_behind(state.versions, behind)
+    current, versions = state.versions[0].version_ballot, versions_after(state.versions, behind)
     if state.spilled is not None:
         ref = context.key_ref(bucket, key)
         current, versions = await read_versions(context.table, ref, state, behind, count)
-    return (VersionEntry(key=key, version=v, is_latest=v.stamp == current) for v in versions)
+    return (
+        VersionEntry(key=key, version=v, is_latest=v.version_ballot == current) for v in versions
+    )
 
 
-def resume_behind(last: VersionEntry) -> VersionPlace | None:
+def position_after(last: VersionEntry) -> VersionPosition | None:
     """Returns the position after an entry, at which the next page starts, or None if nothing can follow it."""
     if last.version is None:
         end = successor(last.key)
-        return VersionPlace(end) if end is not None else None
-    return VersionPlace(last.key, last.version.stamp.pack())
+        return VersionPosition(end) if end is not None else None
+    return VersionPosition(last.key, last.version.version_ballot.pack())

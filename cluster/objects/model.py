@@ -10,23 +10,53 @@ from cluster.base.ids import BucketId, UploadId
 from cluster.register.mutations import (
     Absent,
     AttributesAre,
+    ETagIn,
+    ETagNotIn,
     HeadIs,
     HeadIsNot,
     ModifiedAt,
     Precondition,
     Present,
     SizeIs,
-    ValidatorIn,
-    ValidatorNotIn,
 )
 from cluster.register.records import Part, Upload, Version, VersionOutline
 
 _Blob = bytes | bytearray | memoryview
 
 __all__ = [  # The S3 layer imports only this module, so it re-exports types of lower layers.
-    "NULL_VERSION", "Absent", "AttributesAre", "Bucket", "Digest", "Entry", "HeadIs", "HeadIsNot", "Listing", "ModifiedAt", "Object", "Objects", "Part", "PartChoice",
-    "PartInfo", "Precondition", "Present", "PutRequest", "Quota", "Reader", "Seal", "SealParts", "SizeIs", "Source", "Upload", "UploadInfo",
-    "ValidatorIn", "ValidatorNotIn", "Version", "VersionEntry", "VersionListing", "VersionOutline", "VersionPlace",
+    "NULL_VERSION",
+    "Absent",
+    "AttributesAre",
+    "Bucket",
+    "Digest",
+    "ETagIn",
+    "ETagNotIn",
+    "Entry",
+    "HeadIs",
+    "HeadIsNot",
+    "Listing",
+    "ModifiedAt",
+    "Object",
+    "Objects",
+    "Part",
+    "PartChoice",
+    "PartInfo",
+    "Precondition",
+    "Present",
+    "PutRequest",
+    "Quota",
+    "Reader",
+    "Seal",
+    "SealParts",
+    "SizeIs",
+    "Source",
+    "Upload",
+    "UploadInfo",
+    "Version",
+    "VersionEntry",
+    "VersionListing",
+    "VersionOutline",
+    "VersionPosition",
     "Versioning",
 ]  # fmt: skip
 
@@ -58,7 +88,7 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     bucket_id: BucketId
     epoch: int
-    generation: tuple[int, ...]  # placement sets, which hold the keys' registers; immutable
+    placement_sets: tuple[int, ...]  # placement sets, which hold the keys' registers; immutable
     created_ms: int
     owner: str
     attributes: bytes  # opaque to the cluster: S3's bucket settings
@@ -100,7 +130,7 @@ class Digest(Protocol):
 class Seal(msgspec.Struct, frozen=True, kw_only=True):
     """The ETag and attributes that the S3 layer assigns to a body after it has hashed and verified the last byte."""
 
-    validator: str  # the ETag, without quotes
+    etag: str  # the ETag, without quotes
     attributes: bytes
 
 
@@ -138,7 +168,7 @@ class PartChoice(msgspec.Struct, frozen=True, kw_only=True):
     """A part as CompleteMultipartUpload lists it."""
 
     number: int
-    validator: str
+    etag: str
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -168,7 +198,7 @@ class VersionEntry(msgspec.Struct, frozen=True, kw_only=True):
     is_latest: bool = False
 
 
-class VersionPlace(msgspec.Struct, frozen=True):
+class VersionPosition(msgspec.Struct, frozen=True):
     """The position at which a listing of versions continues.
 
     Attributes:
@@ -186,7 +216,7 @@ class VersionListing(msgspec.Struct, frozen=True, kw_only=True):
     """A page of versions, by key and then newest first. `resume` is where the next page starts, or None at the end."""
 
     entries: tuple[VersionEntry, ...]
-    resume: VersionPlace | None
+    resume: VersionPosition | None
 
 
 class Reader(Protocol):
@@ -361,7 +391,7 @@ class Objects(Protocol):
         ...
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPlace, limit: int
+        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
     ) -> VersionListing:
         """Lists the versions and delete markers, from `start` on, of the keys that begin with `prefix`.
 

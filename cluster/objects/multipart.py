@@ -25,11 +25,11 @@ from cluster.objects.write.put import committed_version, put_body
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,
+    BelowUploadLimit,
+    BelowVersionLimit,
     CompleteUpload,
     OpenUpload,
     Precondition,
-    RoomForUpload,
-    RoomForVersion,
     UploadOpen,
     find_upload,
 )
@@ -53,11 +53,11 @@ async def create_upload(
     """Opens an upload. Raises QuotaExceededError, StorageFullError, TooManyUploadsError."""
     runtime, table = context.runtime, context.table
     ref = context.key_ref(bucket, key)
-    table.members_of(ref.set_id).require_room()
+    table.members_of(ref.set_id).require_free_space()
     upload_id = UploadId(runtime.rng.randbytes(16))
     upload = Upload(upload_id, BALLOT_ZERO, attributes, runtime.wall_ms())
     mutation = OpenUpload(upload=upload)
-    write = partial(table.commit, ref, mutation, expect=(RoomForUpload(),))
+    write = partial(table.commit, ref, mutation, expect=(BelowUploadLimit(),))
     await context.quotas.commit(bucket, key, mutation, write)
     return upload_id
 
@@ -124,9 +124,9 @@ async def complete_upload(
     if opened is None:
         return await _find_completed(context, bucket, ref, state, upload)
     stored = await _stored_parts(context, bucket, key, upload)
-    present = {(part.number, part.validator): part for part in stored}
+    present = {(part.number, part.etag): part for part in stored}
     try:
-        parts = tuple(present[choice.number, choice.validator] for choice in choices)
+        parts = tuple(present[choice.number, choice.etag] for choice in choices)
     except KeyError as error:
         again = (await context.table.read(ref)).state
         if find_upload(again, upload) is None:
@@ -136,7 +136,7 @@ async def complete_upload(
     sealed = work() if len(parts) <= _BATCH_PARTS else await context.runtime.offload(work)
     version, bodies = _make_version(context, upload, parts, sealed)
     named = bucket.names_versions
-    limit = (RoomForVersion(),) if named else ()
+    limit = (BelowVersionLimit(),) if named else ()
     mutation = CompleteUpload(upload_id=upload, version=version, named=named)
     write = partial(
         context.table.commit,
@@ -163,8 +163,8 @@ def _make_version(
 ) -> tuple[Version, dict[BodyId, bytes]]:
     body, bodies = make_part_list(parts) if len(parts) > PARTS_IN_RECORD else (None, {})
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0,
-        size=sum(part.size for part in parts), validator=seal.validator,
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0,
+        size=sum(part.size for part in parts), etag=seal.etag,
         attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
         parts=() if body is not None else parts, upload_id=upload_id,
     )  # fmt: skip
@@ -183,7 +183,7 @@ async def list_uploads(
 ) -> tuple[Sequence[UploadInfo], bool]:
     """Returns open uploads by key and creation time, and whether more follow."""
     found, cursor = await Scanner(context.table).scan_uploads(
-        bucket.generation, bucket.bucket_id, bucket.epoch, max(start, prefix), limit
+        bucket.placement_sets, bucket.bucket_id, bucket.epoch, max(start, prefix), limit
     )
     infos: list[UploadInfo] = []
     for item in found:
@@ -236,13 +236,13 @@ async def _find_completed(
     done = next((done for done in state.done if done.upload_id == upload_id), None)
     if done is None:
         raise NotFoundError("upload")
-    _, holder = await find_register(context.table, ref, state, done.stamp.pack())
+    _, holder = await find_register(context.table, ref, state, done.version_ballot.pack())
     for version in holder.versions:
         if version.upload_id == upload_id:
             return version
     # The object has since been overwritten or deleted. Only its ETag and version ballot are still known.
-    version_id = done.stamp.pack() if bucket.names_versions else None
+    version_id = done.version_ballot.pack() if bucket.names_versions else None
     return Version(
-        version_id=version_id, delete_marker=False, stamp=done.stamp, op_hlc=0, size=0,
-        validator=done.validator, attributes=b"", mtime_ms=context.runtime.wall_ms(), upload_id=upload_id,
+        version_id=version_id, delete_marker=False, version_ballot=done.version_ballot, op_hlc=0, size=0,
+        etag=done.etag, attributes=b"", mtime_ms=context.runtime.wall_ms(), upload_id=upload_id,
     )  # fmt: skip

@@ -34,7 +34,7 @@ from cluster.objects.model import (
     UploadInfo,
     Versioning,
     VersionListing,
-    VersionPlace,
+    VersionPosition,
 )
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.quotas.ledger import Ledger
@@ -91,7 +91,7 @@ class ObjectStore:
         for members in (members_of(SYSTEM), members_of(set_id)):  # the system set has the bucket
             if members.electorate.cannot_accept(members.unable()):
                 raise UnavailableError("too few drives are available for a write quorum")
-        members_of(set_id).require_room()
+        members_of(set_id).require_free_space()
         SetChoice(self.context, set_id).first()
 
     def drop_caches(self) -> None:
@@ -259,7 +259,7 @@ class ObjectStore:
         )
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPlace, limit: int
+        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
     ) -> VersionListing:
         """See Objects."""
         return await self._run(

@@ -11,8 +11,8 @@ import attrs
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId
 from cluster.drives.local.directory_lock import LOCK_FILE
-from cluster.drives.local.format import FolderContent
-from cluster.drives.slots.start_plan import inspect_folders
+from cluster.drives.local.format import DirectoryContent
+from cluster.drives.slots.start_plan import inspect_directories
 from cluster.layout.document import Layout
 from cluster.offline.index import ReadOnlyIndex, UnreadableIndexError
 from cluster.topology.agreement import read_copy
@@ -50,7 +50,7 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     Raises:
         ConfigError: There is no drive, a running node has one open, or they belong to different clusters.
     """
-    inspected = inspect_folders(list(dict.fromkeys(paths)))
+    inspected = inspect_directories(list(dict.fromkeys(paths)))
     clusters = {found.format.cluster: found.path for found in inspected if found.format is not None}
     problems = [
         f"{found.path} is not a readable drive: {found.detail or 'it is empty'}"
@@ -70,7 +70,7 @@ def open_offline_drives(paths: Sequence[Path]) -> Iterator[OfflineDrives]:
     with ExitStack() as stack:
         drives = []
         for found in inspected:
-            if found.format is None and found.content is not FolderContent.DAMAGED:
+            if found.format is None and found.content is not DirectoryContent.DAMAGED:
                 continue
             _lock(found.path, stack)
             index = None

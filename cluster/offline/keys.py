@@ -6,8 +6,8 @@ from random import SystemRandom
 
 import trio
 
-from cluster.access.data_keys import DATA_KEYS_DOCUMENT, open_secrets
-from cluster.access.keyring import HANDED_ON
+from cluster.access.key_encryption_keys import KEY_ENCRYPTION_KEYS_DOCUMENT, open_secrets
+from cluster.access.keyring import ESCROW_DOCUMENT
 from cluster.base.errors import SealedError
 from cluster.offline.drives import OfflineDrives
 from cluster.offline.store import OfflineStore
@@ -29,9 +29,9 @@ def find_data_secrets(
     """
     shares = KeyShares(lambda: [drive.path for drive in found.drives], 0, SystemRandom())
     keys = [*master_keys, *trio.run(shares.candidates)]
-    if replaced := store.read_document(HANDED_ON):
+    if replaced := store.read_document(ESCROW_DOCUMENT):
         for key in authority_keys:
             with suppress(SealedError):
                 keys.append(bytes.fromhex(unseal(replaced, derive_members_secret(key)).secret_key))
-    document = store.read_document(DATA_KEYS_DOCUMENT)
+    document = store.read_document(KEY_ENCRYPTION_KEYS_DOCUMENT)
     return open_secrets(document, set(keys)) if document is not None else {}

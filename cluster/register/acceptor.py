@@ -94,7 +94,7 @@ class WriteRow(_Decision, frozen=True):
     missed: bool  # this drive missed states between the replaced one and this one
     ceiling_ms: int | None
     drop_bodies: frozenset[BodyId]  # body rows of the replaced state that the new one does not use
-    debt: tuple[Part, ...]  # parts whose shards must enter this drive's repair queue
+    repair: tuple[Part, ...]  # parts whose shards must enter this drive's repair queue
     # Versions with shards that the new state drops. Empty unless the replaced state was known to be chosen.
     superseded: tuple[Version, ...]
     names_data: bool  # whether the new or the replaced state refers to shards
@@ -250,12 +250,12 @@ class Acceptor:
             self._corrupt.pop(message.row, None)
         # After a gap the drive may also have missed the states that brought older parts.
         missed = is_repair or message.base != held.ballot
-        debt: tuple[Part, ...] = ()
+        repair: tuple[Part, ...] = ()
         if stored.names_data:
             # Versions that return from a spill register may also be new to this drive.
             is_new = missed or _adds_older_versions(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
-            debt = self._missing_parts(
+            repair = self._missing_parts(
                 (*parts, *_parts_in_new_lists(message, bodies_held)), missed=is_new
             )
         held_data = bool(held.state.versions) and held.state.names_data
@@ -266,7 +266,7 @@ class Acceptor:
             missed=missed,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed if bodies_held else _NOTHING,
-            debt=debt,
+            repair=repair,
             superseded=_superseded(held, message.state) if held_data else (),
             names_data=held_data or stored.names_data,
         )
@@ -322,7 +322,7 @@ class Acceptor:
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
-            debt=self._missing_parts(
+            repair=self._missing_parts(
                 (*all_parts(state), *_parts_in_new_lists(message, bodies_held)), missed=True
             ),
             superseded=_superseded(held, state),
@@ -361,7 +361,7 @@ class Acceptor:
         The result depends only on the state and the ballot, so all drives agree on it.
         """
         for version in state.versions:
-            if version.stamp != ballot:
+            if version.version_ballot != ballot:
                 continue
             if ballot.hlc - version.op_hlc > self.limits.op_ttl_ms:
                 return True
@@ -420,15 +420,15 @@ class Acceptor:
 def _superseded(held: Register, state: KeyState) -> tuple[Version, ...]:
     if not held.chosen:
         return ()
-    present = {version.stamp for version in state.versions}
-    return tuple(v for v in held.state.versions if v.parts and v.stamp not in present)
+    present = {version.version_ballot for version in state.versions}
+    return tuple(v for v in held.state.versions if v.parts and v.version_ballot not in present)
 
 
 def _adds_older_versions(held: KeyState, state: KeyState, ballot: Ballot) -> bool:
     """Returns whether `state` has versions that `held` lacks, apart from the one introduced at `ballot`."""
-    known = {version.stamp for version in held.versions}
+    known = {version.version_ballot for version in held.versions}
     known.add(ballot)
-    return any(version.stamp not in known for version in state.versions)
+    return any(version.version_ballot not in known for version in state.versions)
 
 
 def all_parts(state: KeyState) -> tuple[Part, ...]:
@@ -442,7 +442,7 @@ def introduced_parts(state: KeyState, ballot: Ballot) -> tuple[Part, ...]:
         part
         for version in state.versions
         for part in version.parts
-        if ballot in (version.stamp, part.intro)
+        if ballot in (version.version_ballot, part.intro)
     )
 
 

@@ -169,7 +169,7 @@ class DropFences(msgspec.Struct, frozen=True, kw_only=True):
     epoch: int
 
 
-class ListDebts(msgspec.Struct, frozen=True, kw_only=True):
+class ListMissingShards(msgspec.Struct, frozen=True, kw_only=True):
     """Requests the entries of the drive's repair queue (its missing and corrupt shards) after the data id `after`."""
 
     after: DataId
@@ -185,7 +185,7 @@ class FindLacking(msgspec.Struct, frozen=True, kw_only=True):
     is_survey: bool = False  # as in Sync
 
 
-class DropDebts(msgspec.Struct, frozen=True, kw_only=True):
+class DropMissingShards(msgspec.Struct, frozen=True, kw_only=True):
     """Removes bodies that no record refers to any more from the repair queue, durably before the reply."""
 
     data: Sequence[DataId]
@@ -267,7 +267,7 @@ class RowPage(msgspec.Struct, frozen=True):
     next: RowKey | None
 
 
-class ShardDebt(NamedTuple):
+class MissingShard(NamedTuple):
     """An entry of the repair queue: a body whose shard the drive lacks, and the register that refers to it."""
 
     data_id: DataId
@@ -275,10 +275,10 @@ class ShardDebt(NamedTuple):
     home: int | None  # the register's set, or None if that is the drive's own set
 
 
-class DebtPage(msgspec.Struct, frozen=True):
-    """The reply to ListDebts. `next` is where the next page starts, or None after the last page."""
+class MissingShardPage(msgspec.Struct, frozen=True):
+    """The reply to ListMissingShards. `next` is where the next page starts, or None after the last page."""
 
-    debts: Sequence[ShardDebt]
+    repairs: Sequence[MissingShard]
     next: DataId | None
 
 

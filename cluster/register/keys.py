@@ -57,12 +57,12 @@ def spill_row(owner: RowKey, oldest: Ballot, moved: Ballot) -> RowKey:
     return RowKey(_spill_prefix(owner) + _complement(oldest) + moved.pack() + object_key(owner))
 
 
-def spills_from(owner: RowKey, stamp: Ballot) -> tuple[RowKey, RowKey]:
-    """Returns the half-open range of `owner`'s spill registers whose oldest version ballot is at most `stamp`."""
+def spills_from(owner: RowKey, version_ballot: Ballot) -> tuple[RowKey, RowKey]:
+    """Returns the half-open range of `owner`'s spill registers whose oldest version ballot is at most `version_ballot`."""
     prefix = _spill_prefix(owner)
     stop = successor(prefix)
     assert stop is not None  # the prefix contains a kind byte, so it is not all 0xff
-    return RowKey(prefix + _complement(stamp)), RowKey(stop)
+    return RowKey(prefix + _complement(version_ballot)), RowKey(stop)
 
 
 def spill_oldest(row: RowKey) -> Ballot:
@@ -81,8 +81,8 @@ def _spill_prefix(owner: RowKey) -> bytes:
     return bucket_of(owner) + _SPILL + blake2b(object_key(owner), digest_size=16).digest()
 
 
-def _complement(stamp: Ballot) -> bytes:
-    return bytes(255 - byte for byte in stamp.pack())
+def _complement(version_ballot: Ballot) -> bytes:
+    return bytes(255 - byte for byte in version_ballot.pack())
 
 
 def owner_row(row: RowKey) -> RowKey:

@@ -16,10 +16,9 @@ from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, RowKey
 from cluster.register.anti_entropy import (
     CheckPage,
-    DebtPage,
-    DropDebts,
     DropFences,
     DropHints,
+    DropMissingShards,
     DropUnneeded,
     FindLacking,
     GetBallots,
@@ -27,11 +26,12 @@ from cluster.register.anti_entropy import (
     Install,
     Lacking,
     ListChecks,
-    ListDebts,
     ListHints,
     ListMissing,
+    ListMissingShards,
     ListRows,
     MissingRows,
+    MissingShardPage,
     Purge,
     RaiseFloor,
     RowChanged,
@@ -200,9 +200,9 @@ Request = (
     | ListRows
     | DropUnneeded
     | DropFences
-    | ListDebts
+    | ListMissingShards
     | FindLacking
-    | DropDebts
+    | DropMissingShards
     | ListChecks
 )
 
@@ -321,7 +321,7 @@ Reply = (
     | SyncPage
     | MissingRows
     | RowPage
-    | DebtPage
+    | MissingShardPage
     | Lacking
     | CheckPage
     | RowChanged

@@ -47,16 +47,16 @@ class Present(_Data, frozen=True):
     """Requires that there is a live object (`If-Match: *`)."""
 
 
-class ValidatorIn(_Data, frozen=True):
+class ETagIn(_Data, frozen=True):
     """Requires that the live object has one of these ETags (`If-Match`)."""
 
-    validators: tuple[str, ...]
+    etags: tuple[str, ...]
 
 
-class ValidatorNotIn(_Data, frozen=True):
+class ETagNotIn(_Data, frozen=True):
     """Requires that the live object, if there is one, has none of these ETags (`If-None-Match`)."""
 
-    validators: tuple[str, ...]
+    etags: tuple[str, ...]
 
 
 class SizeIs(_Data, frozen=True):
@@ -74,20 +74,20 @@ class ModifiedAt(_Data, frozen=True):
 class AttributesAre(_Data, frozen=True):
     """Requires that the version with this ballot has these attributes. It guards a read-modify-write of them."""
 
-    stamp: Ballot
+    version_ballot: Ballot
     attributes: bytes
 
 
 class HeadIs(_Data, frozen=True):
-    """Requires that the newest version has this ballot, or that there is no version if `stamp` is None."""
+    """Requires that the newest version has this ballot, or that there is no version if `version_ballot` is None."""
 
-    stamp: Ballot | None
+    version_ballot: Ballot | None
 
 
 class HeadIsNot(_Data, frozen=True):
     """Requires that the version with this ballot is noncurrent or deleted."""
 
-    stamp: Ballot
+    version_ballot: Ballot
 
 
 class UploadOpen(_Data, frozen=True):
@@ -96,27 +96,27 @@ class UploadOpen(_Data, frozen=True):
     upload_id: UploadId
 
 
-class RoomForVersion(_Data, frozen=True):
+class BelowVersionLimit(_Data, frozen=True):
     """Requires that the record can take another version. It is limited because a state must fit into one message."""
 
 
-class RoomForUpload(_Data, frozen=True):
+class BelowUploadLimit(_Data, frozen=True):
     """Requires that the key has fewer than MAX_UPLOADS open uploads. Every write of the key carries all of them."""
 
 
 Precondition: TypeAlias = (
     Absent
     | Present
-    | ValidatorIn
-    | ValidatorNotIn
+    | ETagIn
+    | ETagNotIn
     | SizeIs
     | ModifiedAt
     | AttributesAre
     | HeadIs
     | HeadIsNot
     | UploadOpen
-    | RoomForVersion
-    | RoomForUpload
+    | BelowVersionLimit
+    | BelowUploadLimit
 )
 
 
@@ -143,7 +143,7 @@ class DeleteVersion(_Data, frozen=True):
 class SetAttributes(_Data, frozen=True):
     """Replaces the attributes of the version with this ballot, without creating a new version."""
 
-    stamp: Ballot
+    version_ballot: Ballot
     attributes: bytes
 
 
@@ -153,7 +153,7 @@ class MovePart(_Data, frozen=True):
     It has no effect after the hybrid time `until_ms`, when the still unreferenced copy may have been garbage-collected.
     """
 
-    stamp: Ballot
+    version_ballot: Ballot
     old: DataId
     copy: Part  # its `intro` is set to the ballot of the commit
     until_ms: int
@@ -165,7 +165,7 @@ class MoveListedParts(_Data, frozen=True):
     The `intro` of each copy must be above the version ballot.
     """
 
-    stamp: Ballot
+    version_ballot: Ballot
     old: BodyRef
     new: BodyRef
     until_ms: int
@@ -245,13 +245,17 @@ def check_preconditions(conditions: tuple[Precondition, ...], base: KeyState) ->
     return None
 
 
-def check_place(mutation: Mutation | None, base: KeyState) -> Refused | None:
+def check_not_moved(mutation: Mutation | None, base: KeyState) -> Refused | None:
     """Returns a refusal if the mutation targets a version that is in, or is moving to, another register."""
     match mutation:
         case DeleteVersion(version_id=version_id):
             is_here = may_delete(version_id, base)
-        case SetAttributes(stamp=stamp) | MovePart(stamp=stamp) | MoveListedParts(stamp=stamp):
-            is_here = may_change(stamp, base)
+        case (
+            SetAttributes(version_ballot=version_ballot)
+            | MovePart(version_ballot=version_ballot)
+            | MoveListedParts(version_ballot=version_ballot)
+        ):
+            is_here = may_change(version_ballot, base)
         case _:
             return None
     return None if is_here else Refused(reason="moved", base=base)
@@ -264,25 +268,30 @@ def _violation(condition: Precondition, base: KeyState) -> str | None:
             return "exists" if live is not None else None
         case Present():
             return "absent" if live is None else None
-        case ValidatorIn(validators=validators):
+        case ETagIn(etags=etags):
             if live is None:
                 return "absent"
-            return None if live.validator in validators else "mismatch"
-        case ValidatorNotIn(validators=validators):
-            return "mismatch" if live is not None and live.validator in validators else None
+            return None if live.etag in etags else "mismatch"
+        case ETagNotIn(etags=etags):
+            return "mismatch" if live is not None and live.etag in etags else None
         case SizeIs(size=size):
             return _compare(live, live is not None and live.size == size)
         case ModifiedAt(second=second):
             return _compare(live, live is not None and live.mtime_ms // 1000 == second)
-        case AttributesAre(stamp=stamp, attributes=attributes):
-            same = any(v.stamp == stamp and v.attributes == attributes for v in base.versions)
+        case AttributesAre(version_ballot=version_ballot, attributes=attributes):
+            same = any(
+                v.version_ballot == version_ballot and v.attributes == attributes
+                for v in base.versions
+            )
             return None if same else "changed"
-        case HeadIs(stamp=stamp) | HeadIsNot(stamp=stamp):
-            is_head = (base.head.stamp if base.head is not None else None) == stamp
+        case HeadIs(version_ballot=version_ballot) | HeadIsNot(version_ballot=version_ballot):
+            is_head = (
+                base.head.version_ballot if base.head is not None else None
+            ) == version_ballot
             return None if is_head == isinstance(condition, HeadIs) else "changed"
         case UploadOpen(upload_id=upload_id):
             return None if find_upload(base, upload_id) is not None else "no-upload"
-        case RoomForVersion() | RoomForUpload():
+        case BelowVersionLimit() | BelowUploadLimit():
             return _exceeded_limit(condition, base)
 
 
@@ -292,8 +301,8 @@ def _compare(live: Version | None, is_equal: bool) -> str | None:
     return None if is_equal else "mismatch"
 
 
-def _exceeded_limit(condition: RoomForVersion | RoomForUpload, base: KeyState) -> str | None:
-    if isinstance(condition, RoomForUpload):
+def _exceeded_limit(condition: BelowVersionLimit | BelowUploadLimit, base: KeyState) -> str | None:
+    if isinstance(condition, BelowUploadLimit):
         return None if len(base.uploads) < MAX_UPLOADS else "uploads"
     return None if _fits_another_version(base) else "no-room"
 
@@ -330,9 +339,10 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
         case DeleteVersion(version_id=version_id):
             left = _without(base, version_id)
             return Unchanged() if len(left) == len(base.versions) else replace(base, versions=left)
-        case SetAttributes(stamp=stamp, attributes=attributes):
+        case SetAttributes(version_ballot=version_ballot, attributes=attributes):
             versions = (
-                replace(v, attributes=attributes) if v.stamp == stamp else v for v in base.versions
+                replace(v, attributes=attributes) if v.version_ballot == version_ballot else v
+                for v in base.versions
             )
             return replace(base, versions=tuple(versions))
         case MovePart() | MoveListedParts():
@@ -343,7 +353,7 @@ def apply_mutation(mutation: Mutation, base: KeyState, ballot: Ballot) -> KeySta
             return _close(base, upload_id)
         case CompleteUpload(upload_id=upload_id, version=version, named=named):
             new = _introduce(version, _close(base, upload_id), ballot, named=named)
-            done = CompletedUpload(upload_id, ballot, version.validator)
+            done = CompletedUpload(upload_id, ballot, version.etag)
             return replace(new, done=(*base.done, done)[-DONE_KEPT:])
         case MoveVersions() | FillSpill() | CloseSpill():
             return apply_spill(mutation, base, ballot) or Unchanged()
@@ -374,19 +384,21 @@ def _move(move: MovePart | MoveListedParts, base: KeyState, ballot: Ballot) -> K
             version, parts=tuple(copy if p.data_id == move.old else p for p in version.parts)
         )
 
-    versions = tuple(moved(v) if v.stamp == move.stamp else v for v in base.versions)
+    versions = tuple(
+        moved(v) if v.version_ballot == move.version_ballot else v for v in base.versions
+    )
     return Unchanged() if versions == base.versions else replace(base, versions=versions)
 
 
 def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool) -> KeyState:
     head = base.head
     # A promise only returns states with lower ballots, so version ballots increase strictly.
-    assert head is None or head.stamp < ballot
+    assert head is None or head.version_ballot < ballot
     mtime_ms, misdated_ms = _date_after(head, version.mtime_ms)
     introduced = replace(
         version,
         version_id=ballot.pack() if named else None,
-        stamp=ballot,
+        version_ballot=ballot,
         mtime_ms=mtime_ms,
         misdated_ms=misdated_ms,
     )

@@ -36,7 +36,7 @@ from cluster.register.mutations import (
     Refused,
     Unchanged,
     apply_mutation,
-    check_place,
+    check_not_moved,
     check_preconditions,
     removed_data,
 )
@@ -75,7 +75,7 @@ class Retry(msgspec.Struct, frozen=True):
 class Committed(msgspec.Struct, frozen=True, kw_only=True):
     """The operation is part of a chosen state, or needed no write.
 
-    `base` is the state to which the operation was applied, and `stamp` the ballot at which it was applied. `state` may
+    `base` is the state to which the operation was applied, and `version_ballot` the ballot at which it was applied. `state` may
     also include later operations. If another proposer applied the same operation id, the base is unknown, and `base`
     equals `state`.
     """
@@ -84,7 +84,7 @@ class Committed(msgspec.Struct, frozen=True, kw_only=True):
     state: KeyState
     base: KeyState
     wrote: bool
-    stamp: Ballot | None = None  # None if nothing was written
+    version_ballot: Ballot | None = None  # None if nothing was written
 
 
 class Declined(msgspec.Struct, frozen=True):
@@ -231,13 +231,17 @@ class Proposer:
         if applied is not None:
             before = self._bases.get(applied.ballot, state)
             done = Committed(
-                ballot=base.ballot, state=state, base=before, wrote=True, stamp=applied.ballot
+                ballot=base.ballot,
+                state=state,
+                base=before,
+                wrote=True,
+                version_ballot=applied.ballot,
             )
             return done if known else self._propose(state, base, done)
         if self.first_accept is not None and self._may_have_left_ring(state):
             return Unknown()
         clean = known and self.first_accept is None
-        refusal = check_place(op.mutation, state) or check_preconditions(op.expect, state)
+        refusal = check_not_moved(op.mutation, state) or check_preconditions(op.expect, state)
         if refusal is not None:
             declined = Declined(refusal)
             # An earlier proposal of this or another operation may still be chosen. Supersede it before refusing.
@@ -248,7 +252,9 @@ class Proposer:
             return done if clean else self._propose(state, base, done)
         self._bases[self.ballot] = state
         new = replace(changed, ring=self._extend_ring(state, changed))
-        done = Committed(ballot=self.ballot, state=new, base=state, wrote=True, stamp=self.ballot)
+        done = Committed(
+            ballot=self.ballot, state=new, base=state, wrote=True, version_ballot=self.ballot
+        )
         return self._propose(new, base, done, op.bodies)
 
     def _may_have_left_ring(self, state: KeyState) -> bool:

@@ -39,7 +39,7 @@ class Part(_Record, frozen=True):
 
     number: int  # the S3 part number; 1 for a plain PUT
     size: int  # bytes of plaintext
-    validator: str  # the part's ETag
+    etag: str  # the part's ETag
     attributes: bytes  # opaque: the part's checksums
     data_id: DataId
     intro: Ballot  # ballot of the state that introduced this data
@@ -68,10 +68,10 @@ class VersionOutline(_Record, frozen=True, forbid_unknown_fields=False):
     version_id: bytes | None
     delete_marker: bool
     # The version ballot, at which the version was introduced. It never changes, and orders the versions of a key.
-    stamp: Ballot
+    version_ballot: Ballot
     op_hlc: int  # hybrid time when the coordinator began to commit, for the age rule (I8)
     size: int
-    validator: str
+    etag: str
     attributes: bytes
     mtime_ms: int
 
@@ -100,8 +100,8 @@ class CompletedUpload(_Record, frozen=True):
     """A recently completed upload, kept so that a retried CompleteMultipartUpload gets the same response."""
 
     upload_id: UploadId
-    stamp: Ballot
-    validator: str
+    version_ballot: Ballot
+    etag: str
 
 
 class Applied(_Record, frozen=True):

@@ -89,7 +89,7 @@ def checks_on_lists(
                 checks += [
                     make_check(row, home, part, accepted.ballot, None, positions=missing)
                     for part in decode_parts(bodies[version.body.id])
-                    if part.set_id != home and part.intro > version.stamp
+                    if part.set_id != home and part.intro > version.version_ballot
                     if (missing := ~part.staged & all_positions(part))
                 ]
     return checks
@@ -110,7 +110,7 @@ def _remote_parts(state: KeyState, home: int) -> dict[DataId, tuple[Part, Upload
     A copy that replaced a part later belongs to no upload, because it may have been made long after the upload closed.
     """
     return {
-        part.data_id: (part, version.upload_id if part.intro <= version.stamp else None)
+        part.data_id: (part, version.upload_id if part.intro <= version.version_ballot else None)
         for version in state.versions
         for part in version.parts
         if part.set_id != home

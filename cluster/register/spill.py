@@ -76,7 +76,9 @@ def apply_spill(mutation: SpillMutation, base: KeyState, ballot: Ballot) -> KeyS
             if spilled is None or spilled.changed != mutation.since:
                 return None
             after = mutation.spilled and replace(mutation.spilled, changed=ballot)
-            merged = sorted((*base.versions, *mutation.brings), key=lambda v: v.stamp, reverse=True)
+            merged = sorted(
+                (*base.versions, *mutation.brings), key=lambda v: v.version_ballot, reverse=True
+            )
             moved = replace(base, versions=(), spilled=after)
             return replace(moved, versions=tuple(v for v in merged if not has_moved(v, moved)))
         case FillSpill(versions=versions, until_ms=until_ms):
@@ -100,7 +102,7 @@ def spill_when_long(state: KeyState, ballot: Ballot) -> KeyState:
         kept = 1
     elif len(state.versions) <= MOST_VERSIONS:
         return state
-    named = [v.stamp for v in state.versions if v.version_id is not None]
+    named = [v.version_ballot for v in state.versions if v.version_id is not None]
     if len(named) <= kept:
         return state
     below = spilled.below if spilled is not None else BALLOT_ZERO
@@ -111,13 +113,19 @@ def leaving_versions(state: KeyState) -> tuple[Version, ...]:
     """Returns the versions that the current outward move takes from the record."""
     spilled = state.spilled
     assert spilled is not None
-    return tuple(v for v in state.versions if v.version_id is not None and v.stamp < spilled.edge)
+    return tuple(
+        v for v in state.versions if v.version_id is not None and v.version_ballot < spilled.edge
+    )
 
 
 def has_moved(version: Version, state: KeyState) -> bool:
     """Returns whether a version that `state` lacks may be in a spill register, rather than deleted."""
     spilled = state.spilled
-    return spilled is not None and version.version_id is not None and version.stamp < spilled.below
+    return (
+        spilled is not None
+        and version.version_id is not None
+        and version.version_ballot < spilled.below
+    )
 
 
 def may_have_moved(upload: UploadId, state: KeyState) -> bool:
@@ -126,7 +134,7 @@ def may_have_moved(upload: UploadId, state: KeyState) -> bool:
         return False
     for done in state.done:
         if done.upload_id == upload:
-            return done.stamp < state.spilled.below
+            return done.version_ballot < state.spilled.below
     return len(state.done) == DONE_KEPT  # its completion may have been evicted from `done`
 
 
@@ -149,11 +157,11 @@ def may_delete(version_id: bytes | None, state: KeyState) -> bool:
     if version_id is not None and version_id < spilled.edge.pack():
         return False
     left = next((v for v in state.versions if v.version_id != version_id), None)
-    return left is not None and left.stamp >= spilled.edge
+    return left is not None and left.version_ballot >= spilled.edge
 
 
-def may_change(stamp: Ballot, state: KeyState) -> bool:
+def may_change(version_ballot: Ballot, state: KeyState) -> bool:
     """Returns whether the version with this ballot may be modified in this register."""
-    if state.spilled is None or stamp >= state.spilled.edge:
+    if state.spilled is None or version_ballot >= state.spilled.edge:
         return True
-    return any(v.stamp == stamp and v.version_id is None for v in state.versions)
+    return any(v.version_ballot == version_ballot and v.version_id is None for v in state.versions)

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId
-from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, StateFolder
+from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, StateDirectory
 from cluster.state.secrets import write_private
 from cluster.transport.tls.identity import Authority, make_authority
 
@@ -34,7 +34,7 @@ class Backup:
     authority: Authority
 
 
-def collect_backup(state: StateFolder, now_ms: int) -> Backup:
+def collect_backup(state: StateDirectory, now_ms: int) -> Backup:
     """Reads the secrets from a state directory. The node may be running.
 
     A node that has never had peers has no certificate authority, so one is created here and used when the cluster
@@ -60,7 +60,7 @@ def collect_backup(state: StateFolder, now_ms: int) -> Backup:
     return Backup(cluster=record.cluster, master_key=master_key, authority=authority)
 
 
-def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
+def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
     """Writes the secrets that a state directory lacks, and returns the files written. The node may be running.
 
     The directory is created if it is missing. No file is ever replaced.
@@ -93,7 +93,7 @@ def restore_backup(backup: Backup, state: StateFolder) -> list[Path]:
     return written
 
 
-def create_authority(state: StateFolder, cluster: ClusterId, now_ms: int) -> Path:
+def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> Path:
     """Creates a new certificate authority for a cluster that has lost its own, and returns the file written.
 
     Raises ConfigError if the state directory already has an authority or belongs to another cluster, and OSError if the
@@ -112,7 +112,7 @@ def create_authority(state: StateFolder, cluster: ClusterId, now_ms: int) -> Pat
     return path
 
 
-def _write_authority(state: StateFolder, authority: Authority) -> None:
+def _write_authority(state: StateDirectory, authority: Authority) -> None:
     path = state.path / AUTHORITY_FILE
     write_private(path, authority.certificate + authority.key)
     _hand_to_owner(path)

@@ -49,7 +49,7 @@ class NodeRecord(msgspec.Struct, frozen=True, kw_only=True):
     added: tuple[Path, ...] = ()  # drives that commands have added to those of --drives
 
 
-class StateFolder(msgspec.Struct, frozen=True):
+class StateDirectory(msgspec.Struct, frozen=True):
     """The files of a state directory. Each is written atomically."""
 
     path: Path
@@ -172,7 +172,7 @@ class StateFolder(msgspec.Struct, frozen=True):
 
 def derive_members_secret(authority_key: bytes) -> bytes:
     """Derives the key that all members share from the private key (PEM) of the cluster's certificate authority."""
-    return hmac.digest(authority_key, b"sealing key", "sha256")
+    return hmac.digest(authority_key, b"master key", "sha256")
 
 
 def _unused(path: Path) -> Path:

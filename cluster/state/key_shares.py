@@ -112,17 +112,17 @@ class KeyShares(msgspec.Struct, frozen=True):
         await on_all_drives(directories, lambda directory: _write(directory, by_drive[directory]))
 
 
-async def on_all_drives(folders: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
+async def on_all_drives(directories: Sequence[Path], work: Callable[[Path], _T]) -> list[_T | None]:
     """Calls `work` for all directories in parallel threads. A call that times out or raises OSError yields None."""
-    results: list[_T | None] = [None] * len(folders)
+    results: list[_T | None] = [None] * len(directories)
 
-    async def run(number: int, folder: Path) -> None:
+    async def run(number: int, directory: Path) -> None:
         with suppress(OSError), trio.move_on_after(_DRIVE_SECONDS):
             results[number] = await trio.to_thread.run_sync(
-                partial(work, folder), abandon_on_cancel=True
+                partial(work, directory), abandon_on_cancel=True
             )
 
     async with trio.open_nursery() as nursery:
-        for number, folder in enumerate(folders):
-            nursery.start_soon(run, number, folder)
+        for number, directory in enumerate(directories):
+            nursery.start_soon(run, number, directory)
     return results

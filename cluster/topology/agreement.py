@@ -151,7 +151,7 @@ class LayoutAgreement:
     async def _write(self, table: Table, changed: Layout, version: Version | None) -> bool:
         """Writes a layout over `version` of the register and adopts it. Returns False if another one was chosen."""
         data = encode_layout(changed)
-        expect = (HeadIs(stamp=version.stamp if version is not None else None),)
+        expect = (HeadIs(version_ballot=version.version_ballot if version is not None else None),)
         try:
             await table.write_document(LAYOUT_DOCUMENT, data, expect=expect)
         except PreconditionError:
@@ -177,7 +177,7 @@ class LayoutAgreement:
         if recovery is not None and stored < recovery.epoch:
             # A forced layout takes effect before it is in the register. The first node that is able to stores it there.
             with suppress(PreconditionError):
-                expect = (HeadIs(stamp=found[1].stamp),)
+                expect = (HeadIs(version_ballot=found[1].version_ballot),)
                 await table.write_document(LAYOUT_DOCUMENT, self.encoded, expect=expect)
             return await self._read(table)
         if stored < epoch:

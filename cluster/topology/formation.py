@@ -12,7 +12,7 @@ from cluster.layout.document import DriveRef, ErasureSet, Machines, Position
 CHOICES_NAMED = 3  # number of alternative codes that an error message suggests
 
 
-class CrowdedNodeError(ConfigError):
+class TooManyPositionsError(ConfigError):
     """A machine would hold more than m drives of a set. The message suggests alternatives."""
 
 
@@ -78,7 +78,7 @@ def form_pool(
 
     Raises:
         ConfigError: Drives would be left over.
-        CrowdedNodeError: A set would have more than m drives on one machine, and `force` is false.
+        TooManyPositionsError: A set would have more than m drives on one machine, and `force` is false.
     """
     machines = machines if machines is not None else Machines()
     order = interleave(drives_of, machines)
@@ -117,7 +117,7 @@ def _require_spread(
     machine, drives = fullest_machine(order, machines)
     count = -(-drives // sets)
     if count > profile.m:
-        raise CrowdedNodeError(
+        raise TooManyPositionsError(
             f"a set would have {count} of its {profile.n} drives on {machine}, and {profile} survives the loss of "
             f"{profile.m}: {_choices(order, profile, machines)}, or force it"
         )

@@ -68,7 +68,7 @@ def remaining_tolerance(
 
 def _as_proven(layout: Layout, drives: Sequence[DriveStatus], down: Collection[DriveId]) -> Layout:
     """Returns the layout with only those drives marked as complete that are known to have all their shards."""
-    lacking = {drive.drive for drive in drives if drive.heal_debt != 0}
+    lacking = {drive.drive for drive in drives if drive.missing_shards != 0}
 
     def known(erasure_set: ErasureSet) -> ErasureSet:
         members = {position.drive for position in erasure_set.positions}

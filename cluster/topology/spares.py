@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DriveId, NodeId
 from cluster.layout.document import DriveRef, Layout
-from cluster.topology.changes.positions import PositionRef, find_place, is_crowded
+from cluster.topology.changes.positions import PositionRef, find_position, is_out_of_space
 
 
 class Successors(msgspec.Struct, frozen=True):
@@ -29,10 +29,10 @@ def choose_successors(
     chosen: dict[PositionRef, DriveRef] = {}
     lacking = []
     left = [DriveRef(drive, node) for node, drives in free.items() for drive in drives]
-    found = [target for drive in leaving if (target := find_place(layout, drive)) is not None]
+    found = [target for drive in leaving if (target := find_position(layout, drive)) is not None]
     positions = sorted(found, key=lambda target: (target.set_id, target.position))
     for target in positions:
-        fitting = [ref for ref in left if not is_crowded(layout, target, ref.node)]
+        fitting = [ref for ref in left if not is_out_of_space(layout, target, ref.node)]
         if not fitting:
             lacking.append(target)
             continue

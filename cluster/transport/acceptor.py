@@ -10,7 +10,7 @@ from trio.abc import Stream
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
 from cluster.transport.base import Medium, PeerDirectory, TransportError
-from cluster.transport.greeting import GreetingError, Hello, answer, hear_hello
+from cluster.transport.greeting import GreetingError, Hello, answer, read_hello
 from cluster.transport.join_channel import JOINING_SECONDS, MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import Pipe, SocketPipe
@@ -120,7 +120,7 @@ class PeerAcceptor:
     async def _answer_greeting(self, stream: Stream, verified: _Verified) -> Hello:
         """Receives and answers the Hello. If the client is refused, sends it the reason and raises GreetingError."""
         try:
-            hello = await hear_hello(stream)
+            hello = await read_hello(stream)
             self._check_caller(hello, verified)
         except GreetingError as error:
             await answer(stream, self._keyring.wall_ms(), str(error))

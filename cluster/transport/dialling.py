@@ -11,7 +11,7 @@ from trio.abc import Stream
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
 from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traffic
-from cluster.transport.greeting import Hello, say_hello
+from cluster.transport.greeting import Hello, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.quic.dial import dial_quic
@@ -92,14 +92,14 @@ class Dialler:
             name = self._keyring.verify(certificate)
         except ValidityError as error:
             # Send a Hello that the peer is certain to refuse, only to learn its wall clock from the answer.
-            answer = await say_hello(stream, Hello(hello.caller, _INVALID_NODE, hello.traffic))
+            answer = await send_hello(stream, Hello(hello.caller, _INVALID_NODE, hello.traffic))
             wall_ms = answer.wall_ms if error.name.node == hello.called else None
             raise PeerRefusedError(f"at {address} {error}", wall_ms) from error
         except IdentityError as error:
             raise PeerRefusedError(f"the server at {address} is not a member: {error}") from error
         if name.node != hello.called:
             raise PeerRefusedError(f"the server at {address} is node {name.node}")
-        answer = await say_hello(stream, hello)
+        answer = await send_hello(stream, hello)
         if answer.refusal:
             reason = f"node {hello.called} refuses this node: {answer.refusal}"
             raise PeerRefusedError(reason, answer.wall_ms)

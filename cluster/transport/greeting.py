@@ -79,14 +79,14 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
     )
 
 
-async def say_hello(stream: Stream, hello: Hello) -> HelloAnswer:
+async def send_hello(stream: Stream, hello: Hello) -> HelloAnswer:
     """Sends the Hello, and receives the answer."""
     await stream.send_all(hello.pack())
     wall_ms, length = _ANSWER.unpack(await receive_exactly(stream, _ANSWER.size))
     return HelloAnswer(wall_ms, (await receive_exactly(stream, length)).decode(errors="replace"))
 
 
-async def hear_hello(stream: ReceiveStream) -> Hello:
+async def read_hello(stream: ReceiveStream) -> Hello:
     """Receives the client's Hello. Raises GreetingError."""
     try:
         return unpack_hello(await receive_exactly(stream, _HELLO.size))

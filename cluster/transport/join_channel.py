@@ -55,7 +55,7 @@ JoinHandler = Callable[[JoinChannel], Awaitable[None]]
 
 
 @asynccontextmanager
-async def open_joining(
+async def open_join_channel(
     host: str, port: int, pin: bytes, now_ms: int
 ) -> AsyncIterator[tuple[JoinChannel, PeerName]]:
     """Connects to a seed whose CA has the fingerprint `pin`, and yields the channel and the seed's name.

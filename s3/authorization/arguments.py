@@ -6,7 +6,7 @@ request give the same values. As in AWS, an argument that the client omits has n
 
 from collections.abc import Mapping, Sequence
 
-from cluster.objects.model import Absent, Precondition, Present, ValidatorIn
+from cluster.objects.model import Absent, ETagIn, Precondition, Present
 from s3.authorization.facts import RETAIN_UNTIL
 from s3.encryption.segments import AES256, CUSTOMER, Encryption
 from s3.objects.lock import date_text
@@ -61,7 +61,7 @@ def condition_arguments(expect: Sequence[Precondition]) -> dict[str, str]:
         match condition:
             case Absent():
                 arguments["s3:if-none-match"] = "*"
-            case ValidatorIn(validators=(etag,)):
+            case ETagIn(etags=(etag,)):
                 arguments["s3:if-match"] = etag
     return arguments
 

@@ -7,7 +7,7 @@ general purpose bucket", S3 User Guide.
 import msgspec
 
 from s3.encryption.customer_keys import has_customer_key
-from s3.encryption.master_keys import kms_encryption, kms_key_name, refuse_kms_headers
+from s3.encryption.kms import kms_encryption, kms_key_name, refuse_kms_headers
 from s3.encryption.segments import AES256, CUSTOMER, KMS, Encryption
 from s3.errors import S3Error
 from s3.objects.metadata import BUCKET_KEY, ENCRYPTION

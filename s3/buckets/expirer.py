@@ -29,7 +29,7 @@ from cluster.objects.model import (
     Objects,
     Version,
     VersionEntry,
-    VersionPlace,
+    VersionPosition,
 )
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
@@ -171,7 +171,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             return 0
         removed = 0
         entries: list[VersionEntry] = []
-        position: VersionPlace | None = VersionPlace(b"")
+        position: VersionPosition | None = VersionPosition(b"")
         while position is not None:
             await self.wait_running()
             began = trio.current_time()
@@ -197,7 +197,9 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         for key, group in groupby(entries, key=lambda entry: entry.key):
             versions = [entry.version for entry in group if entry.version is not None]
             stored = [
-                replace(facts_of(one), modified=self._date_of(one.mtime_ms, one.stamp.hlc, now))
+                replace(
+                    facts_of(one), modified=self._date_of(one.mtime_ms, one.version_ballot.hlc, now)
+                )
                 for one in versions
             ]
             positions = expired_versions(
@@ -232,8 +234,10 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         """Deletes a version as a client would, unless it has changed since it was listed. Returns whether it did."""
         version_id: bytes | None = version.version_id or NULL_VERSION
         expect = (
-            AttributesAre(stamp=version.stamp, attributes=version.attributes),
-            HeadIs(stamp=version.stamp) if is_current else HeadIsNot(stamp=version.stamp),
+            AttributesAre(version_ballot=version.version_ballot, attributes=version.attributes),
+            HeadIs(version_ballot=version.version_ballot)
+            if is_current
+            else HeadIsNot(version_ballot=version.version_ballot),
         )
         if is_current and not version.delete_marker:
             version_id = None  # in a versioned bucket, it becomes a noncurrent version

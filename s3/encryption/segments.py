@@ -25,7 +25,7 @@ class Encryption(msgspec.Struct, frozen=True, array_like=True):
     """How an object is encrypted. The default value means that it is not."""
 
     algorithm: str = ""
-    data_key: bytes = b""  # the id of the key-encryption key; for SSE-C, its base64 MD5
+    key_encryption_key: bytes = b""  # the id of the key-encryption key; for SSE-C, its base64 MD5
     wrapped: bytes = b""  # the object's key, wrapped with the key-encryption key
     size: int = 0  # bytes of plaintext
     master: str = ""  # for SSE-KMS, the name of the cluster's key
@@ -121,19 +121,21 @@ def hidden_etag(key: bytes, md5: str) -> str:
     return hmac.digest(key, md5.encode(), hashlib.sha256)[:16].hex()
 
 
-def wrap(data_key: bytes, key: bytes, random_nonce: bytes, bound: bytes | None = None) -> bytes:
+def wrap(
+    key_encryption_key: bytes, key: bytes, random_nonce: bytes, bound: bytes | None = None
+) -> bytes:
     """Encrypts an object's key with a key-encryption key.
 
     `random_nonce` is a random nonce of 12 bytes, which is safe for 2^32 wrapped keys. `bound` is associated data that `unwrap`
     must be given, too.
     """
-    return random_nonce + AESGCM(data_key).encrypt(random_nonce, key, bound)
+    return random_nonce + AESGCM(key_encryption_key).encrypt(random_nonce, key, bound)
 
 
-def unwrap(data_key: bytes, wrapped: bytes, bound: bytes | None = None) -> bytes:
+def unwrap(key_encryption_key: bytes, wrapped: bytes, bound: bytes | None = None) -> bytes:
     """Decrypts an object's key. Raises DamagedError."""
     try:
-        return AESGCM(data_key).decrypt(wrapped[:12], wrapped[12:], bound)
+        return AESGCM(key_encryption_key).decrypt(wrapped[:12], wrapped[12:], bound)
     except InvalidTag:
         raise DamagedError(
             "the object's key cannot be unwrapped with the key-encryption key"

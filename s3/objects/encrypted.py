@@ -60,7 +60,7 @@ async def with_key(
 
     The key is empty if the object is not to be encrypted. Raises S3Error or UnavailableError.
     """
-    algorithm, keys = meta.encryption.algorithm, context.data_keys
+    algorithm, keys = meta.encryption.algorithm, context.key_encryption_keys
     if not algorithm:
         return meta, b""
     if keys is None:
@@ -74,7 +74,7 @@ async def with_key(
         name, wrapping_key = sent.md5, sent.key
     key = keys.draw(32)
     wrapped = wrap(wrapping_key, key, keys.draw(12), chosen.bound)
-    return replace(meta, encryption=replace(chosen, data_key=name, wrapped=wrapped)), key
+    return replace(meta, encryption=replace(chosen, key_encryption_key=name, wrapped=wrapped)), key
 
 
 @contextmanager
@@ -90,14 +90,16 @@ def _kms_errors() -> Iterator[None]:
 
 async def _key_of(context: Context, encryption: Encryption, sent: CustomerKey | None) -> bytes:
     """Unwraps the key of an object. Raises S3Error, CorruptError or UnavailableError."""
-    assert context.data_keys is not None
+    assert context.key_encryption_keys is not None
     if sent is not None:
-        if sent.md5 != encryption.data_key:
+        if sent.md5 != encryption.key_encryption_key:
             raise S3Error("AccessDenied")
         wrapping_key = sent.key
     else:
         with _kms_errors():
-            wrapping_key = await context.data_keys.find(encryption.data_key, encryption.master)
+            wrapping_key = await context.key_encryption_keys.find(
+                encryption.key_encryption_key, encryption.master
+            )
     try:
         return unwrap(wrapping_key, encryption.wrapped, encryption.bound)
     except DamagedError as error:
@@ -145,7 +147,7 @@ def stored_part_etag(encryption: Encryption, cipher: DigestCipher, number: int, 
 
 def part_etag(cipher: DigestCipher, part: Part) -> str:
     """Returns the ETag of a part as clients see it."""
-    return cipher.decrypt(part.validator, b"%d" % part.number)
+    return cipher.decrypt(part.etag, b"%d" % part.number)
 
 
 async def codec_to_write(context: Context, bucket: Bucket, encryption: Encryption) -> ETagCodec:
@@ -173,8 +175,8 @@ async def store_object(
         meta = decode(seal.attributes)
         checksum = DigestCipher([secret]).encrypt(meta.checksum_value)
         meta = replace(meta, encryption=replace(how, size=size), checksum_value=checksum)
-        validator = codec.for_store(key, _etag(how, secret, seal.validator))
-        return Seal(validator=validator, attributes=encode(meta))
+        etag = codec.for_store(key, _etag(how, secret, seal.etag))
+        return Seal(etag=etag, attributes=encode(meta))
 
     version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
     return codec.shown(key, version)
@@ -190,8 +192,8 @@ async def encrypted_part(
     sent = _sent_key(encryption, headers)
     if not encryption.algorithm:
         return put, NO_CIPHER
-    assert context.data_keys is not None
-    salt = context.data_keys.draw(16)
+    assert context.key_encryption_keys is not None
+    salt = context.key_encryption_keys.draw(16)
     upload_key = await _key_of(context, encryption, sent)
     key, cipher = part_key(upload_key, salt), DigestCipher([upload_key])
 
@@ -199,9 +201,9 @@ async def encrypted_part(
         part = decode_part(seal.attributes)
         value, default = (cipher.encrypt(text, salt) for text in (part.value, part.default_value))
         part = replace(part, value=value, default_value=default, salt=salt, size=size)
-        etag = _etag(encryption, key, seal.validator)
+        etag = _etag(encryption, key, seal.etag)
         return Seal(
-            validator=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
+            etag=stored_part_etag(encryption, cipher, number, etag), attributes=encode(part)
         )
 
     return _encrypted(context, put, key, finish), cipher
@@ -296,7 +298,7 @@ async def decrypted(
     find_key = partial(_key_of, context, encryption, sent)
     if sent is not None:
         await find_key()  # rejects a wrong key before any data is read
-    codec = await codec_to_read(context, bucket, [found.version.validator])
+    codec = await codec_to_read(context, bucket, [found.version.etag])
     version = replace(codec.shown(key, found.version), size=encryption.size)
     return _DecryptedObject(found, version, find_key)
 

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 from cluster.base.errors import NotFoundError
 from cluster.objects.model import (
     Bucket,
+    ETagIn,
+    ETagNotIn,
     Precondition,
     SizeIs,
-    ValidatorIn,
-    ValidatorNotIn,
     VersionOutline,
 )
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
@@ -36,18 +36,18 @@ class ETagCodec:
     _bucket: str
     _cipher: DigestCipher = NO_CIPHER
 
-    def for_client(self, key: bytes, validator: str) -> str:
+    def for_client(self, key: bytes, etag: str) -> str:
         """Returns the ETag of a stored version, without quotes.
 
         If the cluster's key is lost, the ciphertext serves as an opaque ETag, so that the object can still be listed.
         """
-        if not is_encrypted(validator):
-            return validator
-        return self._cipher.decrypt(validator, self._bucket.encode(), key) or validator
+        if not is_encrypted(etag):
+            return etag
+        return self._cipher.decrypt(etag, self._bucket.encode(), key) or etag
 
     def shown(self, key: bytes, version: _Version) -> _Version:
         """Returns a version with the ETag that clients see."""
-        return replace(version, validator=self.for_client(key, version.validator))
+        return replace(version, etag=self.for_client(key, version.etag))
 
     def for_store(self, key: bytes, etag: str) -> str:
         """Returns the text to store for an ETag."""
@@ -63,14 +63,14 @@ class ETagCodec:
 
 async def cluster_codec(context: Context, bucket: Bucket) -> ETagCodec:
     """Returns the codec with the cluster's key, which is created on first use. Raises UnavailableError."""
-    if context.data_keys is None:
+    if context.key_encryption_keys is None:
         return ETagCodec(bucket.name)
-    return ETagCodec(bucket.name, DigestCipher(await context.data_keys.default_secrets()))
+    return ETagCodec(bucket.name, DigestCipher(await context.key_encryption_keys.default_secrets()))
 
 
-async def codec_to_read(context: Context, bucket: Bucket, validators: Iterable[str]) -> ETagCodec:
+async def codec_to_read(context: Context, bucket: Bucket, etags: Iterable[str]) -> ETagCodec:
     """Returns a codec that decrypts these stored ETags. It fetches the key only if one of them is encrypted."""
-    if any(map(is_encrypted, validators)):
+    if any(map(is_encrypted, etags)):
         return await cluster_codec(context, bucket)
     return ETagCodec(bucket.name)
 
@@ -84,9 +84,9 @@ async def stored_conditions(
     """
     stored: list[Precondition] = []
     for condition in expect:
-        if isinstance(condition, ValidatorIn | ValidatorNotIn):
+        if isinstance(condition, ETagIn | ETagNotIn):
             codec = await cluster_codec(context, bucket)
-            stored.append(type(condition)(validators=codec.stored_forms(key, condition.validators)))
+            stored.append(type(condition)(etags=codec.stored_forms(key, condition.etags)))
         elif isinstance(condition, SizeIs):
             stored.append(await _stored_size_condition(context, bucket, key, condition))
         else:
@@ -105,4 +105,4 @@ async def _stored_size_condition(
     if size_of(version) == version.size:
         return condition
     matches = size_of(version) == condition.size
-    return ValidatorIn(validators=(version.validator,) if matches else ())
+    return ETagIn(etags=(version.etag,) if matches else ())

@@ -7,7 +7,7 @@ import msgspec
 
 from cluster.objects.model import VersionOutline
 from s3.encryption.digests import DigestCipher
-from s3.encryption.master_keys import KEY_ID
+from s3.encryption.kms import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
 from s3.objects.lock import Lock
@@ -186,7 +186,10 @@ def encryption_headers(meta: ObjectMeta) -> list[tuple[bytes, bytes]]:
         return []
     if meta.encryption.algorithm == CUSTOMER:
         name = ENCRYPTION + b"-customer-"
-        return [(name + b"algorithm", b"AES256"), (name + b"key-MD5", meta.encryption.data_key)]
+        return [
+            (name + b"algorithm", b"AES256"),
+            (name + b"key-MD5", meta.encryption.key_encryption_key),
+        ]
     headers = [(ENCRYPTION, meta.encryption.algorithm.encode())]
     if meta.encryption.master:
         headers.append((KEY_ID, meta.encryption.master.encode()))

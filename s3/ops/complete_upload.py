@@ -72,7 +72,7 @@ def parse_complete(body: bytes) -> list[_Listed]:
         sums = {
             name: value for name in ALGORITHMS if (value := node.get(f"Checksum{name}")) is not None
         }
-        listed.append(_Listed(PartChoice(number=int(number), validator=etags(etag)[0]), sums))
+        listed.append(_Listed(PartChoice(number=int(number), etag=etags(etag)[0]), sums))
     if not listed or len(listed) > MAX_PARTS:
         raise S3Error("MalformedXML")
     numbers = [item.choice.number for item in listed]
@@ -134,18 +134,14 @@ async def complete_multipart_upload(
                 encryption=replace(encryption, size=sum(sizes)),
                 checksum_value=cipher.encrypt(meta.checksum_value),
             )
-        validator = codec.for_store(request.key, _multipart_etag(cipher, parts))
-        return Seal(
-            validator=validator, attributes=encode(protected_by(meta, bucket, context.now()))
-        )
+        etag = codec.for_store(request.key, _multipart_etag(cipher, parts))
+        return Seal(etag=etag, attributes=encode(protected_by(meta, bucket, context.now())))
 
     def choose() -> list[PartChoice]:
         return [
             PartChoice(
                 number=item.choice.number,
-                validator=stored_part_etag(
-                    encryption, cipher, item.choice.number, item.choice.validator
-                ),
+                etag=stored_part_etag(encryption, cipher, item.choice.number, item.choice.etag),
             )
             for item in listed
         ]
@@ -163,10 +159,10 @@ async def complete_multipart_upload(
             raise
         missing = next(item.choice for item in listed if str(item.choice.number) == error.name)
         raise _invalid_part(request, missing) from None
-    codec = await codec_to_read(context, bucket, [version.validator])
+    codec = await codec_to_read(context, bucket, [version.etag])
     xml = element("Location", request.head.origin + request.head.path.decode("latin-1"))
     xml += element("Bucket", request.bucket) + element("Key", request.key.decode())
-    xml += f'<ETag>"{codec.for_client(request.key, version.validator)}"</ETag>'
+    xml += f'<ETag>"{codec.for_client(request.key, version.etag)}"</ETag>'
     meta = decode(version.attributes)
     if meta.encryption.algorithm:
         own = await digest_cipher(context, meta.encryption, request.headers, needs_key=False)
@@ -259,7 +255,7 @@ def _check_parts(
         if size < MIN_PART_BYTES:
             raise S3Error(
                 "EntityTooSmall", ProposedSize=size, MinSizeAllowed=MIN_PART_BYTES,
-                PartNumber=item.choice.number, ETag=item.choice.validator,
+                PartNumber=item.choice.number, ETag=item.choice.etag,
             )  # fmt: skip
     for item, part in zip(listed, parts, strict=True):
         if not (part.value or part.default_value):
@@ -274,5 +270,5 @@ def _invalid_part(request: S3Request, choice: PartChoice) -> S3Error:
         "InvalidPart",
         UploadId=request.query.get("uploadId"),
         PartNumber=choice.number,
-        ETag=choice.validator,
+        ETag=choice.etag,
     )

@@ -160,7 +160,7 @@ class _CopyDigests:
         self.digests = [self._md5] if self._checksum is None else [self._md5, self._checksum]
 
     @property
-    def validator(self) -> str:
+    def etag(self) -> str:
         return self._md5.hexdigest()
 
     @property
@@ -216,9 +216,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
     copied = _CopyDigests(named_algorithm(request.headers) or inherited)
 
     def seal(_size: int) -> Seal:
-        return Seal(
-            validator=copied.validator, attributes=encode(with_checksum(meta, copied.checksum))
-        )
+        return Seal(etag=copied.etag, attributes=encode(with_checksum(meta, copied.checksum)))
 
     bucket = await find_bucket(request)
     expect = await stored_conditions(context, bucket, request.key, parsed.expect)
@@ -231,7 +229,7 @@ async def copy_object(context: Context, request: S3Request, parsed: CopyObject) 
         put = PutRequest(source=body, digests=copied.digests, seal=seal, expect=expect)
         version = await store_object(context, bucket, request.key, put, key, meta.encryption)
     checksum = checksum_xml(with_checksum(meta, copied.checksum))
-    response = _copy_result("CopyObjectResult", version.validator, version.mtime_ms, checksum)
+    response = _copy_result("CopyObjectResult", version.etag, version.mtime_ms, checksum)
     response.headers += known + version_headers(bucket, version)
     return response
 
@@ -291,7 +289,7 @@ async def upload_part_copy(context: Context, request: S3Request, parsed: CopyPar
 
     def seal(_size: int) -> Seal:
         attributes = encode(part_with_checksums(copied.checksum, default))
-        return Seal(validator=copied.validator, attributes=attributes)
+        return Seal(etag=copied.etag, attributes=attributes)
 
     known = [*_source_headers(source_bucket, found.version), *encryption_headers(opened)]
     await request.keep_client_waiting(known)

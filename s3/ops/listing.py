@@ -7,7 +7,14 @@ from urllib.parse import quote
 
 import msgspec
 
-from cluster.objects.model import Bucket, Entry, Listing, VersionEntry, VersionListing, VersionPlace
+from cluster.objects.model import (
+    Bucket,
+    Entry,
+    Listing,
+    VersionEntry,
+    VersionListing,
+    VersionPosition,
+)
 from s3.buckets.ownership import owner_xml
 from s3.encryption.digests import is_encrypted
 from s3.errors import S3Error, invalid_argument
@@ -113,7 +120,7 @@ async def _with_client_etags(
     context: Context, bucket: Bucket, entries: Sequence[Entry]
 ) -> Sequence[Entry]:
     """Decrypts the ETags of the current versions that are stored encrypted."""
-    if not any(entry.versions and is_encrypted(entry.versions[0].validator) for entry in entries):
+    if not any(entry.versions and is_encrypted(entry.versions[0].etag) for entry in entries):
         return entries
     codec = await cluster_codec(context, bucket)
     return [
@@ -142,7 +149,7 @@ def _contents(entry: Entry, params: ListParams, bucket: Bucket, *, with_owner: b
         checksum = f"<ChecksumAlgorithm>{meta.checksum}</ChecksumAlgorithm><ChecksumType>{meta.checksum_type}</ChecksumType>"
     return (
         f"<Contents><Key>{params.encode(entry.key)}</Key><LastModified>{timestamp(version.mtime_ms)}</LastModified>"
-        f'<ETag>"{version.validator}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
+        f'<ETag>"{version.etag}"</ETag>{checksum}<Size>{size_of(version)}</Size>{owner}'
         f"<StorageClass>{meta.storage_class or STANDARD}</StorageClass></Contents>"
     )
 
@@ -234,9 +241,9 @@ async def list_object_versions(
             "A version-id marker cannot be specified without a key marker.",
             ArgumentName="version-id-marker",
         )
-    start = VersionPlace(_after_key(marker, params))
+    start = VersionPosition(_after_key(marker, params))
     if version_marker:
-        start = VersionPlace(marker, parse_version_id(version_marker, "version-id-marker"))
+        start = VersionPosition(marker, parse_version_id(version_marker, "version-id-marker"))
     bucket = await find_bucket(request)
     listing = VersionListing(entries=(), resume=None)
     if params.max_keys:
@@ -254,7 +261,7 @@ async def list_object_versions(
     xml += params.element("Delimiter", params.delimiter or None)
     xml += element("EncodingType", params.encoding_type)
     xml += element("IsTruncated", listing.resume is not None)
-    stored = (entry.version.validator for entry in listing.entries if entry.version is not None)
+    stored = (entry.version.etag for entry in listing.entries if entry.version is not None)
     codec = await codec_to_read(context, bucket, stored)
     rows = [
         _row(entry, params, bucket, codec) for entry in listing.entries if entry.version is not None
@@ -289,7 +296,7 @@ def _row(entry: VersionEntry, params: ListParams, bucket: Bucket, codec: ETagCod
     owner = owner_xml(bucket, meta)
     if version.delete_marker:
         return f"<DeleteMarker>{xml}{owner}</DeleteMarker>"
-    etag = codec.for_client(entry.key, version.validator)
+    etag = codec.for_client(entry.key, version.etag)
     storage_class = meta.storage_class or STANDARD
     return (
         f'<Version>{xml}<ETag>"{etag}"</ETag><Size>{size_of(version)}</Size>{owner}'

@@ -151,7 +151,7 @@ async def upload_part(context: Context, request: S3Request, parsed: UploadPart) 
         nonlocal stored
         sealed = body.seal(size)
         stored = part_with_checksums(sealed.checksum, default)
-        return Seal(validator=sealed.md5.hex(), attributes=encode(stored))
+        return Seal(etag=sealed.md5.hex(), attributes=encode(stored))
 
     digests = body.digests if default is None else [*body.digests, default]
     put = PutRequest(source=body, digests=digests, seal=seal)

@@ -61,7 +61,7 @@ async def get_object_attributes(
     version, meta = found.version, decode(found.version.attributes)
     xml = ""
     if "ETag" in wanted:
-        xml += element("ETag", version.validator)
+        xml += element("ETag", version.etag)
     cipher = NO_CIPHER
     if wanted & {"Checksum", "ObjectParts"}:
         cipher = await digest_cipher(context, meta.encryption, request.headers)

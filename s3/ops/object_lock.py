@@ -68,7 +68,7 @@ async def remove(
             raise protected()
         if not may_remove(lock, _EARLIEST, may_bypass=bypass):
             _require_trusted_clock(context)
-        unchanged = AttributesAre(stamp=found.stamp, attributes=found.attributes)
+        unchanged = AttributesAre(version_ballot=found.version_ballot, attributes=found.attributes)
         try:
             return await context.objects.delete(
                 bucket, key, (*expect, unchanged), version_id=version_id

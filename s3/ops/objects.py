@@ -102,7 +102,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         nonlocal stored
         sealed = body.seal(size)
         stored = with_checksum(meta, sealed.checksum)
-        return Seal(validator=sealed.md5.hex(), attributes=encode(stored))
+        return Seal(etag=sealed.md5.hex(), attributes=encode(stored))
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
@@ -115,7 +115,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
     put = PutRequest(source=body, digests=body.digests, seal=seal, expect=expect)
     version = await store_object(context, bucket, request.key, put, key, meta.encryption)
     headers = [
-        (b"ETag", quoted(version.validator)),
+        (b"ETag", quoted(version.etag)),
         *checksum_headers(stored),
         *encryption_headers(stored),
     ]
@@ -270,7 +270,7 @@ def _common_headers(
     request: S3Request, bucket: Bucket, version: Version, overrides: dict[str, str], now: float
 ) -> list[tuple[bytes, bytes]]:
     return [
-        (b"ETag", quoted(version.validator)),
+        (b"ETag", quoted(version.etag)),
         (b"Last-Modified", last_modified(version, now)),
         *_headers_of(version.attributes, tuple(overrides.items())),
         *_restricted_headers(request, version.attributes),
@@ -324,9 +324,9 @@ def expiry_headers(bucket: Bucket, key: bytes, version: Version) -> list[tuple[b
     return [(b"x-amz-expiration", f'expiry-date="{when}", rule-id="{rule}"'.encode())]
 
 
-def quoted(validator: str) -> bytes:
+def quoted(etag: str) -> bytes:
     """Quotes an ETag for a header."""
-    return f'"{validator}"'.encode()
+    return f'"{etag}"'.encode()
 
 
 class DeleteObject(Parsed, frozen=True):

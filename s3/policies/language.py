@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from cluster.base.cache import MIB, memoize
-from s3.encryption.master_keys import kms_key_name
+from s3.encryption.kms import kms_key_name
 from s3.policies.conditions import Condition, PolicyError, parse_condition
 from s3.policies.patterns import NO_FACTS, Facts, Pattern, compile_pattern
 from s3.policies.principals import (

@@ -12,12 +12,12 @@ from email.utils import parsedate_to_datetime
 from cluster.base.clock import MAX_SKEW_MS
 from cluster.objects.model import (
     Absent,
+    ETagIn,
+    ETagNotIn,
     ModifiedAt,
     Precondition,
     Present,
     SizeIs,
-    ValidatorIn,
-    ValidatorNotIn,
     Version,
 )
 from s3.errors import S3Error, invalid_argument
@@ -51,7 +51,7 @@ def check_read(headers: Headers, version: Version, now: float, *, prefix: bytes 
     """
     if headers.are_plain:
         return
-    etag = version.validator
+    etag = version.etag
     if_match = headers.get(prefix + b"if-match")
     if if_match is not None:
         if "*" not in (tags := etags(if_match)) and etag not in tags:
@@ -86,7 +86,7 @@ def applicable_range(headers: Headers, version: Version) -> str | None:
     The comparison is strong: a weak entity tag never matches, and a date only if it equals Last-Modified.
     """
     wanted, condition = headers.get(b"range"), headers.get(b"if-range")
-    if wanted is None or condition is None or condition.strip('"') == version.validator:
+    if wanted is None or condition is None or condition.strip('"') == version.etag:
         return wanted
     seconds = version.mtime_ms // 1000
     is_current = http_seconds(condition) == seconds and not _is_modified(version, seconds)
@@ -120,14 +120,14 @@ def write_conditions(headers: Headers) -> tuple[Precondition, ...]:
         conditions.append(match(if_match))
     if none_match is not None:
         tags = etags(none_match)
-        conditions.append(Absent() if "*" in tags else ValidatorNotIn(validators=tuple(tags)))
+        conditions.append(Absent() if "*" in tags else ETagNotIn(etags=tuple(tags)))
     return tuple(conditions)
 
 
 def match(if_match: str) -> Precondition:
     """Parses the value of If-Match."""
     tags = etags(if_match)
-    return Present() if "*" in tags else ValidatorIn(validators=tuple(tags))
+    return Present() if "*" in tags else ETagIn(etags=tuple(tags))
 
 
 def size_condition(text: str, name: str) -> Precondition:

@@ -9,11 +9,11 @@ import contextlib
 import attrs
 import trio
 
-from cluster.access.directory import tell_nobody
+from cluster.access.directory import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
 from cluster.topology.changes.system_set import begin_system_change
-from tests.access.world import SEALING_KEY
+from tests.access.world import MASTER_KEY
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES, ClusterWorld
 from tests.sim.world import persist
@@ -75,9 +75,9 @@ class AccessWorld(ClusterWorld):
         self.settings = attrs.evolve(self.settings, access=self.lease_settings, table=table)
         super().start(node)
         core = self.processes[node].core
-        core.vault.open(SEALING_KEY)
+        core.vault.open(MASTER_KEY)
         if not self._push:
-            core.directory._notify = tell_nobody
+            core.directory._notify = notify_no_peers
         if self._mutate is not None:
             self._mutate(core)
         self.access[node] = core

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.access.credentials import MAX_UNKNOWN
-from cluster.access.directory import AccessChanged, tell_nobody
+from cluster.access.directory import AccessChanged, notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.access.records import AccessKey, key_name
 from cluster.access.registers import read_record, write_record
@@ -304,7 +304,7 @@ async def test_a_change_is_told_and_a_peer_that_does_not_listen_delays_it_no_lon
     await node.directory.add_user("ann")
     assert told == [b"access/user/ann"]
     assert trio.current_time() - began < 2.1
-    assert await tell_nobody(told) is None
+    assert await notify_no_peers(told) is None
 
 
 @over_drives()
@@ -316,16 +316,16 @@ async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_not
     two.vault.open(b"z" * 32)
     with pytest.raises(UnavailableError, match="different master key"):
         await two.credentials.find(pair.access_key)
-    record, stamp = await read_record(one.table, key_name(pair.access_key), AccessKey)
+    record, version_ballot = await read_record(one.table, key_name(pair.access_key), AccessKey)
     for sealed in (b"", b"[]", b"{}", b'{"access_key": 1, "nonce": "", "sealed": ""}', b"\xff"):
-        await write_record(one.table, replace(record, sealed=sealed), stamp)
-        _, stamp = await read_record(one.table, key_name(pair.access_key), AccessKey)
+        await write_record(one.table, replace(record, sealed=sealed), version_ballot)
+        _, version_ballot = await read_record(one.table, key_name(pair.access_key), AccessKey)
         one.credentials.invalidate([key_name(pair.access_key)])
         with pytest.raises(UnavailableError, match="no encrypted secret"):
             await one.credentials.find(pair.access_key)
     other = await one.directory.create_key("ann")
     theirs, _ = await read_record(one.table, key_name(other.access_key), AccessKey)
-    await write_record(one.table, replace(record, sealed=theirs.sealed), stamp)
+    await write_record(one.table, replace(record, sealed=theirs.sealed), version_ballot)
     with pytest.raises(UnavailableError, match="secret of another"):
         await one.credentials.find(pair.access_key)
 

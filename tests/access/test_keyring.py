@@ -1,4 +1,4 @@
-"""The sealing key and the root key pair of nodes over the same drives, each with a state folder, in virtual time."""
+"""The master key and the root key pair of nodes over the same drives, each with a state directory, in virtual time."""
 
 import json
 import tempfile
@@ -9,7 +9,7 @@ import trio
 
 from cluster.access.keyring import ClusterKeys
 from cluster.base.errors import ConfigError, SealedError, UnavailableError
-from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateFolder
+from cluster.state.directory import CREDENTIALS_FILE, KEY_FILE, StateDirectory
 from cluster.state.secrets import KeyPair
 from tests.access.world import over_drives, refuse_drives, restore_drives
 
@@ -17,18 +17,18 @@ GIVEN = KeyPair(access_key="AKGIVEN", secret_key="given-secret")
 
 
 def with_keyrings(test):
-    """The test gets the world and a maker of keyrings, each of another node whose state folder is of that name."""
+    """The test gets the world and a maker of keyrings, each of another node whose state directory is of that name."""
 
     @over_drives()
     async def run(world, make):
         with tempfile.TemporaryDirectory() as root:
 
             def keyring(name, given=None, secret=None):
-                node, folder = make(), StateFolder(Path(root) / name)
-                folder.path.mkdir(exist_ok=True)
+                node, directory = make(), StateDirectory(Path(root) / name)
+                directory.path.mkdir(exist_ok=True)
                 node.vault._key = None
                 return ClusterKeys(
-                    folder, given, node.table, node.vault, node.credentials, node.directory, node.runtime,
+                    directory, given, node.table, node.vault, node.credentials, node.directory, node.runtime,
                     members_secret=lambda: secret,
                 )  # fmt: skip
 
@@ -39,12 +39,12 @@ def with_keyrings(test):
 
 
 def file_of(keyring):
-    fields = json.loads((keyring.folder.path / CREDENTIALS_FILE).read_text())
+    fields = json.loads((keyring.directory.path / CREDENTIALS_FILE).read_text())
     return KeyPair(**fields)
 
 
 def share_key(one, two):
-    two.folder.write_key(one.folder.read_key())
+    two.directory.write_key(one.directory.read_key())
 
 
 @with_keyrings
@@ -64,14 +64,14 @@ async def test_without_the_key_a_node_waits_and_says_what_to_do(world, keyring):
     other = keyring("b")
     with pytest.raises(SealedError, match="cluster restore"):
         await other.open()
-    other.folder.write_key(b"w" * 32)
+    other.directory.write_key(b"w" * 32)
     with pytest.raises(SealedError, match="replace-key"):
         await other.open()
-    assert not (other.folder.path / CREDENTIALS_FILE).exists()
+    assert not (other.directory.path / CREDENTIALS_FILE).exists()
 
 
 @with_keyrings
-async def test_what_another_node_rotates_reaches_this_ones_folder(world, keyring):
+async def test_what_another_node_rotates_reaches_this_ones_directory(world, keyring):
     one, two = keyring("a"), keyring("b")
     await one.open()
     share_key(one, two)
@@ -99,12 +99,12 @@ async def test_only_a_key_that_is_lost_is_replaced(world, keyring):
     for state in (one, keyring("a")):  # while the node serves, and before it has come up
         assert await state.replace_key() is None
     assert file_of(one) == pair
-    one.folder.key_path.write_text("0" * 64)
+    one.directory.key_path.write_text("0" * 64)
     locked = keyring("a")
     new = await locked.replace_key()
     assert new != pair
     assert file_of(locked) == new
-    assert (one.folder.path / f"{KEY_FILE}.old").read_text() == "0" * 64
+    assert (one.directory.path / f"{KEY_FILE}.old").read_text() == "0" * 64
     assert await locked._credentials.find(pair.access_key) is None
     await keyring("a").open()
 
@@ -127,15 +127,15 @@ async def test_a_replaced_key_reaches_the_other_members_and_nobody_else(world, k
 async def test_without_a_quorum_no_key_is_replaced(world, keyring):
     one = keyring("a")
     await one.open()
-    key = one.folder.read_key()
-    one.folder.key_path.unlink()
+    key = one.directory.read_key()
+    one.directory.key_path.unlink()
     locked = keyring("a")
     await refuse_drives(world)
     with pytest.raises(UnavailableError):
         await locked.replace_key()
     restore_drives(world)
-    assert not locked.folder.has_key
-    locked.folder.write_key(key)
+    assert not locked.directory.has_key
+    locked.directory.write_key(key)
     await locked.open()
 
 
@@ -147,5 +147,5 @@ async def test_a_given_pair_is_taken_at_first_and_must_agree_afterwards(world, k
     await keyring("a").open()
     with pytest.raises(ConfigError, match="not this cluster's"):
         await keyring("a", KeyPair(access_key="AKGIVEN", secret_key="another-one")).open()
-    one.folder.key_path.unlink()
+    one.directory.key_path.unlink()
     assert await keyring("a", GIVEN).replace_key() == GIVEN

@@ -3,7 +3,7 @@
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.access.leases import Kept, Leases, LeaseSettings
+from cluster.access.leases import LeaseEntry, Leases, LeaseSettings
 from cluster.access.records import Policy
 
 SETTINGS = LeaseSettings(lease=2.0, outage=60.0, max_known=3, max_absent=2)
@@ -71,7 +71,7 @@ def test_without_outage_nothing_older_than_the_lease_is_used(began, in_vain, sin
     if in_vain is not None:
         leases.extend_in_outage(b"n", in_vain)
     kept = leases.find(b"n")
-    assert isinstance(kept, Kept)
+    assert isinstance(kept, LeaseEntry)
     if leases.is_usable(kept, now=now, since=since):
         fresh = began >= since - SETTINGS.lease
         bridged = in_vain is not None and now - began <= SETTINGS.outage

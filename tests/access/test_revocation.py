@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 import trio
 
-from cluster.access.directory import tell_nobody
+from cluster.access.directory import notify_no_peers
 from tests.access.revocation import AccessWorld, Change, Lookup, check_lookup, revocations
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
@@ -159,7 +159,9 @@ def never_runs_out(access):
 def counts_from_the_answer(access):
     leases = access.credentials.leases
     keep = leases.keep
-    leases.keep = lambda name, known, stamp, began: keep(name, known, stamp, trio.current_time())
+    leases.keep = lambda name, known, version_ballot, began: keep(
+        name, known, version_ballot, trio.current_time()
+    )
 
 
 def says_absent_without_a_quorum(access):
@@ -258,4 +260,4 @@ def test_the_checker_knows_what_may_have_been_seen(start, end, disabled, true):
 
 
 async def test_nobody_can_be_told():
-    assert await tell_nobody([b"n"]) is None
+    assert await notify_no_peers([b"n"]) is None

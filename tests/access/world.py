@@ -4,7 +4,7 @@ import attrs
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.directory import Directory, tell_nobody
+from cluster.access.directory import Directory, notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.supervision import Background
 from cluster.metadata.table import Table
@@ -12,7 +12,7 @@ from cluster.state.secrets import Vault
 from tests.sim.run import simulate
 from tests.sim.single_node import SingleNode
 
-SEALING_KEY = b"k" * 32
+MASTER_KEY = b"k" * 32
 
 
 @attrs.define
@@ -28,9 +28,9 @@ class AccessNode:
     store: object = None
 
 
-def open_access(table, runtime, nursery, *, notify=tell_nobody, settings=None) -> AccessNode:
+def open_access(table, runtime, nursery, *, notify=notify_no_peers, settings=None) -> AccessNode:
     vault, reads = Vault(), []
-    vault.open(SEALING_KEY)
+    vault.open(MASTER_KEY)
     read = table.read
 
     async def counted(ref, **kwargs):
@@ -55,7 +55,7 @@ def over_drives(*, settings=None):
                 async with trio.open_nursery() as nursery:
                     world = SingleNode(rng, nursery, trace)
 
-                    def make(notify=tell_nobody, settings=settings):
+                    def make(notify=notify_no_peers, settings=settings):
                         store = world.coordinator(nursery)
                         table, runtime = store.context.table, store.context.runtime
                         node = open_access(

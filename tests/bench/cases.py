@@ -112,7 +112,7 @@ def listing(bench):
 
 
 def _list_first(bench, node, keys):
-    """Programs ask for one key to find out whether a folder exists."""
+    """Programs ask for one key to find out whether a directory exists."""
     gets = [node.request("GET", f"/bench/{key}") for key in keys]
     asked = (f"list-type=2&max-keys=1&prefix={quote(key, safe='')}" for key in keys)
     lists = [node.request("GET", "/bench", query=query) for query in asked]
@@ -149,7 +149,7 @@ def memory(bench):
         )
         gets = [[node.request("GET", f"/bench/memory-{n}")] for n in range(clients)]
         bench.report("memory.get", f"GET {name}", node.measure(gets, seconds=ALL), size=size)
-        forget_pages(node.folder)
+        forget_pages(node.directory)
         from_disk = node.measure(gets, seconds=ALL)
         bench.report("memory.get-disk", f"GET {name}, from the disk", from_disk, size=size)
 

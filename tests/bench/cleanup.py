@@ -87,7 +87,7 @@ def _wait_until_clean(node, live):
 
 def _used_bytes(node):
     """Of shard files, and of the indexes without their free pages."""
-    files = sum(path.stat().st_size for path in node.folder.glob("drive*/shards/*/*"))
+    files = sum(path.stat().st_size for path in node.directory.glob("drive*/shards/*/*"))
     return files, sum(index.file_bytes() - index.spare_bytes() for index in _indexes(node))
 
 

@@ -41,7 +41,7 @@ def coded(size):
     return size * 3 // 2
 
 
-class NoRoomError(Exception):
+class NoSpaceError(Exception):
     """The disk has too little room for the case."""
 
 
@@ -61,7 +61,7 @@ class LoadedNode:
     """A running node with a bucket `bench`, and load for it."""
 
     node: NodeProcess
-    folder: Path
+    directory: Path
     seconds: float
     peers: Sequence[NodeProcess] = ()  # other nodes, which take their part of the load
 
@@ -118,7 +118,7 @@ class LoadedNode:
         pids = [pid for node in nodes for pid in family(node.process.pid)]
         for pid in pids:
             reset_peak_rss(pid)
-        cpu, disk, own = total(cpu_seconds), disk_bytes(self.folder), total(process_bytes)
+        cpu, disk, own = total(cpu_seconds), disk_bytes(self.directory), total(process_bytes)
         result = run_load(
             [node.endpoint for node in nodes],
             batches,
@@ -130,7 +130,7 @@ class LoadedNode:
         return Measured(
             result,
             (total(cpu_seconds) - cpu) / result.operations,
-            (disk_bytes(self.folder) - disk) / result.operations,
+            (disk_bytes(self.directory) - disk) / result.operations,
             (total(process_bytes) - own) / result.operations,
             total(peak_rss_mib),
         )
@@ -152,14 +152,14 @@ class Bench:
 
     @contextlib.contextmanager
     def fresh_node(self, room=0, **settings):
-        """A node on new folders, so that a case's memory and disk are its own; nothing of it is left afterwards.
+        """A node on new directories, so that a case's memory and disk are its own; nothing of it is left afterwards.
 
         `room`: bytes that the case will have on the disk at once. `settings`: STORECTL_…, without the prefix. Raises
-        NoRoomError.
+        NoSpaceError.
         """
-        folder = self._make_folder(room)
+        directory = self._make_directory(room)
         node = NodeProcess(
-            folder,
+            directory,
             DRIVES,
             *self.keys,
             settings={**NO_RESERVE, **{f"STORECTL_{n}": str(v) for n, v in settings.items()}},
@@ -169,32 +169,34 @@ class Bench:
             for number in range(1, DRIVES + 1):
                 node.drive(number).mkdir()
             node.start()
-            loaded = LoadedNode(node, folder, self.seconds)
+            loaded = LoadedNode(node, directory, self.seconds)
             loaded.ask("PUT", "/bench")
             yield loaded
         finally:
             if node.process is not None:
                 node.kill()
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
     @contextlib.contextmanager
     def fresh_cluster(self, room=0):
         """Three nodes that share the drives of one. See fresh_node."""
-        folder = self._make_folder(room)
+        directory = self._make_directory(room)
         place = Place(source=self.source or HERE)
         try:
-            with running_cluster(folder, drives=DRIVES // 3, place_of=lambda _: place) as cluster:
+            with running_cluster(
+                directory, drives=DRIVES // 3, place_of=lambda _: place
+            ) as cluster:
                 first, *peers = cluster.nodes
-                loaded = LoadedNode(first, folder, self.seconds, peers)
+                loaded = LoadedNode(first, directory, self.seconds, peers)
                 loaded.ask("PUT", "/bench")
                 yield loaded
         finally:
-            shutil.rmtree(folder)
+            shutil.rmtree(directory)
 
-    def _make_folder(self, room):
+    def _make_directory(self, room):
         wanted, free = room + RESERVE_BYTES, free_bytes(self.scratch)
         if free < wanted:
-            raise NoRoomError(
+            raise NoSpaceError(
                 f"no room: {wanted / GIB:.1f} GiB are needed below {self.scratch}, {free / GIB:.1f} are free"
             )
         return Path(tempfile.mkdtemp(dir=self.scratch))

@@ -52,7 +52,7 @@ async def fill(node, bucket, count):
     for start in range(0, count, BATCH):
         accepts = [
             (
-                homes[home_set(bucket.bucket_id, key_of(number), bucket.generation)],
+                homes[home_set(bucket.bucket_id, key_of(number), bucket.placement_sets)],
                 _accept(node, bucket, number, rng),
             )
             for number in range(start, min(start + BATCH, count))
@@ -77,8 +77,8 @@ def _accept(node, bucket, number, rng):
         digest=xxhash.xxh3_128_digest(body),
     )
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=ballot.hlc, size=len(body),
-        validator=hashlib.md5(body).hexdigest(), attributes=encode(ObjectMeta()),
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=ballot.hlc, size=len(body),
+        etag=hashlib.md5(body).hexdigest(), attributes=encode(ObjectMeta()),
         mtime_ms=ballot.hlc, body=ref,
     )  # fmt: skip
     applied = Applied(op_id=OpId(rng.randbytes(16)), ballot=ballot, removed=())

@@ -128,11 +128,11 @@ def _metered(loaded, work):
     """What `work` gives, and its costs as a load of one operation that took so many seconds."""
     pid = loaded.node.process.pid
     reset_peak_rss(pid)
-    cpu, disk, own = cpu_seconds(pid), disk_bytes(loaded.folder), process_bytes(pid)
+    cpu, disk, own = cpu_seconds(pid), disk_bytes(loaded.directory), process_bytes(pid)
     value = work()
     costs = (
         cpu_seconds(pid) - cpu,
-        disk_bytes(loaded.folder) - disk,
+        disk_bytes(loaded.directory) - disk,
         process_bytes(pid) - own,
         peak_rss_mib(pid),
     )

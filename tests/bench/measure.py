@@ -116,9 +116,9 @@ def free_bytes(path):
     return shutil.disk_usage(path).free
 
 
-def forget_pages(folder):
-    """Have the kernel drop its clean pages of the files below `folder`, so that the next reader meets the disk."""
-    for path in folder.rglob("*"):
+def forget_pages(directory):
+    """Have the kernel drop its clean pages of the files below `directory`, so that the next reader meets the disk."""
+    for path in directory.rglob("*"):
         if path.is_file():
             fd = os.open(path, os.O_RDONLY)
             try:

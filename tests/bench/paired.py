@@ -24,8 +24,8 @@ class UnknownCommitError(Exception):
     """Git knows no such commit."""
 
 
-def check_out(commit: str, folder: Path) -> str:
-    """Copy the files of a commit to `folder`; its short name. Raises UnknownCommitError."""
+def check_out(commit: str, directory: Path) -> str:
+    """Copy the files of a commit to `directory`; its short name. Raises UnknownCommitError."""
     found = _git("rev-parse", "--verify", "--short", "--end-of-options", f"{commit}^{{commit}}")
     if found.returncode:
         raise UnknownCommitError(f"git knows no commit {commit!r}")
@@ -33,7 +33,7 @@ def check_out(commit: str, folder: Path) -> str:
     archive = _git("archive", "--format=tar", name)
     assert archive.returncode == 0, archive.stderr.decode()
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
+        files.extractall(directory, filter="data")
     return name
 
 

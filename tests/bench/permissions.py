@@ -72,7 +72,7 @@ def permissions(bench):
 
 def _guard(node):
     """Make a bucket with a policy and a quota; the keys of a user with a policy and a quota."""
-    policy = node.folder / "policy.json"
+    policy = node.directory / "policy.json"
     policy.write_text(json.dumps(_OF_USER))
     for arguments in (
         ("policy", "set", NAME, str(policy)),

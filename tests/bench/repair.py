@@ -17,7 +17,7 @@ from cluster.admin.api.status import GetClusterStatus
 from tests.bench.core import KIB, MIB, coded
 from tests.bench.measure import cpu_seconds, forget_pages
 from tests.bench.report import Row
-from tests.e2e.node import lose_folder
+from tests.e2e.node import lose_directory
 
 DATA_SHARDS = 4
 MEMORY = Path("/dev/shm")
@@ -78,9 +78,9 @@ def rebuild_small(bench):
 def _replace(loaded, old, new):
     """Replaces a drive. Returns the seconds from the command until the new one is complete, and the node's CPU."""
     node = loaded.node
-    lose_folder(old)
+    lose_directory(old)
     new.mkdir()
-    forget_pages(loaded.folder)
+    forget_pages(loaded.directory)
     node.storectl("cluster", "status")  # finds that the drive has gone
     told = node.storectl("drive", "replace", str(old), str(new), "--force", "--yes", "--no-wait")
     assert told.returncode == 0, told.stderr
@@ -125,8 +125,8 @@ def _write_and_read(node, client, is_over):
 
 
 def _take_away(loaded, meanwhile):
-    """Returns the seconds from the return of the drive's folder until no drive lacks anything."""
-    node, away = loaded.node, loaded.folder / "away"
+    """Returns the seconds from the return of the drive's directory until no drive lacks anything."""
+    node, away = loaded.node, loaded.directory / "away"
 
     def is_whole():
         return send_request(node.state, GetClusterStatus()).missing_shards == 0

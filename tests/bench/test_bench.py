@@ -17,7 +17,7 @@ from s3.signatures.sigv4 import signing_key
 from tests.bench.__main__ import CASES, main, run_cases
 from tests.bench.aims import AIMS, FLOORS, aim_text
 from tests.bench.chunked import ChunkedBody
-from tests.bench.core import KIB, MIB, Bench, NoRoomError
+from tests.bench.core import KIB, MIB, Bench, NoSpaceError
 from tests.bench.fill import body_of, key_of
 from tests.bench.heavy import _count_keys, fill_stopped
 from tests.bench.load import run_load, signed
@@ -61,8 +61,8 @@ def test_a_row_must_measure_what_it_aims_at():
 
 
 def test_a_case_that_failed_still_names_its_aims():
-    row = Row(row="small", case="small", error="NoRoomError: no room")
-    assert row.verdict == "FAILED: NoRoomError: no room"
+    row = Row(row="small", case="small", error="NoSpaceError: no room")
+    assert row.verdict == "FAILED: NoSpaceError: no room"
     assert (
         row.aim
         == "put: ratio ≥ 0.28, p99_ms ≤ 40, disk_kib ≤ 100; get: ratio ≥ 0.6; head: ratio ≥ 0.6"
@@ -105,7 +105,7 @@ def test_an_unknown_case_or_commit_is_refused(capsys, arguments, says):
 
 def test_without_room_a_case_says_so_and_leaves_nothing(tmp_path):
     bench = Bench(tmp_path, {}, True, 0.1)
-    with pytest.raises(NoRoomError, match="no room"), bench.fresh_node(room=1 << 60):
+    with pytest.raises(NoSpaceError, match="no room"), bench.fresh_node(room=1 << 60):
         pytest.fail("the case ran all the same")
     assert list(tmp_path.iterdir()) == []
 
@@ -183,7 +183,7 @@ def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
         shutil.copytree(root / package, repository / package)
     shutil.copy(root / REQUIREMENTS, repository)
     monkeypatch.chdir(repository)
-    gateway = repository / "s3" / "gateway.py"
+    gateway = repository / "s3" / "service.py"
     text = gateway.read_text()
     gateway.write_text(text.replace('b"storectl"', 'b"another"'))
     for command in (["init", "-q"], ["add", "."], ["commit", "-qm", "another"]):
@@ -208,18 +208,18 @@ def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def disk_folder():
-    """A folder where the project lies: many systems keep that for temporary files in memory."""
+def disk_directory():
+    """A directory where the project lies: many systems keep that for temporary files in memory."""
     cache = Path(__file__).parents[2] / ".cache"
     cache.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=cache) as folder:
-        yield Path(folder)
+    with tempfile.TemporaryDirectory(dir=cache) as directory:
+        yield Path(directory)
 
 
 @pytest.mark.e2e
-def test_filled_keys_are_normal_objects_and_streams_come_back(disk_folder):
+def test_filled_keys_are_normal_objects_and_streams_come_back(disk_directory):
     count = 1500  # more than one batch of the loader
-    with Bench(disk_folder, {}, True, 0.1).fresh_node() as node:
+    with Bench(disk_directory, {}, True, 0.1).fresh_node() as node:
         node.ask("PUT", "/filled")
         assert node.node.stop() == 0
         fill_stopped(node.node, "filled", count)
@@ -241,5 +241,5 @@ def test_filled_keys_are_normal_objects_and_streams_come_back(disk_folder):
         measured = node.put_many("few-", 40, 4 * KIB)
         assert measured.result.operations == 40
         assert measured.own > 6 * 4 * KIB
-        folder = node.folder
-    assert not folder.exists()
+        directory = node.directory
+    assert not directory.exists()

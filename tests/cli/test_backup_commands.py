@@ -10,7 +10,7 @@ from cli.main import main
 from cluster.base.errors import ConfigError
 from cluster.node.join.peer_identity import recover_identity
 from cluster.state.backup import collect_backup, decrypt_backup, encrypt_backup, restore_backup
-from cluster.state.directory import KEY_BYTES, NodeRecord, StateFolder
+from cluster.state.directory import KEY_BYTES, NodeRecord, StateDirectory
 from cluster.transport.tls.identity import PeerName
 
 CLUSTER, NOW_MS, PASSPHRASE = b"c" * 16, 1_800_000_000_000, "correct horse battery"
@@ -18,7 +18,7 @@ CLUSTER, NOW_MS, PASSPHRASE = b"c" * 16, 1_800_000_000_000, "correct horse batte
 
 def make_state(path, cluster=CLUSTER, key=b"k" * KEY_BYTES):
     path.mkdir()
-    state = StateFolder(path)
+    state = StateDirectory(path)
     state.write_key(key)
     state.write_record(NodeRecord(cluster=cluster, node=1, drives={}, bootstrapped=False))
     return state
@@ -66,7 +66,7 @@ def test_a_backup_opens_with_its_passphrase_alone(state):
 def test_the_backup_of_a_single_node_serves_the_nodes_that_join_it_later(state, tmp_path):
     backup = collect_backup(state, NOW_MS)
     first = recover_identity(state.path, PeerName(CLUSTER, 1), NOW_MS, has_peers=False)
-    restore_backup(backup, StateFolder(tmp_path / "new"))
+    restore_backup(backup, StateDirectory(tmp_path / "new"))
     second = recover_identity(tmp_path / "new", PeerName(CLUSTER, 2), NOW_MS, has_peers=True)
     assert second.authority == first.authority
 
@@ -83,7 +83,7 @@ def test_a_restore_replaces_nothing(state, tmp_path):
 
 
 def test_the_backup_of_another_cluster_makes_no_certificate(state, tmp_path):
-    restore_backup(collect_backup(state, NOW_MS), StateFolder(tmp_path / "new"))
+    restore_backup(collect_backup(state, NOW_MS), StateDirectory(tmp_path / "new"))
     with pytest.raises(ConfigError, match="belongs to another cluster"):
         recover_identity(tmp_path / "new", PeerName(b"d" * 16, 1), NOW_MS, has_peers=True)
 
@@ -93,5 +93,5 @@ def test_what_root_restores_belongs_to_the_user_of_the_node(state, tmp_path):
     new = tmp_path / "new"
     new.mkdir()
     os.chown(new, 1234, 1234)
-    written = restore_backup(collect_backup(state, NOW_MS), StateFolder(new))
+    written = restore_backup(collect_backup(state, NOW_MS), StateDirectory(new))
     assert [path.stat().st_uid for path in written] == [1234, 1234]

@@ -108,20 +108,20 @@ def test_a_store_of_somebody_else_is_left_alone(tmp_path, command):
     assert allowed.returncode == 4  # no node runs there
 
 
-def test_faults_of_folders(tmp_path):
-    folder = tmp_path / "drive1"
-    shard = folder / "shards" / "00" / "name.0"
+def test_faults_of_directories(tmp_path):
+    directory = tmp_path / "drive1"
+    shard = directory / "shards" / "00" / "name.0"
     shard.parent.mkdir(parents=True)
     shard.write_bytes(bytes(1000))
     before = shard.stat()
-    assert faults.corrupt_drive(folder, random.Random(1)) == 1
+    assert faults.corrupt_drive(directory, random.Random(1)) == 1
     after = shard.stat()
     assert (after.st_size, after.st_mtime_ns) == (before.st_size, before.st_mtime_ns)
     assert shard.read_bytes() != bytes(1000)
-    faults.kill_drive(folder)
-    assert not folder.exists()
-    faults.return_drive(folder)
+    faults.kill_drive(directory)
+    assert not directory.exists()
+    faults.return_drive(directory)
     assert shard.exists()
-    faults.wipe_drive(folder)
-    assert list(tmp_path.iterdir()) == [folder]
-    assert not list(folder.iterdir())
+    faults.wipe_drive(directory)
+    assert list(tmp_path.iterdir()) == [directory]
+    assert not list(directory.iterdir())

@@ -10,7 +10,7 @@ from cluster.base.errors import ConfigError, UnavailableError
 @pytest.mark.parametrize(
     ("error", "status"),
     [
-        (ConfigError("no such folder"), exits.CONFIG),
+        (ConfigError("no such directory"), exits.CONFIG),
         (UnavailableError("too few drives"), exits.UNAVAILABLE),
         (PermissionError("no such right"), exits.FAILED),
     ],

@@ -9,7 +9,7 @@ import pytest
 
 from cli.serve.permissions import check_user, protect_secrets
 from cluster.base.errors import ConfigError
-from cluster.node.preparation import open_state_folder
+from cluster.node.preparation import open_state_directory
 from cluster.state.secrets import describe_exposure
 
 USER = 54321
@@ -71,7 +71,7 @@ def test_a_state_directory_that_cannot_be_written_is_a_mistake_of_the_settings(s
     root = store[0].parent
     (root / "closed").mkdir(mode=0o755)
     with as_user(), pytest.raises(ConfigError, match="--state"):
-        open_state_folder(root / name)
+        open_state_directory(root / name)
 
 
 @pytest.mark.parametrize(

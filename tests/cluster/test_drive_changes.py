@@ -15,7 +15,7 @@ from cluster.drives.remote.messages import Forward
 from cluster.node.running import open_node
 from cluster.state.config import Config
 from tests.cluster.test_admin_operations import OPERATIONS, call_admin
-from tests.e2e.node import lose_folder
+from tests.e2e.node import lose_directory
 from tests.objects.local_store import ThreadRuntime, noise, put_request, read_all
 
 pytestmark = pytest.mark.slow
@@ -23,20 +23,20 @@ pytestmark = pytest.mark.slow
 
 @attrs.define
 class Machine:
-    """A node with folders d1, d2 …, and the calls of its admin socket."""
+    """A node with directories d1, d2 …, and the calls of its admin socket."""
 
     root: object
     drives: int = 6
     node: object = None
 
-    def folder(self, number):
+    def directory(self, number):
         return self.root / f"d{number}"
 
     def pull(self, number, *, put_in=True):
         """The disk dies, and an empty one comes in its place."""
-        lose_folder(self.folder(number))
+        lose_directory(self.directory(number))
         if put_in:
-            self.folder(number).mkdir()
+            self.directory(number).mkdir()
 
     @contextlib.asynccontextmanager
     async def running(self):
@@ -93,13 +93,13 @@ async def test_an_empty_disk_takes_the_place_of_a_dead_one_also_over_a_restart(m
             )
         old = (await machine.ask("/drives"))[2]
         assert (old["path"], old["state"], old["set"], old["position"]) == (
-            str(machine.folder(3)), "active", 0, 2,
+            str(machine.directory(3)), "active", 0, 2,
         )  # fmt: skip
         machine.pull(3)
-        (planned,) = (await machine.ask("/drive/replace", old=str(machine.folder(3))))["planned"]
-        assert planned["directory"] == str(machine.folder(3))
+        (planned,) = (await machine.ask("/drive/replace", old=str(machine.directory(3))))["planned"]
+        assert planned["directory"] == str(machine.directory(3))
         assert (planned["tolerates_drives"], planned["tolerates_drives_then"]) == (1, 2)
-        done = await machine.tell("/drive/replace", old=str(machine.folder(3)))
+        done = await machine.tell("/drive/replace", old=str(machine.directory(3)))
         assert (done["old"], done["set"], done["position"]) == (old["drive"], 0, 2)
         assert all(row["drive"] != old["drive"] for row in await machine.ask("/drives"))
     async with machine.running():
@@ -116,9 +116,9 @@ async def test_a_drive_with_a_damaged_index_becomes_another_one_that_keeps_the_s
         for key, size in ((b"small", 100), (b"large", 100_000)):
             await machine.node.store.put(bucket, key, put_request(noise(size)))
         old = (await machine.ask("/drives"))[2]
-    (shard,) = (machine.folder(3) / "shards").glob("*/*")
+    (shard,) = (machine.directory(3) / "shards").glob("*/*")
     written = shard.stat()
-    damage_pages(machine.folder(3) / "meta.db")
+    damage_pages(machine.directory(3) / "meta.db")
     async with machine.running(), trio.open_nursery() as nursery:
         events = []
         nursery.start_soon(IndexRenewal(machine.node, events.append).run)
@@ -146,23 +146,23 @@ def damage_pages(index):
     index.write_bytes(data)
 
 
-async def test_a_folder_that_no_start_names_is_found_again(machine):
+async def test_a_directory_that_no_start_names_is_found_again(machine):
     new = machine.root / "elsewhere"
     new.mkdir()
     async with machine.running():
         machine.pull(3, put_in=False)
-        drive = (await machine.tell("/drive/replace", old=str(machine.folder(3)), new=str(new)))[
+        drive = (await machine.tell("/drive/replace", old=str(machine.directory(3)), new=str(new)))[
             "drive"
         ]
     async with machine.running():
         await machine.wait_for_vote(drive)
         assert (await machine.row(drive))["path"] == str(new)
-        # And it may be replaced in turn: the record of the folder goes with it.
-        lose_folder(new)
-        machine.folder(3).mkdir()
-        await machine.tell("/drive/replace", old=drive[:8], new=str(machine.folder(3)))
+        # And it may be replaced in turn: the record of the directory goes with it.
+        lose_directory(new)
+        machine.directory(3).mkdir()
+        await machine.tell("/drive/replace", old=drive[:8], new=str(machine.directory(3)))
     assert json.loads((machine.root / "state" / "node.json").read_text())["added"] == [
-        str(machine.folder(3))
+        str(machine.directory(3))
     ]
 
 
@@ -171,13 +171,13 @@ async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
         rows = await machine.ask("/drives")
         (machine.root / "letters").mkdir()
         (machine.root / "letters" / "dear").touch()
-        status, why = await machine.refusal(old=str(machine.folder(3)))
+        status, why = await machine.refusal(old=str(machine.directory(3)))
         assert (status, "storectl drive retire" in why) == (400, True)
         assert (await machine.refusal(old="/nowhere"))[0] == 404
         assert (await machine.refusal(old="ff00"))[0] == 404
         assert await machine.ask("/drive/replace") == {"planned": [], "refused": []}
         machine.pull(3, put_in=False)
-        status, why = await machine.refusal(old=str(machine.folder(3)))
+        status, why = await machine.refusal(old=str(machine.directory(3)))
         assert (status, "does not exist" in why, "there is no spare drive" in why) == (
             400,
             True,
@@ -185,8 +185,8 @@ async def test_what_cannot_be_replaced_is_refused_with_advice(machine):
         )
         for new, reason in (
             (machine.root / "letters", "holds 'dear'"),
-            (machine.folder(4), "of this node already"),
-            (machine.root / "state", "state folder"),
+            (machine.directory(4), "of this node already"),
+            (machine.root / "state", "state directory"),
         ):
             status, why = await machine.refusal(old=rows[2]["drive"][:8], new=str(new))
             assert (status, reason in why) == (400, True), why
@@ -215,7 +215,7 @@ async def test_without_a_quorum_nothing_is_formatted(machine):
         machine.pull(2)
         status, why = await machine.refusal(old=rows[1]["drive"])
         assert (status, "write quorum lost (1 of 2 drives vote)" in why) == (503, True), why
-        assert not any(machine.folder(2).iterdir())
+        assert not any(machine.directory(2).iterdir())
 
 
 async def test_all_dead_drives_can_be_replaced_by_one_command(machine):
@@ -229,18 +229,18 @@ async def test_all_dead_drives_can_be_replaced_by_one_command(machine):
         assert (refused["drive"], "does not exist" in refused["reason"]) == (rows[4]["drive"], True)
 
 
-async def test_new_folders_wait_as_spares_until_they_make_a_set(machine):
+async def test_new_directories_wait_as_spares_until_they_make_a_set(machine):
     machine.drives = 2  # 1+1
     async with machine.running():
         for number in (3, 4):
-            machine.folder(number).mkdir()
-        first = await machine.tell("/drive/add", directory=str(machine.folder(3)))
+            machine.directory(number).mkdir()
+        first = await machine.tell("/drive/add", directory=str(machine.directory(3)))
         assert (await machine.row(first["drive"]))["state"] == "free"
         assert "1 more free drive" in (await machine.ask("/layout/plan"))["lacking"]
-        for folder, why in (("d9", "absolute path"), (str(machine.folder(3)), "already")):
-            status, content = await machine.call("POST", "/drive/add", directory=folder)
+        for directory, why in (("d9", "absolute path"), (str(machine.directory(3)), "already")):
+            status, content = await machine.call("POST", "/drive/add", directory=directory)
             assert (status, why in content["error"]) == (400, True)
-        second = await machine.tell("/drive/add", directory=str(machine.folder(4)))
+        second = await machine.tell("/drive/add", directory=str(machine.directory(4)))
         assert (await machine.tell("/layout/apply"))["sets"] == 1
         assert (await machine.row(second["drive"]))["set"] == 1
     async with machine.running():
@@ -254,26 +254,28 @@ async def test_a_drive_is_emptied_while_it_serves_and_then_let_go(machine):
         old, *others = await machine.ask("/drives")
         status, content = await machine.call("GET", "/drive/retire", drive=old["drive"])
         assert (status, "add an empty drive" in content["error"]) == (400, True)
-        machine.folder(7).mkdir()
-        spare = (await machine.tell("/drive/add", directory=str(machine.folder(7))))["drive"]
-        planned = await machine.tell("/drive/retire", drive=str(machine.folder(1)))
+        machine.directory(7).mkdir()
+        spare = (await machine.tell("/drive/add", directory=str(machine.directory(7))))["drive"]
+        planned = await machine.tell("/drive/retire", drive=str(machine.directory(1)))
         assert planned["drive"] == spare
         with trio.fail_after(60):
             while any(row["drive"] == old["drive"] for row in await machine.ask("/drives")):  # noqa: ASYNC110 - as the command does
                 await trio.sleep(0.1)
         assert (await machine.row(spare))["is_complete"]
         for row in others[:2]:  # its shards are needed now
-            lose_folder(Path(row["path"]))
+            lose_directory(Path(row["path"]))
         assert await read_all(machine.node.store, bucket, b"large") == noise(300_000)
 
 
 async def test_a_spare_is_let_go_at_once(machine):
     async with machine.running():
-        machine.folder(7).mkdir()
-        spare = (await machine.tell("/drive/add", directory=str(machine.folder(7))))["drive"]
+        machine.directory(7).mkdir()
+        spare = (await machine.tell("/drive/add", directory=str(machine.directory(7))))["drive"]
         assert (await machine.tell("/drive/retire", drive=spare[:6]))["drive"] is None
         assert len(await machine.ask("/drives")) == 6
-        status, content = await machine.call("POST", "/drive/add", directory=str(machine.folder(7)))
+        status, content = await machine.call(
+            "POST", "/drive/add", directory=str(machine.directory(7))
+        )
         assert (status, "has left this node" in content["error"]) == (400, True)
 
 

@@ -15,8 +15,8 @@ async def test_a_set_is_removed_and_its_drives_form_one_with_another_code(tmp_pa
         store = machine.node.store
         bucket = await store.create_bucket("old", owner="o", attributes=b"")
         for number in range(3, 8):
-            machine.folder(number).mkdir()
-            await machine.tell("/drive/add", directory=str(machine.folder(number)))
+            machine.directory(number).mkdir()
+            await machine.tell("/drive/add", directory=str(machine.directory(number)))
         assert (await machine.tell("/layout/apply"))["sets"] == 2
         for names, status, why in (
             ("0", 400, "in use"),
@@ -42,7 +42,7 @@ async def test_a_set_is_removed_and_its_drives_form_one_with_another_code(tmp_pa
         assert (await machine.ask("/cluster/status"))["code"] == "1+1, 3+2"
         assert (await machine.call("POST", "/layout/remove", names=["3"]))[0] == 400
         machine.pull(3)
-        new = await machine.tell("/drive/replace", old=str(machine.folder(3)))
+        new = await machine.tell("/drive/replace", old=str(machine.directory(3)))
         await machine.wait_for_vote(new["drive"])
         machine.pull(4, put_in=False)
         assert await read_all(store, bucket, b"key") == noise(70_000)

@@ -16,8 +16,8 @@ ME = NodeId(1)
 def known(node, index, path, *, place=None, total=100, free=50):
     ref = drive_ref(node, index)
     status = DriveStatus(
-        drive=ref.drive, path=path, set_id=0, position=0, state=DriveState.ACTIVE, reason="", heal_debt=0,
-        usage=DriveUsage(total=total, free=free, room=free),
+        drive=ref.drive, path=path, set_id=0, position=0, state=DriveState.ACTIVE, reason="", missing_shards=0,
+        usage=DriveUsage(total=total, free=free, available=free),
     )  # fmt: skip
     return KnownDrive(
         ref=ref,

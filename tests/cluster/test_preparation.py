@@ -1,4 +1,4 @@
-"""When a start forms a new store: a table of state folders, drives and --bootstrap."""
+"""When a start forms a new store: a table of state directories, drives and --bootstrap."""
 
 import random
 import shutil
@@ -10,12 +10,12 @@ from cluster.drives.local.file_ops import FileOps
 from cluster.drives.slots.start_plan import mark_formed
 from cluster.node.preparation import prepare_drives, write_node_record
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import NODE_FILE, StateFolder
+from cluster.state.directory import NODE_FILE, StateDirectory
 from tests.objects.local_store import ThreadRuntime
 
 
 class Machine:
-    """Two drive folders and a state folder; `start` does the part of a node's start that comes before it serves."""
+    """Two drive directories and a state directory; `start` does the part of a node's start that comes before it serves."""
 
     def __init__(self, root):
         self.root, self.files = root, FileOps()
@@ -23,7 +23,7 @@ class Machine:
         self.use_state("state")
 
     def use_state(self, name):
-        self.state = StateFolder(self.root / name)
+        self.state = StateDirectory(self.root / name)
         self.state.path.mkdir(exist_ok=True)
 
     def start(self, *, bootstrap=0, cut=False):
@@ -51,7 +51,7 @@ def machine(tmp_path):
     return Machine(tmp_path)
 
 
-def test_a_new_state_folder_and_empty_drives_become_a_store_once(machine):
+def test_a_new_state_directory_and_empty_drives_become_a_store_once(machine):
     plan = machine.start()
     assert plan.is_new
     assert machine.start().cluster == plan.cluster
@@ -62,7 +62,7 @@ def test_a_new_state_folder_and_empty_drives_become_a_store_once(machine):
     assert not (machine.root / "d1").exists()
 
 
-def test_the_sealing_key_alone_says_that_there_was_a_store(machine):
+def test_the_master_key_alone_says_that_there_was_a_store(machine):
     machine.start()
     (machine.state.path / NODE_FILE).unlink()
     machine.unmount()
@@ -75,7 +75,7 @@ def test_drives_of_another_name_are_told_from_where_the_drives_were(machine):
     assert f"its drives were at {machine.root}/d1, {machine.root}/d2" in machine.refused()
 
 
-def test_a_new_store_on_purpose_leaves_the_former_ones_keys_in_a_state_folder(machine):
+def test_a_new_store_on_purpose_leaves_the_former_ones_keys_in_a_state_directory(machine):
     old, key = machine.start(), machine.state.read_key()
     for path in expand_drives(machine.config.drives):
         path.rename(machine.root / f"{path.name}-old")
@@ -110,14 +110,14 @@ def test_a_first_start_that_was_cut_off_is_finished_whatever_the_next_is_told(ma
     assert machine.start().cluster == cut.cluster
 
 
-def test_a_lost_state_folder_is_written_anew_from_the_drives(machine):
+def test_a_lost_state_directory_is_written_anew_from_the_drives(machine):
     plan = machine.start()
     machine.use_state("state2")
     machine.start()
     assert machine.state.read_record().cluster == plan.cluster
 
 
-def test_a_state_folder_of_another_cluster_is_refused(machine):
+def test_a_state_directory_of_another_cluster_is_refused(machine):
     machine.start()
     machine.config = Config(drives=(f"{machine.root}/e{{1...2}}",))
     machine.use_state("state2")

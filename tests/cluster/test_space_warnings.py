@@ -32,11 +32,11 @@ async def test_a_new_set_of_unequal_drives_is_reported(tmp_path, monkeypatch, ev
     monkeypatch.setattr(FileOps, "free_bytes", lambda _, path: (sizes[path.name], 20 * GIB))
     async with Machine(tmp_path, drives=2).running() as machine:
         for number in (3, 4):
-            machine.folder(number).mkdir()
-            await machine.tell("/drive/add", directory=str(machine.folder(number)))
+            machine.directory(number).mkdir()
+            await machine.tell("/drive/add", directory=str(machine.directory(number)))
         await machine.tell("/layout/apply")
         (event,) = await logged(events, UnequalDrives)
-        assert f"{machine.folder(4)} has 40% of the size" in event.warning
+        assert f"{machine.directory(4)} has 40% of the size" in event.warning
         warnings = (await machine.ask("/cluster/status"))["warnings"]
         assert [line for line in warnings if "unequal" in line] == [event.warning]
 

@@ -16,7 +16,7 @@ from cluster.layout.placement import home_set
 from cluster.layout.quorum import Quorum, adaptive_data_shards, durable_shards
 from cluster.state import secrets
 from cluster.state.config import Config, describe_settings, expand_drives, load_config
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 from cluster.topology.formation import assign_positions, form_sets
 from cluster.topology.tolerance import tolerates
 
@@ -207,8 +207,8 @@ def test_secrets_are_sealed():
             secrets.unseal(document, wrong)
 
 
-def test_the_sealing_key_is_kept_private_and_never_overwritten(tmp_path):
-    state = StateFolder(tmp_path)
+def test_the_master_key_is_kept_private_and_never_overwritten(tmp_path):
+    state = StateDirectory(tmp_path)
     with pytest.raises(SealedError, match="missing"):
         state.read_key()
     state.write_key(b"k" * 32)

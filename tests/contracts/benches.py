@@ -20,7 +20,7 @@ from cluster.drives.drive import Drive, DriveState
 from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE
 from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_folder
+from cluster.drives.local.format import inspect_directory
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.local.shards.files import shard_path
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
@@ -74,9 +74,9 @@ class Tools(FileOps):
 class LocalBench:
     """A LocalDrive. A crash opens a copy of what was on disk at that moment."""
 
-    def __init__(self, folder: Path, *, cache_bytes: int = 24 << 20) -> None:
-        self.folder, self.cache_bytes = folder, cache_bytes
-        self.root = folder / "0"
+    def __init__(self, directory: Path, *, cache_bytes: int = 24 << 20) -> None:
+        self.directory, self.cache_bytes = directory, cache_bytes
+        self.root = directory / "0"
         self.runtime = ThreadRuntime()
         self.started_ms = self.runtime.wall_ms()
         self.tools = Tools()
@@ -88,7 +88,7 @@ class LocalBench:
             background=BackgroundSwitch(),  # without orders the scrubber changes nothing behind a test's back
         )  # fmt: skip
         self.plan = plan_drives(
-            [inspect_folder(self.root)],
+            [inspect_directory(self.root)],
             code=None,
             arrange=lambda _: ("1+0", [(0, 0)]),
             new_id=lambda: random.randbytes(16),
@@ -98,8 +98,8 @@ class LocalBench:
 
     def fresh(self) -> "LocalBench":
         """Another one of the same kind."""
-        folder = Path(tempfile.mkdtemp(dir=self.folder))
-        return LocalBench(folder, cache_bytes=self.cache_bytes)
+        directory = Path(tempfile.mkdtemp(dir=self.directory))
+        return LocalBench(directory, cache_bytes=self.cache_bytes)
 
     @contextlib.asynccontextmanager
     async def open(self) -> AsyncIterator[LocalDrive]:
@@ -122,7 +122,7 @@ class LocalBench:
         def broken(_: object) -> None:
             raise apsw.IOError("disk I/O error")
 
-        self.drive.folder.writer.apply = broken  # type: ignore[method-assign]
+        self.drive.directory.writer.apply = broken  # type: ignore[method-assign]
 
     def wear_out(self) -> None:
         self.drive.health.take_out(DriveState.FAULTY, "worn out")
@@ -299,7 +299,7 @@ def version(
     ballot: Ballot, *, body: BodyRef | None = None, parts: tuple[Part, ...] = ()
 ) -> Version:
     return Version(
-        version_id=None, delete_marker=False, stamp=ballot, op_hlc=ballot.hlc, size=4, validator="etag",
+        version_id=None, delete_marker=False, version_ballot=ballot, op_hlc=ballot.hlc, size=4, etag="etag",
         attributes=b"", mtime_ms=1, body=body, parts=parts,
     )  # fmt: skip
 
@@ -324,7 +324,7 @@ def uploading(ballot: Ballot, upload: UploadId) -> KeyState:
 
 def stored(ballot: Ballot, header: ShardHeader, *, staged: int = 1) -> KeyState:
     part = Part(
-        number=1, size=4, validator="etag", attributes=b"", data_id=header.data_id, intro=ballot,
+        number=1, size=4, etag="etag", attributes=b"", data_id=header.data_id, intro=ballot,
         codec=header.codec, set_id=0, k=header.k, m=header.m, block=BLOCK, staged=staged, digest_root=bytes(16),
     )  # fmt: skip
     return KeyState(versions=(version(ballot, parts=(part,)),))

@@ -1,4 +1,4 @@
-"""Every test of this folder runs on every kind of drive."""
+"""Every test of this directory runs on every kind of drive."""
 
 import pytest
 

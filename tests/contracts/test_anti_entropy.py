@@ -275,7 +275,7 @@ async def test_only_a_rebuilding_drive_installs_states_not_known_to_be_chosen(be
         assert await ask(drive, query()) == Value(held)
 
 
-async def test_an_installed_state_adds_heal_debt_and_discards_the_data_it_replaced(bench):
+async def test_an_installed_state_adds_missing_shards_and_discards_the_data_it_replaced(bench):
     first, second = at(bench, 1), at(bench, 2)
     old, new = header(1, first), header(2, second)
     blocks = [bytes(100)]
@@ -286,13 +286,13 @@ async def test_an_installed_state_adds_heal_debt_and_discards_the_data_it_replac
         # Staged says that position 0 has it: that was another drive, or this one lost it.
         pulled = install(second, stored(second, new, staged=1), await version_of(drive))
         await expect(drive, pulled, Done)
-        assert (await drive.status()).heal_debt == 1
+        assert (await drive.status()).missing_shards == 1
         with trio.fail_after(60):
             while await drive.stat_shard(old.data_id, 0) is not None:
                 await trio.sleep(0.01)
                 await drive.collect()
         await stage(drive, new, blocks)
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 # -- sync

@@ -85,7 +85,7 @@ async def test_a_completed_version_keeps_its_data_when_another_is_put_beside_it_
         made, bodies = listed(second, part)
         message = accept(second, KeyState(versions=(made,)), bodies=bodies, base=at(bench, 1))
         await expect(drive, message, Accepted)
-        done = (Completed(UPLOAD, second, made.validator),)
+        done = (Completed(UPLOAD, second, made.etag),)
         both = KeyState(versions=(*live(third).versions, made), done=done)
         await expect(drive, accept(third, both, base=second), Accepted)
         await expect(drive, learn(third), Done)
@@ -119,17 +119,19 @@ async def with_list(bench, drive):
     return shards, parts
 
 
-async def accept_list(drive, ballot, stamp, *parts):
-    made, bodies = listed(stamp, *parts)
+async def accept_list(drive, ballot, version_ballot, *parts):
+    made, bodies = listed(version_ballot, *parts)
     await expect(drive, accept(ballot, KeyState(versions=(made,)), bodies=bodies), Accepted)
 
 
-@pytest.mark.parametrize("stamp", [2, 3], ids=["the same version", "completed again unseen"])
-async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench, stamp):
+@pytest.mark.parametrize(
+    "version_ballot", [2, 3], ids=["the same version", "completed again unseen"]
+)
+async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench, version_ballot):
     async with bench.open() as drive:
         shards, (stays, _, copy) = await with_list(bench, drive)
         moved = at(bench, 5)
-        made, bodies = listed(at(bench, stamp), stays, copy)
+        made, bodies = listed(at(bench, version_ballot), stays, copy)
         # Both at once: a row that leaves the cache between them leaves its old list to the walk over all data.
         drive.submit(accept(moved, KeyState(versions=(made,)), bodies=bodies), lambda _: None)
         await expect(drive, learn(moved), Done)
@@ -140,11 +142,11 @@ async def test_of_a_list_whose_parts_move_only_the_copied_ones_are_removed(bench
 
 
 async def test_a_copy_stays_when_its_list_was_not_chosen_because_it_may_be_proposed_again(bench):
-    stamp, moved, undone = at(bench, 2), at(bench, 5), at(bench, 6)
+    version_ballot, moved, undone = at(bench, 2), at(bench, 5), at(bench, 6)
     async with bench.open() as drive:
         shards, (stays, original, copy) = await with_list(bench, drive)
-        await accept_list(drive, moved, stamp, stays, copy)
-        await accept_list(drive, undone, stamp, stays, original)
+        await accept_list(drive, moved, version_ballot, stays, copy)
+        await accept_list(drive, undone, version_ballot, stays, original)
         await expect(drive, learn(undone), Done)
         assert [await is_left(drive, shard) for shard in shards] == [True] * 3
 
@@ -181,7 +183,7 @@ async def test_hints_about_a_row_are_deleted_with_the_row(bench):
         _, part = await uploaded(bench, drive)
         await expect(drive, Learn(row=PART_ROW, ballot=first, acceptors=0b011), Done)
         made, bodies = listed(second, part)
-        done = (Completed(UPLOAD, second, made.validator),)
+        done = (Completed(UPLOAD, second, made.etag),)
         completed = KeyState(versions=(made,), done=done)
         await expect(drive, accept(second, completed, bodies=bodies, base=first), Accepted)
         assert await is_hinted(drive)
@@ -265,7 +267,7 @@ async def test_parts_are_kept_while_their_list_cannot_be_read():
     async with bench.open() as drive:
         shard, part = await uploaded(bench, drive)
         made, bodies = listed(second, part)
-        done = (Completed(UPLOAD, second, made.validator),)
+        done = (Completed(UPLOAD, second, made.etag),)
         completed = KeyState(versions=(made,), done=done)
         await expect(drive, accept(second, completed, bodies=bodies, base=first), Accepted)
         bench.crash()

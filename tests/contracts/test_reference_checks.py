@@ -141,10 +141,10 @@ async def test_a_shard_that_is_kept_is_owed_where_it_is_not(bench):
         await drive.check_references([check(here, at(bench, 1)), check(lacking, at(bench, 1))])
         await settle(bench, BodyVerdict.KEEP)
 
-        async def is_owed():
-            return (await drive.status()).heal_debt == 1
+        async def for_repair():
+            return (await drive.status()).missing_shards == 1
 
-        await until(is_owed)
+        await until(for_repair)
         # What comes later is looked at, however little it says.
         again = check(here, BALLOT_ZERO)
         await drive.check_references([again])

@@ -195,7 +195,7 @@ async def test_what_is_too_old_to_be_introduced_is_refused(bench):
     ballot = at(bench, 20)
     async with bench.open() as drive:
         old = live(at(bench, 1)).versions[0]
-        stale = replace(live(ballot), versions=(replace(old, stamp=ballot),))
+        stale = replace(live(ballot), versions=(replace(old, version_ballot=ballot),))
         assert await ask(drive, accept(ballot, stale)) == Expired()
         # A version that stands in the register already may be carried on for ever.
         await expect(drive, accept(ballot, live(at(bench, 1))), Accepted)

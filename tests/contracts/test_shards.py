@@ -61,7 +61,7 @@ async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks):
         assert await drive.read_digests(shard, len(blocks)) == digests
         assert await drive.stat_shard(shard.data_id, 0) == sum(map(len, blocks))
         assert await drive.stat_shard(shard.data_id, 1) is None
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 @SIZES
@@ -100,7 +100,7 @@ async def test_a_shard_that_the_drive_never_had_is_no_debt(bench):
             await drive.read_blocks(header(), 0, [BLOCK])
         with pytest.raises(ShardMissingError):
             await drive.read_digests(header(), 1)
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 @SIZES
@@ -161,7 +161,7 @@ async def test_a_shard_is_written_again_only_when_its_late_stage_was_taken_back(
         bench.crash()
     async with bench.open() as drive:
         assert await read(drive, shard, blocks) == blocks
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 async def test_a_damaged_block_is_never_returned_and_becomes_debt(bench):
@@ -172,7 +172,7 @@ async def test_a_damaged_block_is_never_returned_and_becomes_debt(bench):
         with pytest.raises(ShardCorruptError):
             await read_all_blocks(drive, shard)
         assert (await drive.status()).state in VOTING
-        await until(lambda: has_debt(drive))
+        await until(lambda: has_missing_shards(drive))
 
 
 async def read_all_blocks(drive, shard):
@@ -180,8 +180,8 @@ async def read_all_blocks(drive, shard):
         await drive.read_blocks(shard, number, [len(block)])
 
 
-async def has_debt(drive):
-    return (await drive.status()).heal_debt == 1
+async def has_missing_shards(drive):
+    return (await drive.status()).missing_shards == 1
 
 
 async def test_a_lost_shard_is_missing_and_becomes_debt(bench):
@@ -197,12 +197,12 @@ async def test_debt_is_durable_and_paid_by_a_new_shard(bench):
     shard = header()
     async with bench.open() as drive:
         drive.report_bad_shard(shard, "its content is another's")
-        await until(lambda: has_debt(drive))
+        await until(lambda: has_missing_shards(drive))
         bench.crash()
     async with bench.open() as drive:
-        assert (await drive.status()).heal_debt == 1
+        assert (await drive.status()).missing_shards == 1
         await stage(drive, shard, SMALL)
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 async def test_a_record_without_a_shard_here_is_debt_and_one_with_is_not(bench):
@@ -214,7 +214,7 @@ async def test_a_record_without_a_shard_here_is_debt_and_one_with_is_not(bench):
         later = at(bench, 2)
         await expect(drive, accept(ballot, stored(ballot, missed, staged=0)), Accepted)
         await expect(drive, accept(later, stored(later, late, staged=0)), Accepted)
-        assert (await drive.status()).heal_debt == 1
+        assert (await drive.status()).missing_shards == 1
 
 
 async def test_what_a_record_says_of_the_drive_before_is_not_taken_for_true(bench):
@@ -227,7 +227,7 @@ async def test_what_a_record_says_of_the_drive_before_is_not_taken_for_true(benc
         again = accept(later, stored(ballot, gone), base=ballot)
         await expect(drive, again, Accepted)
         await expect(drive, accept(later, stored(ballot, here), other_row, base=ballot), Accepted)
-        assert (await drive.status()).heal_debt == 1
+        assert (await drive.status()).missing_shards == 1
 
 
 async def test_a_full_drive_takes_no_shards_but_votes_and_deletes(bench):
@@ -280,7 +280,7 @@ async def test_superseded_data_goes_when_the_new_state_is_chosen_and_not_before(
         await until(is_gone)
         with pytest.raises(ShardMissingError):
             await read(drive, shard, blocks)
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 async def test_data_of_every_write_that_this_drive_missed_goes_too(bench):

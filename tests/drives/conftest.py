@@ -1,8 +1,8 @@
-"""Provides six formatted folders."""
+"""Provides six formatted directories."""
 
 import pytest
 
-from tests.drives.folders import form
+from tests.drives.directories import form
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ import attrs
 import pytest
 from hypothesis import given, strategies as st
 
-from cluster.drives.nearness import SmoothedLatency, distance_rank, order_by_distance
+from cluster.drives.distance import SmoothedLatency, distance_rank, order_by_distance
 
 
 @attrs.frozen

@@ -98,12 +98,12 @@ def serve() -> list[str] | None:
 
 
 def become(
-    arguments: list[str], environment: dict[str, str], folder: str, output: str, errors: str
+    arguments: list[str], environment: dict[str, str], directory: str, output: str, errors: str
 ) -> list[str]:
     """Take up what a new process gets from its parent."""
     os.environ.clear()
     os.environ.update(environment)
-    os.chdir(folder)
+    os.chdir(directory)
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
     for number, path in enumerate((os.devnull, output, errors)):
         opened = os.open(path, flags if number else os.O_RDONLY, 0o600)

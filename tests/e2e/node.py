@@ -1,4 +1,4 @@
-"""A real node as a real process, for tests: started on free ports, found by its state folder, ended by its process id."""
+"""A real node as a real process, for tests: started on free ports, found by its state directory, ended by its process id."""
 
 import contextlib
 import json
@@ -24,16 +24,16 @@ READY_SECONDS = 120.0  # the machine may be very busy
 NO_RESERVE = {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 
 
-def lose_folder(folder: Path) -> None:
-    """Take a drive's folder away for ever. It is renamed first, because a node may still write there."""
-    lost = folder.with_name(f"{folder.name}.lost")
-    folder.rename(lost)
+def lose_directory(directory: Path) -> None:
+    """Take a drive's directory away for ever. It is renamed first, because a node may still write there."""
+    lost = directory.with_name(f"{directory.name}.lost")
+    directory.rename(lost)
     shutil.rmtree(lost, ignore_errors=True)
 
 
 @attrs.define
 class NodeProcess:
-    """One `storectl node start` and the folders it works on."""
+    """One `storectl node start` and the directories it works on."""
 
     root: Path
     drives: int
@@ -115,7 +115,7 @@ class NodeProcess:
             time.sleep(0.1)
 
     def learn_keys(self) -> None:
-        """Take the root key pair from the state folder."""
+        """Take the root key pair from the state directory."""
         pair = json.loads((self.state / "root-credentials.json").read_text())
         self.access_key, self.secret_key = pair["access_key"], pair["secret_key"]
 
@@ -137,8 +137,8 @@ class NodeProcess:
     def storectl(self, *arguments: str, timeout: float = 120) -> "subprocess.CompletedProcess[str]":
         """Run a storectl command against this node."""
         command = (*arguments, "--state", str(self.state))
-        with tempfile.TemporaryDirectory() as folder:
-            output, errors = Path(folder, "output"), Path(folder, "errors")
+        with tempfile.TemporaryDirectory() as directory:
+            output, errors = Path(directory, "output"), Path(directory, "errors")
             status = self._run(command, os.environ, output, errors).wait(timeout)
             return subprocess.CompletedProcess(
                 command, status, output.read_text(), errors.read_text()
@@ -165,7 +165,7 @@ class NodeProcess:
 def running_node(
     root: Path, *, drives: int = 6, arguments: tuple[str, ...] = (), wrapper: tuple[str, ...] = ()
 ) -> Iterator[NodeProcess]:
-    """A started node on fresh folders below `root`; killed at the end, if it still runs."""
+    """A started node on fresh directories below `root`; killed at the end, if it still runs."""
     node = NodeProcess(
         root,
         drives,

@@ -15,7 +15,7 @@ import pytest
 
 from cluster.drives.index.sqlite import INDEX_FILE
 from tests.e2e.client import Client
-from tests.e2e.node import NodeProcess, lose_folder, running_node
+from tests.e2e.node import NodeProcess, lose_directory, running_node
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = (10, 4096, 5000, 70_000, 300_000, 2_000_000)
@@ -107,7 +107,7 @@ def test_two_drives_vanish_under_load_and_nothing_is_lost(tmp_path):
         with Load(node) as load:
             time.sleep(0.7)
             for number in (2, 5):
-                lose_folder(node.drive(number))
+                lose_directory(node.drive(number))
             time.sleep(1.0)
         after = Load(node)
         after.acknowledged = load.acknowledged
@@ -125,12 +125,14 @@ def test_a_restart_with_missing_drives_serves_and_says_what_to_do(tmp_path):
             time.sleep(0.7)
         assert node.stop() == 0
         node.drive(3).rename(tmp_path / "away")
-        lose_folder(node.drive(4))
+        lose_directory(node.drive(4))
         node.drive(4).mkdir()
         node.start()
         load.verify()
-        assert not node.drive(3).exists(), "a folder that is missing at a restart is never created"
-        assert not any(node.drive(4).iterdir()), "an empty folder is never formatted again"
+        assert not node.drive(3).exists(), (
+            "a directory that is missing at a restart is never created"
+        )
+        assert not any(node.drive(4).iterdir()), "an empty directory is never formatted again"
         status = json.loads(node.storectl("cluster", "status", "--json").stdout)
         assert (
             sorted(drive["state"] for drive in status["drives"]) == ["active"] * 4 + ["missing"] * 2
@@ -168,9 +170,9 @@ def test_a_drive_that_comes_back_is_taken_in_again(tmp_path):
             time.sleep(0.3)
         load.verify()
         # What was put meanwhile has one shard to spare, and it votes again: without two others there is a quorum.
-        lose_folder(node.drive(5))
+        lose_directory(node.drive(5))
         load.verify()
-        lose_folder(node.drive(6))
+        lose_directory(node.drive(6))
         client = load._client()
         wait_for(lambda: client.ask("PUT", "/chaos/again", b"again")[0] == 200)
         client.close()
@@ -233,7 +235,7 @@ def test_two_drives_that_are_mounted_read_only_do_not_show_and_come_back(tmp_pat
         node.kill()
 
 
-def test_swapped_folders_are_recognised(tmp_path):
+def test_swapped_directories_are_recognised(tmp_path):
     with running_node(tmp_path) as node:
         with Load(node) as load:
             time.sleep(0.5)

@@ -21,7 +21,7 @@ class Turn:
 
     name: str
     nodes: list[NodeProcess]
-    tree: object  # a folder with files
+    tree: object  # a directory with files
 
     @property
     def ends(self):
@@ -36,10 +36,10 @@ class Turn:
         }
 
 
-def read_tree(folder):
+def read_tree(directory):
     return {
-        str(path.relative_to(folder)): path.read_bytes()
-        for path in folder.rglob("*")
+        str(path.relative_to(directory)): path.read_bytes()
+        for path in directory.rglob("*")
         if path.is_file()
     }
 
@@ -51,8 +51,8 @@ def use_boto3(turn, _):
     run(in_environment("boto3", "python"), script, *keys, turn.name, *endpoints)
 
 
-def use_awscli(turn, folder):
-    keys = turn.keys | {"AWS_CONFIG_FILE": str(folder / "none")}
+def use_awscli(turn, directory):
+    keys = turn.keys | {"AWS_CONFIG_FILE": str(directory / "none")}
 
     def aws(endpoint, *arguments):
         return run(
@@ -64,14 +64,14 @@ def use_awscli(turn, folder):
     aws(written, "cp", "--recursive", str(turn.tree), f"s3://by-awscli-{turn.name}")
     listed = aws(read, "ls", "--recursive", f"s3://by-awscli-{turn.name}")
     assert all(name in listed for name in read_tree(turn.tree))
-    aws(read, "cp", "--recursive", f"s3://by-awscli-{turn.name}", str(folder / "back"))
-    assert read_tree(folder / "back") == read_tree(turn.tree)
+    aws(read, "cp", "--recursive", f"s3://by-awscli-{turn.name}", str(directory / "back"))
+    assert read_tree(directory / "back") == read_tree(turn.tree)
 
 
-def use_rclone(turn, folder):
+def use_rclone(turn, directory):
     def rclone(endpoint, *arguments):
         remote = {
-            "RCLONE_CONFIG": str(folder / "none"),
+            "RCLONE_CONFIG": str(directory / "none"),
             "RCLONE_CONFIG_STORE_TYPE": "s3",
             "RCLONE_CONFIG_STORE_PROVIDER": "Other",
             "RCLONE_CONFIG_STORE_ENV_AUTH": "true",
@@ -85,7 +85,7 @@ def use_rclone(turn, folder):
     rclone(read, "check", "--download", str(turn.tree), bucket)
 
 
-def use_restic(turn, folder):
+def use_restic(turn, directory):
     def restic(endpoint, *arguments):
         repository = f"s3:{endpoint}/by-restic-{turn.name}"
         settings = {"RESTIC_PASSWORD": "of a test", "RESTIC_REPOSITORY": repository}
@@ -94,8 +94,8 @@ def use_restic(turn, folder):
     written, read = turn.ends
     restic(written, "init")
     restic(written, "backup", str(turn.tree))
-    restic(read, "restore", "latest", "--target", str(folder))
-    assert read_tree(folder / turn.tree.relative_to("/")) == read_tree(turn.tree)
+    restic(read, "restore", "latest", "--target", str(directory))
+    assert read_tree(directory / turn.tree.relative_to("/")) == read_tree(turn.tree)
 
 
 CLIENTS = {"boto3": use_boto3, "awscli": use_awscli, "rclone": use_rclone, "restic": use_restic}
@@ -106,9 +106,9 @@ def use_all(turn, root):
     with ThreadPoolExecutor(len(CLIENTS)) as pool:
         runs = []
         for name, use in CLIENTS.items():
-            folder = root / f"{name}-{turn.name}"
-            folder.mkdir()
-            runs.append(pool.submit(use, turn, folder))
+            directory = root / f"{name}-{turn.name}"
+            directory.mkdir()
+            runs.append(pool.submit(use, turn, directory))
         for one in runs:
             one.result()
 

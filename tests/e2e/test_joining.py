@@ -135,17 +135,17 @@ def test_a_node_whose_clock_is_far_off_has_to_wait(tmp_path, first, token_file):
     assert "NTP" in log
 
 
-def make_version(folder, file, constant):
+def make_version(directory, file, constant):
     """A checkout whose `constant`, 1 here, is 2."""
     for package in ("cli", "cluster", "ext", "s3"):
         shutil.copytree(
-            ROOT / package, folder / package, ignore=shutil.ignore_patterns("__pycache__")
+            ROOT / package, directory / package, ignore=shutil.ignore_patterns("__pycache__")
         )
-    changed = folder / file
+    changed = directory / file
     text = changed.read_text()
     assert f"{constant}: Final = 1\n" in text
     changed.write_text(text.replace(f"{constant}: Final = 1\n", f"{constant}: Final = 2\n"))
-    return folder
+    return directory
 
 
 def test_a_node_of_another_version_does_not_join(tmp_path, first, token_file):
@@ -228,7 +228,7 @@ def test_drives_too_few_for_the_code_end_the_first_node_with_the_number(tmp_path
                 node.kill()
 
 
-def test_a_lost_state_folder_is_made_anew_from_that_of_another_node(tmp_path):
+def test_a_lost_state_directory_is_made_anew_from_that_of_another_node(tmp_path):
     with running_cluster(tmp_path, nodes=2, drives=1, erasure="1+1") as cluster:
         first, second = cluster.nodes
         assert second.stop() == 0

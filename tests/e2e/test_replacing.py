@@ -25,10 +25,10 @@ from cluster.admin.api.healing import StartScrub
 from cluster.admin.api.nodes import SetMaintenance
 from tests.e2e.client import Client
 from tests.e2e.cluster import is_ready, running_cluster
-from tests.e2e.node import NodeProcess, lose_folder, running_node
+from tests.e2e.node import NodeProcess, lose_directory, running_node
+from tests.e2e.test_background_work import damage
 from tests.e2e.test_chaos import body_of, fill_small_drives
 from tests.e2e.test_growing import id_of, refused, said, wait_for
-from tests.e2e.test_upkeep import damage
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 SIZES = {
@@ -60,7 +60,7 @@ def check(node):
 
 def pull(node, number, *, put_in):
     """The disk dies, and an empty one takes its place."""
-    lose_folder(node.drive(number))
+    lose_directory(node.drive(number))
     if put_in:
         node.drive(number).mkdir()
 
@@ -133,9 +133,11 @@ def test_a_full_store_heals(tmp_path):
     with contextlib.ExitStack() as stack:
 
         def mount(number):
-            folder = node.drive(number)
-            folder.mkdir(exist_ok=True)
-            subprocess.run(["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", folder], check=True)
+            directory = node.drive(number)
+            directory.mkdir(exist_ok=True)
+            subprocess.run(
+                ["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", directory], check=True
+            )
 
         def unmount(number):
             subprocess.run(["umount", "-l", node.drive(number)], check=True)

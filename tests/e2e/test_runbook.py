@@ -13,7 +13,7 @@ import pytest
 from cli import exits
 from tests.e2e.client import Client
 from tests.e2e.cluster import READY_SECONDS, ClusterOfProcesses, free_port, running_cluster
-from tests.e2e.node import NodeProcess, lose_folder, running_node
+from tests.e2e.node import NodeProcess, lose_directory, running_node
 from tests.e2e.runbook import TESTED, Runbook, entry, read_entries
 from tests.e2e.test_returning import fail_disks
 
@@ -156,7 +156,7 @@ def test_a_member_with_new_disks_rejoins_and_is_filled(tmp_path):
         former = json.loads((third.state / "node.json").read_text())["node"]
         third.kill()
         for number in (1, 2):
-            lose_folder(third.drive(number))
+            lose_directory(third.drive(number))
             third.drive(number).mkdir()
         # Its command line still has the token with which it joined, and that has not expired.
         log = refused(third)
@@ -273,7 +273,7 @@ def test_three_of_six_disks_are_replaced_after_a_forced_recovery(tmp_path):
         for path in lost:
             node.wait_for_shards(path)
         for number in (2, 4):
-            lose_folder(node.drive(number))
+            lose_directory(node.drive(number))
         verify(cluster.client(0))
 
 
@@ -290,7 +290,7 @@ def test_a_forced_recovery_takes_back_drives_that_were_all_rolled_back(tmp_path)
         # Each node pings its peer after its start, and so hears of commits that that one's snapshot lacks.
         for node in cluster.nodes:
             node.kill()
-            lose_folder(node.drive(1))
+            lose_directory(node.drive(1))
             (node.root / "snapshot").rename(node.drive(1))
             node.start()
             node.wait_logged("commits were lost")

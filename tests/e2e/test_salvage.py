@@ -19,7 +19,7 @@ from awscrt.checksums import crc64nvme
 from cli import exits
 from cluster.drives.index.sqlite import INDEX_FILE
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_folder, store_fault
+from cluster.drives.local.format import inspect_directory, store_fault
 from tests.e2e.client import Client
 from tests.e2e.forking import ForkedProcess
 from tests.e2e.node import NodeProcess, running_node
@@ -194,7 +194,7 @@ def test_k_drives_give_every_version_and_are_not_changed(store, tmp_path):
 
 def test_faulty_marks_and_damage_in_different_places_cost_nothing(store, tmp_path):
     drives = store.copy(tmp_path, 1, 2, 3, 4, 5, 6)
-    assert store_fault(drives, inspect_folder(drives[2]).format.drive, "rolled back", FileOps())
+    assert store_fault(drives, inspect_directory(drives[2]).format.drive, "rolled back", FileOps())
     for path in drives[0].rglob(f"{INDEX_FILE}*"):
         path.write_bytes(b"garbage" * 1000)
     for path in drives[1].rglob("format.json*"):

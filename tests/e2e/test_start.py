@@ -53,7 +53,7 @@ def test_another_key_pair_is_refused(tmp_path):
         assert "not this cluster's" in log
 
 
-def test_a_foreign_folder_is_never_formatted(tmp_path):
+def test_a_foreign_directory_is_never_formatted(tmp_path):
     node = NodeProcess(tmp_path, 6, "AKSOME", "some-secret-key")
     for number in range(1, 7):
         node.drive(number).mkdir()
@@ -64,7 +64,7 @@ def test_a_foreign_folder_is_never_formatted(tmp_path):
     assert not any(node.drive(1).iterdir())
 
 
-def test_a_number_of_folders_that_makes_no_whole_sets_is_refused_with_the_nearest(tmp_path):
+def test_a_number_of_directories_that_makes_no_whole_sets_is_refused_with_the_nearest(tmp_path):
     node = NodeProcess(tmp_path, 7, "AKSOME", "some-secret-key", ("--erasure", "4+2"))
     status, log = refused(node)
     assert status == exits.CONFIG
@@ -92,7 +92,7 @@ def test_an_address_that_is_taken_is_named(tmp_path):
     assert "already in use" in log
 
 
-def test_a_state_folder_on_a_drive_is_refused(tmp_path):
+def test_a_state_directory_on_a_drive_is_refused(tmp_path):
     node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key", ("--state", f"{tmp_path}/drive2"))
     status, log = refused(node)
     assert status == exits.CONFIG
@@ -105,11 +105,11 @@ def test_a_start_that_was_cut_off_is_finished_by_the_next(tmp_path):
     # As if the power had gone when two of six drives were formatted.
 
     from cluster.drives.local.file_ops import FileOps
-    from cluster.drives.local.format import inspect_folder, write_format
+    from cluster.drives.local.format import inspect_directory, write_format
 
     for number in range(1, 7):
         root = node.drive(number)
-        form = replace(inspect_folder(root).format, forming=True)
+        form = replace(inspect_directory(root).format, forming=True)
         shutil.rmtree(root)
         root.mkdir()
         if number < 3:
@@ -143,7 +143,7 @@ def test_no_node_is_told_from_a_broken_command(tmp_path):
 
 
 def rights_of_others(node):
-    """What others than the owner may do with anything that lies directly in a drive or in the state folder."""
+    """What others than the owner may do with anything that lies directly in a drive or in the state directory."""
     paths = [
         node.state,
         *node.state.iterdir(),

@@ -6,7 +6,7 @@ import pytest
 
 from cli import exits
 from tests.e2e.client import Client
-from tests.e2e.node import lose_folder, running_node
+from tests.e2e.node import lose_directory, running_node
 
 pytestmark = pytest.mark.e2e
 
@@ -41,7 +41,7 @@ def test_drives_that_are_out_keep_their_positions_and_a_lost_quorum_is_exit_stat
         assert client.ask("PUT", "/bucket")[0] == 200
         assert node.storectl("cluster", "status").returncode == exits.OK
         for number in (3, 5, 6):
-            lose_folder(node.drive(number))
+            lose_directory(node.drive(number))
         told = node.storectl("cluster", "status", "--json")
         status = json.loads(told.stdout)
         assert told.returncode == exits.UNAVAILABLE

@@ -29,20 +29,20 @@ def example(heading):
     return re.findall(r"```\w+\n(.*?)```", section, re.DOTALL)
 
 
-def run(command, folder):
+def run(command, directory):
     """Runs a command as a reader would who has installed boto3, aws-cli and storectl."""
-    programs = folder / "programs"
+    programs = directory / "programs"
     programs.mkdir()
     (programs / "storectl").write_text(f'#!/bin/sh\nexec {" ".join(STORECTL)} "$@"\n')
     (programs / "storectl").chmod(0o755)
     environment = os.environ | {
         "PYTHONPATH": f"{BOTO3}:{ROOT}",
         "PATH": f"{programs}:{CLIENTS / 'awscli/bin'}:{os.environ['PATH']}",
-        "TMPDIR": str(folder),
+        "TMPDIR": str(directory),
     }
     told = subprocess.run(
         command,
-        cwd=folder,
+        cwd=directory,
         env=environment,
         capture_output=True,
         text=True,
@@ -70,10 +70,10 @@ def test_the_example_for_a_shell_works(tmp_path):
     assert "fine\n" in run(["bash", "-euc", script], tmp_path)
 
 
-def wait_until_empty(folder):
+def wait_until_empty(directory):
     deadline = time.monotonic() + 120
-    while any(folder.iterdir()):
-        assert time.monotonic() < deadline, list(folder.iterdir())
+    while any(directory.iterdir()):
+        assert time.monotonic() < deadline, list(directory.iterdir())
         time.sleep(0.02)
 
 

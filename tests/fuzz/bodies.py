@@ -13,7 +13,7 @@ from s3.signatures.sigv4 import EMPTY_SHA256, parse, signing_key
 from tests.fuzz.store import FuzzedStore
 from tests.s3.browsers.test_forms import BOUNDARY, encode as form
 from tests.s3.client import Raw, etag
-from tests.s3.test_gateway import ACCESS, DATE, SECRET, request
+from tests.s3.test_service import ACCESS, DATE, SECRET, request
 
 _TAG = "<Tag><Key>a</Key><Value>b</Value></Tag>"
 _TAGGING = f"<Tagging><TagSet>{_TAG}</TagSet></Tagging>"

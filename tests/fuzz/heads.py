@@ -10,16 +10,16 @@ import trio
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from s3.gateway import Answered
 from s3.http.connection import Connection
 from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
 from s3.protocol.router import NOT_IMPLEMENTED
+from s3.service import Answered
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS
 from tests.fuzz.store import FuzzedStore
 from tests.s3.client import Raw, route
-from tests.s3.test_gateway import ACCESS, DATE, NOW, SECRET
+from tests.s3.test_service import ACCESS, DATE, NOW, SECRET
 
 PROXIES = TrustedProxies(["10.0.0.0/8"])
 REQUESTS_PER_CONNECTION = 4  # each has a fixed cost that is far above that of its bytes

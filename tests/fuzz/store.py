@@ -2,10 +2,10 @@
 
 import trio
 
-from s3.gateway import Failure
+from s3.service import Failure
 from tests.s3.client import Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_gateway import gateway, request
+from tests.s3.test_service import gateway, request
 
 MAX_ERROR_BYTES = 40 << 10
 

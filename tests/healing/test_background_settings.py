@@ -4,7 +4,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.access.directory import tell_nobody
+from cluster.access.directory import notify_no_peers
 from cluster.base.errors import ConfigError, QuorumError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.background_settings import BACKGROUND_DOCUMENT, BackgroundControl
@@ -81,7 +81,7 @@ async def test_changes_of_two_nodes_at_once_both_count(world, make):
 
 @over_drives()
 async def test_a_pause_outlives_all_nodes(world, make):
-    await BackgroundControl(make().table, BackgroundSwitch(), tell_nobody, 10.0).change(pause)
+    await BackgroundControl(make().table, BackgroundSwitch(), notify_no_peers, 10.0).change(pause)
     async with trio.open_nursery() as nursery:
         (later,) = Nodes(make, nursery, 1).controls
         with trio.fail_after(8):
@@ -109,7 +109,7 @@ async def test_without_a_quorum_nothing_changes(world, make):
 @over_drives()
 async def test_the_document_has_this_form_and_no_other(world, make):
     table = make().table
-    control = BackgroundControl(table, BackgroundSwitch(), tell_nobody, 10.0)
+    control = BackgroundControl(table, BackgroundSwitch(), notify_no_peers, 10.0)
     await control.change(lambda _: BackgroundSettings(True, mib_per_second=2.5, scrub_request=7))
     data, _ = await table.read_document(BACKGROUND_DOCUMENT)
     assert data == b"SCUP\x01\x93\xc3\xcb@\x04\x00\x00\x00\x00\x00\x00\x07"

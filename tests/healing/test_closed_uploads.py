@@ -22,7 +22,7 @@ async def put_part(w, number=1, key=b"key", parts=()):
     """Writes a part as if its upload had been read as open, and returns the row."""
     row = part_row(BUCKET, UPLOAD, number, key)
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0, size=1, validator="v",
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=1, etag="v",
         attributes=b"", mtime_ms=0, parts=parts,
     )  # fmt: skip
     await w.table.commit(RegisterRef(row, 0, 1), PutVersion(version=version))

@@ -18,7 +18,7 @@ from cluster.topology.agreement import LAYOUT_DOCUMENT, LayoutAgreement
 from cluster.topology.changes.positions import (
     PositionRef,
     begin_replacement,
-    find_place,
+    find_position,
     position_at,
     replace_drive,
 )
@@ -117,7 +117,7 @@ async def test_a_dead_drive_with_system_registers_is_replaced_by_one_change(auto
         for _ in range(2):
             await w.layout_changer.step()
         old, new = w.layout.system[1], drive_ref(1, 9)
-        place = find_place(w.layout, old.drive)
+        place = find_position(w.layout, old.drive)
         del w.drives[old.drive]  # its node has let it go
         await w.change(lambda layout: begin_replacement(layout, place, new))
         assert position_at(w.layout, place).learner == new

@@ -17,7 +17,7 @@ from cluster.healing.repair.shards import RoundPacing, ShardRepair, rank_bodies
 from cluster.healing.settings import HealingSettings
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
-from cluster.register.anti_entropy import ShardDebt
+from cluster.register.anti_entropy import MissingShard
 from tests.contracts.benches import header
 from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import LocalStore, noise, open_store, put_request, read_all
@@ -50,9 +50,9 @@ class World:
                 await trio.sleep(0.005)
             await self.local.wait_for_commits()
 
-    async def debt(self) -> int:
+    async def missing_shards(self) -> int:
         await self.wait_for_writes()
-        found = [(await drive.status()).heal_debt or 0 for drive in self.local.drives]
+        found = [(await drive.status()).missing_shards or 0 for drive in self.local.drives]
         return sum(found)
 
     async def require_readable(self, keys: dict[bytes, bytes], *without: int) -> None:
@@ -86,9 +86,9 @@ async def test_objects_of_an_outage_survive_the_loss_of_two_other_drives(tmp_pat
         for key, data in keys.items():
             await w.local.store.put(w.bucket, key, put_request(data))
         w.set("fine")
-        assert await w.debt() == len(keys)
+        assert await w.missing_shards() == len(keys)
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         assert w.repair.count.shards == len(keys)
         await w.require_readable(keys, 0, 1)
 
@@ -107,7 +107,7 @@ async def test_damaged_and_lost_files_are_replaced(tmp_path):
                     file.write(b"damage")
         await w.require_readable(keys)
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         await w.require_readable(keys, 2, 3)
         assert not list(tmp_path.glob("**/*.repair"))
 
@@ -121,9 +121,9 @@ async def test_a_pause_stops_repair_until_it_is_over(tmp_path):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(w.repair_all)
             await trio.sleep(0.5)
-            assert await w.debt() == 1
+            assert await w.missing_shards() == 1
             w.switch.apply(BackgroundSettings())
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
 
 
 async def test_repair_is_no_faster_than_its_speed(tmp_path):
@@ -148,16 +148,16 @@ async def test_parts_of_open_and_of_completed_uploads_are_repaired(tmp_path):
         ]
         w.set("fine")
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         w.set("broken-stages", 4)
         parts[0] = await store.put_part(w.bucket, b"many", upload, 1, put_request(data))
         w.set("fine")
         await store.complete_upload(
-            w.bucket, b"many", upload, [PartChoice(number=p.number, validator=p.validator) for p in parts],
-            lambda *_: Seal(validator="v", attributes=b""),
+            w.bucket, b"many", upload, [PartChoice(number=p.number, etag=p.etag) for p in parts],
+            lambda *_: Seal(etag="v", attributes=b""),
         )  # fmt: skip
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         await w.require_readable({b"many": data * 18}, 0, 1)
 
 
@@ -167,9 +167,9 @@ async def test_an_empty_part_is_repaired(tmp_path):
         w.set("broken-stages", 5)
         await w.local.store.put_part(w.bucket, b"key", upload, 1, put_request(b""))
         w.set("fine")
-        assert await w.debt() == 1
+        assert await w.missing_shards() == 1
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         assert w.repair.count.shards == 1
 
 
@@ -180,7 +180,7 @@ async def test_debt_of_deleted_objects_is_dropped(tmp_path):
         await w.local.store.delete(w.bucket, b"key")
         w.set("fine")
         await w.repair_all()
-        assert await w.debt() == 0
+        assert await w.missing_shards() == 0
         assert (w.repair.count.shards, w.repair.count.dropped) == (0, 1)
 
 
@@ -192,7 +192,7 @@ async def test_what_cannot_be_read_is_named_and_repaired_when_a_drive_comes_back
         w.set("broken-reads", 0, 1)
         await w.repair_all()
         assert [owner[17:] for owner in w.repair.count.lost.values()] == [b"key"]
-        assert await w.debt() == 1
+        assert await w.missing_shards() == 1
         w.set("fine")
         await w.repair_all()
         assert not w.repair.count.lost
@@ -204,7 +204,7 @@ async def test_a_full_drive_keeps_its_debt(tmp_path):
         w.set("full", 5)
         await w.local.store.put(w.bucket, b"key", put_request(noise(300_000)))
         await w.repair_all()
-        assert await w.debt() == 1
+        assert await w.missing_shards() == 1
 
 
 async def test_a_shard_that_a_put_still_writes_is_left_to_it(tmp_path):
@@ -221,10 +221,10 @@ async def test_a_shard_that_a_put_still_writes_is_left_to_it(tmp_path):
 
 def test_the_most_endangered_bodies_come_first():
     names = [DataId(bytes([number]) * 16) for number in range(3)]
-    debts = {name: ShardDebt(name, RowKey(b"owner"), None) for name in names}
+    repairs = {name: MissingShard(name, RowKey(b"owner"), None) for name in names}
     answers = {0: names, 1: names[1:2], 2: [], 3: None}
-    found = rank_bodies(debts, answers, takers=[0, 2])
-    assert [(body.debt.data_id, body.good) for body in found] == [
+    found = rank_bodies(repairs, answers, takers=[0, 2])
+    assert [(body.repair.data_id, body.good) for body in found] == [
         (names[1], 1),
         (names[0], 2),
         (names[2], 2),

@@ -44,15 +44,15 @@ async def scrub(bench, drive):
     switch, plan = bench.settings.background, drive._scrubber._checkpoint
     switch.apply(BackgroundSettings(scrub_request=switch.scrub_request + 1))
     await until(lambda: plan.request == switch.scrub_request and (status_of(drive).share == 1))
-    return status_of(drive).flaws
+    return status_of(drive).corruptions
 
 
 def status_of(drive):
     return drive._scrubber.status()
 
 
-async def debts(drive):
-    found = await drive._rows.read(lambda index: index.debts_after(bytes(16), 100))
+async def repairs(drive):
+    found = await drive._rows.read(lambda index: index.missing_shards_after(bytes(16), 100))
     return [data_id for data_id, _, _ in found]
 
 
@@ -80,7 +80,7 @@ async def test_nothing_is_found_where_nothing_is_wrong(bench):
         )
         begun = bench.runtime.wall_ms()
         assert await scrub(bench, drive) == 0
-        assert (await debts(drive), await missing(drive)) == ([], [])
+        assert (await repairs(drive), await missing(drive)) == ([], [])
         status = (await drive.status()).scrub
         assert status.checked_ms >= begun
         assert status.share == 1
@@ -115,38 +115,38 @@ DAMAGES = {
 
 
 @pytest.mark.parametrize("name", DAMAGES)
-async def test_a_damaged_shard_file_becomes_heal_debt(bench, name):
+async def test_a_damaged_shard_file_becomes_missing_shards(bench, name):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         await stage(drive, header(2), LARGE)
         DAMAGES[name](shard_path(bench.root, header(1).data_id, 0))
         assert await scrub(bench, drive) == 1
-        assert await debts(drive) == [header(1).data_id]
+        assert await repairs(drive) == [header(1).data_id]
 
 
 async def test_a_check_is_not_over_before_a_slow_disk_has_its_findings(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), LARGE)
         bench.lose_shard(header(1))
-        apply = drive.folder.writer.apply
+        apply = drive.directory.writer.apply
 
         def apply_late(batch):
             time.sleep(0.1)
             apply(batch)
 
-        drive.folder.writer.apply = apply_late
+        drive.directory.writer.apply = apply_late
         assert await scrub(bench, drive) == 1
-        assert await debts(drive) == [header(1).data_id]
+        assert await repairs(drive) == [header(1).data_id]
 
 
-async def test_a_damaged_shard_row_becomes_heal_debt(bench):
+async def test_a_damaged_shard_row_becomes_missing_shards(bench):
     async with bench.open() as drive:
         await stage(drive, header(1), SMALL)
         await stage(drive, header(2), SMALL)
     damage(bench, "UPDATE body SET crc=crc+1 WHERE id=(SELECT min(id) FROM body)")
     async with bench.open() as drive:
         assert await scrub(bench, drive) == 1
-        assert await debts(drive) == [header(1).data_id]
+        assert await repairs(drive) == [header(1).data_id]
         assert await drive.stat_shard(header(1).data_id, 0) is None
         assert await scrub(bench, drive) == 0
 
@@ -196,9 +196,9 @@ async def test_a_shard_that_a_record_names_and_nobody_brought_is_found(bench):
         await expect(
             drive, page, SyncPage
         )  # it has the chosen flag stored, which else takes a second
-        assert await debts(drive) == []
+        assert await repairs(drive) == []
         assert await scrub(bench, drive) == 1
-        assert await debts(drive) == [header(1, ballot).data_id]
+        assert await repairs(drive) == [header(1, ballot).data_id]
 
 
 async def test_a_shard_that_may_still_come_is_no_flaw(bench):
@@ -211,13 +211,13 @@ async def test_a_shard_that_may_still_come_is_no_flaw(bench):
 
 def count_reads(bench):
     """Which shard files the scrubber opens from now on."""
-    opened, open_file = [], bench.tools.open_past_cache
+    opened, open_file = [], bench.tools.open_direct
 
     def noted(path):
         opened.append(path.name)
         return open_file(path)
 
-    bench.tools.open_past_cache = noted
+    bench.tools.open_direct = noted
     return opened
 
 
@@ -288,7 +288,7 @@ async def test_a_bad_disk_is_no_reason_to_stop(bench):
         await stage(drive, header(1), LARGE)
         bench.tools.failing = "read"
         assert await scrub(bench, drive) == 1
-        assert await debts(drive) == [header(1).data_id]
+        assert await repairs(drive) == [header(1).data_id]
 
 
 async def test_the_check_rests_while_clients_use_the_drive_and_never_on_an_idle_one(bench):

@@ -35,11 +35,11 @@ async def put(w, *, listed):
         body = BodyRef(id=BodyId(digest), size=len(data), digest=digest, count=1)
         bodies = {body.id: data}
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0, size=10, validator="v", attributes=b"",
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=10, etag="v", attributes=b"",
         mtime_ms=0, body=body, parts=() if listed else (part,),
     )  # fmt: skip
     done = await w.table.commit(w.ref(), PutVersion(version=version, named=True), bodies=bodies)
-    return done.stamp.pack(), part
+    return done.version_ballot.pack(), part
 
 
 async def put_spilled(w, count, *, listed=False):

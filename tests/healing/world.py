@@ -60,7 +60,7 @@ class World:
             )  # fmt: skip
             bodies = {body.id: data}
         version = Version(
-            version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0, size=1, validator="v",
+            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=1, etag="v",
             attributes=b"", mtime_ms=0, body=body, parts=parts,
         )  # fmt: skip
         return await self.table.commit(self.ref(key), PutVersion(version=version), bodies=bodies)
@@ -83,7 +83,7 @@ class World:
             await stage.write([bytes(10)])
             await stage.close(bytes(16))
         return Part(
-            number=1, size=10, validator="v", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="c",
+            number=1, size=10, etag="v", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="c",
             set_id=0, k=K, m=M, block=65536, staged=sum(1 << i for i in drives), digest_root=bytes(16),
         )  # fmt: skip
 

@@ -34,19 +34,19 @@ async def test_an_address_that_is_none_is_refused_with_advice(address):
         await check_address(address, bytes(32))
 
 
-async def test_nodes_that_join_after_the_sealing_key_was_replaced_get_the_new_one(tmp_path):
+async def test_nodes_that_join_after_the_master_key_was_replaced_get_the_new_one(tmp_path):
     config = Config(
         drives=(f"{tmp_path}/d{{1...2}}",), state=f"{tmp_path}/state", peer_listen="127.0.0.1:0"
     )
     async with open_node(config, ShiftedRuntime(), {}) as node:
-        folder, join_server = node.keyring.folder, node.member.join_server
-        assert join_server.secrets.master_key == folder.read_key()
-        folder.key_path.unlink()
+        directory, join_server = node.keyring.directory, node.member.join_server
+        assert join_server.secrets.master_key == directory.read_key()
+        directory.key_path.unlink()
         for share in tmp_path.glob(f"*/{KEY_SHARE_FILE}"):  # which would give the key back
             share.unlink()
-        assert await node.replace_sealing_key() is not None
+        assert await node.replace_master_key() is not None
         assert node.member.join_server is join_server  # the one that answers
-        assert join_server.secrets.master_key == folder.read_key()
+        assert join_server.secrets.master_key == directory.read_key()
 
 
 async def test_a_node_that_others_could_not_reach_says_so_at_its_start(tmp_path):

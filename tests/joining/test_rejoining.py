@@ -7,7 +7,7 @@ from cluster.base.errors import ConfigError
 from cluster.node.join.rejoining import prepare_rejoin
 from cluster.node.join.tokens import Token, encode_token, sign_token
 from cluster.state.config import Config
-from cluster.state.directory import NodeRecord, StateFolder
+from cluster.state.directory import NodeRecord, StateDirectory
 
 CLUSTER, KEY, NOW_MS = b"c" * 16, b"k" * 32, 1_000
 
@@ -28,7 +28,7 @@ def config(tmp_path):
 @pytest.fixture
 def state(tmp_path, config):
     """The state directory of a member that has joined with token 0, and has had a drive added."""
-    state = StateFolder(tmp_path / "state")
+    state = StateDirectory(tmp_path / "state")
     state.path.mkdir()
     assert prepare_rejoin(config, state, token(0), NOW_MS) is None
     state.write_key(KEY)
@@ -47,7 +47,7 @@ def test_only_a_new_token_lets_it_rejoin(config, state):
     rejoins = prepare_rejoin(config, state, token(1), NOW_MS)
     assert rejoins.former == 7
     assert state.read_record() is None
-    assert StateFolder(state.path / "former").read_key() == KEY
+    assert StateDirectory(state.path / "former").read_key() == KEY
 
 
 @pytest.mark.parametrize("drive", ["d2", "added"])

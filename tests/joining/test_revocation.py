@@ -13,7 +13,7 @@ from cluster.node.join.key_copies import KEY_COPY_FILE
 from cluster.node.running import open_node
 from cluster.state.backup import create_authority
 from cluster.state.config import Config
-from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateFolder
+from cluster.state.directory import AUTHORITY_FILE, CERTIFICATE_KEY_FILE, StateDirectory
 from cluster.topology.changes.members import remove_node
 from cluster.transport.base import PeerDownError, PeerRefusedError
 from cluster.transport.peer_transport import open_peer_transport
@@ -96,7 +96,7 @@ async def test_a_member_gets_its_key_back_from_its_drives_or_by_a_new_authority(
         copy.write_text("damaged")
         await fails_to_start("new-authority", start(tmp_path, "second"))
     (state / AUTHORITY_FILE).unlink()
-    made = create_authority(StateFolder(state), first.layout.cluster, ShiftedRuntime().wall_ms())
+    made = create_authority(StateDirectory(state), first.layout.cluster, ShiftedRuntime().wall_ms())
     shutil.copy(made, tmp_path / "first/state")
     async with start(tmp_path, "first") as first, start(tmp_path, "second") as second:
         assert second.member.identity.credentials.key != key

@@ -17,7 +17,7 @@ class Cluster:
             book.own = f"new:{node}"
 
     def ping(self, sender, receiver):
-        return self.books[receiver].hear(sender, self.books[sender].to_tell())
+        return self.books[receiver].hear(sender, self.books[sender].to_gossip())
 
     def store(self, node, address):
         nodes = [replace(n, address=address) if n.node == node else n for n in self.layout.nodes]
@@ -50,7 +50,7 @@ def test_a_later_address_in_the_layout_counts_and_ends_the_gossip():
     cluster.ping(2, 1)
     cluster.store(2, "newer:2")
     assert cluster.books[1].address_of(2) == "newer:2"
-    assert cluster.books[1].to_tell() == (NodeAddress(1, "new:1"),)
+    assert cluster.books[1].to_gossip() == (NodeAddress(1, "new:1"),)
 
 
 def test_a_stranger_is_neither_believed_nor_dialled():

@@ -1,4 +1,4 @@
-"""An ObjectStore over six LocalDrives in a folder, with real threads, and small helpers to call it."""
+"""An ObjectStore over six LocalDrives in a directory, with real threads, and small helpers to call it."""
 
 import contextlib
 import hashlib
@@ -18,7 +18,7 @@ from cluster.base.supervision import Background, TaskFailed
 from cluster.drives.drive import Drive
 from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_folder
+from cluster.drives.local.format import inspect_directory
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
@@ -97,11 +97,11 @@ async def open_store(
     settings: ObjectSettings | None = None,
     wrap: Callable[[int, Drive], Drive] = lambda _, drive: drive,
 ) -> AsyncIterator[LocalStore]:
-    """Six folders below root, formatted where they are new; `wrap` puts something between store and drive."""
+    """Six directories below root, formatted where they are new; `wrap` puts something between store and drive."""
     runtime, writes = ThreadRuntime(), WriteCounts(NodeId(1))
     paths = [root / f"d{index}" for index in range(DRIVES)]
     plan = plan_drives(
-        [inspect_folder(path) for path in paths],
+        [inspect_directory(path) for path in paths],
         code=None,
         arrange=lambda count: (f"{DATA}+{PARITY}", [(0, index) for index in range(count)]),
         new_id=lambda: os.urandom(16),
@@ -177,7 +177,7 @@ def put_request(
 
     def seal(size: int) -> Seal:
         assert size == len(data)
-        return Seal(validator=md5.hexdigest(), attributes=b"attributes")
+        return Seal(etag=md5.hexdigest(), attributes=b"attributes")
 
     return PutRequest(source=Bytes(data, step), digests=[md5], seal=seal, expect=expect)
 

@@ -27,8 +27,8 @@ async def test_changes_by_many_requests_at_once_are_all_there(tmp_path: Path) ->
         after = (await store.get(bucket, b"key")).version
         grown = after.attributes.removeprefix(before.attributes)
         assert sorted(grown) == sorted(b"abcd")
-        assert (after.stamp, after.mtime_ms, after.parts) == (
-            before.stamp,
+        assert (after.version_ballot, after.mtime_ms, after.parts) == (
+            before.version_ballot,
             before.mtime_ms,
             before.parts,
         )

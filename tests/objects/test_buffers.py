@@ -6,7 +6,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from cluster.objects.buffers import BufferPool, ClientPace
+from cluster.objects.buffers import BufferPool, ClientWindow
 
 
 async def test_who_waits_is_served_in_order(autojump_clock: trio.testing.MockClock) -> None:
@@ -185,13 +185,13 @@ async def test_what_costs_redundancy_is_asked_for_last() -> None:
 
 
 def test_a_client_that_keeps_up_has_whole_chunks() -> None:
-    pace = ClientPace(16, 0.25)
+    pace = ClientWindow(16, 0.25)
     pace.update(16, 0.2)
     assert pace.is_full
 
 
 def test_a_slow_client_has_what_it_moves_in_a_moment_and_never_less_than_a_stripe() -> None:
-    pace = ClientPace(16, 0.25)
+    pace = ClientWindow(16, 0.25)
     pace.update(16, 1.0)
     assert pace.stripes == 4
     pace.update(4, 1000.0)
@@ -201,7 +201,7 @@ def test_a_slow_client_has_what_it_moves_in_a_moment_and_never_less_than_a_strip
 
 
 def test_a_client_that_has_become_fast_gets_more_step_by_step() -> None:
-    pace = ClientPace(16, 0.25)
+    pace = ClientWindow(16, 0.25)
     pace.update(16, 60.0)
     seen = []
     while not pace.is_full:

@@ -20,7 +20,7 @@ from cluster.base.errors import (
 )
 from cluster.drives.drive import Drive
 from cluster.erasure.shard_format import block_crc, block_offset
-from cluster.objects.model import Bucket, Versioning, VersionPlace
+from cluster.objects.model import Bucket, Versioning, VersionPosition
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive, Mode
 from tests.objects.local_store import LocalStore, noise, open_store, put_request, read_all
@@ -142,19 +142,19 @@ def flip(path: Path, offset: int) -> None:
         file.write(bytes([byte[0] ^ 0xFF]))
 
 
-async def debts(local: LocalStore) -> list[int]:
+async def repairs(local: LocalStore) -> list[int]:
     await local.wait_for_commits()
-    return [(await drive.status()).heal_debt for drive in local.drives]
+    return [(await drive.status()).missing_shards for drive in local.drives]
 
 
 @pytest.mark.parametrize("damage", ["delete", "flip-block", "flip-footer", "cut"])
-async def test_damaged_files_give_the_right_bytes_and_heal_debt(
+async def test_damaged_files_give_the_right_bytes_and_missing_shards(
     tmp_path: Path, damage: str
 ) -> None:
     async with open_faulty(tmp_path) as faulty:
         local, data = faulty.local, noise(5 * MI + 3)
         await local.store.put(faulty.bucket, b"key", put_request(data))
-        assert await debts(local) == [0] * 6
+        assert await repairs(local) == [0] * 6
         for position in (0, 3):
             (path,) = shard_files(local, position)
             match damage:
@@ -167,7 +167,7 @@ async def test_damaged_files_give_the_right_bytes_and_heal_debt(
                 case _:
                     os.truncate(path, 100_000)
         assert await read_all(local.store, faulty.bucket, b"key") == data
-        found = await debts(local)
+        found = await repairs(local)
         assert found[0] == 1
         if damage != "flip-footer":  # nobody had to read the footer at 3
             assert found == [1, 0, 0, 1, 0, 0]
@@ -192,7 +192,7 @@ async def test_wrong_bytes_with_right_checksums_are_found_out(
         faulty.set(mode, 1)  # one that was late is asked again when the search needs it
         assert await read_all(local.store, faulty.bucket, b"key") == data
         with trio.fail_after(60):  # the drives record them after the read has returned
-            while await debts(local) != [0, 1, 0, 0, 1, 0]:  # noqa: ASYNC110 - drives tell nobody
+            while await repairs(local) != [0, 1, 0, 0, 1, 0]:  # noqa: ASYNC110 - drives tell nobody
                 await trio.sleep(0.01)
 
 
@@ -257,7 +257,7 @@ async def test_a_slow_drive_is_left_out_and_owed_its_shard(tmp_path: Path) -> No
         version = await faulty.local.store.put(faulty.bucket, b"key", put_request(data))
         assert version.parts[0].staged == 0b111011
         assert await read_all(faulty.local.store, faulty.bucket, b"key") == data
-        assert (await debts(faulty.local))[2] == 1
+        assert (await repairs(faulty.local))[2] == 1
 
 
 @pytest.mark.parametrize("mode", ["faulty", "gone", "hung"])
@@ -314,6 +314,6 @@ async def test_a_change_of_mode_that_was_not_fenced_is_completed_by_its_repetiti
         await store.set_versioning(old, Versioning.ENABLED)
         assert (await store.put(old, b"key", put_request(b"named"))).version_id is not None
         page = await store.list_versions(
-            old, prefix=b"", delimiter=b"", start=VersionPlace(b""), limit=10
+            old, prefix=b"", delimiter=b"", start=VersionPosition(b""), limit=10
         )
         assert len(page.entries) == 2

@@ -32,10 +32,10 @@ class Drive:
                 raise DriveError("worn out")
         finally:
             self.waiting -= 1
-        usage = DriveUsage(total=100, free=self.free, room=self.free)
+        usage = DriveUsage(total=100, free=self.free, available=self.free)
         return DriveStatus(
             drive=DriveId(bytes(16)), path="", set_id=0, position=0, state=self.state, reason="",
-            usage=usage, heal_debt=0,
+            usage=usage, missing_shards=0,
         )  # fmt: skip
 
 

@@ -47,7 +47,7 @@ class Paced:
 
 
 def request_of(source: Paced) -> PutRequest:
-    return PutRequest(source=source, seal=lambda _: Seal(validator="v", attributes=b""))
+    return PutRequest(source=source, seal=lambda _: Seal(etag="v", attributes=b""))
 
 
 async def test_a_slow_client_has_one_stripe_to_fill(tmp_path: Path) -> None:

@@ -220,7 +220,7 @@ async def test_versions_and_uploads_count(one, two):
     assert await used(one) == Usage(840 + 2 * BARE, 3)
     await one.recount(bucket)
     assert await used(one) == Usage(840 + 2 * BARE, 3)
-    choices, seal = [PartChoice(number=1, validator=part.validator)], put_request(b"").seal
+    choices, seal = [PartChoice(number=1, etag=part.etag)], put_request(b"").seal
     await one.complete_upload(bucket, b"u", upload, choices, lambda *_: seal(0))
     await trio.sleep(2)
     assert await used(one) == Usage(490 + BARE, 3)
@@ -411,7 +411,7 @@ def test_the_usage_equals_a_recount_after_races_on_one_key(seed):
     async def race(stores, bucket, key):
         upload = await stores[0].create_upload(bucket, key, b"")
         part = await stores[0].put_part(bucket, key, upload, 1, put_request(bytes(900)))
-        choices, seal = [PartChoice(number=1, validator=part.validator)], put_request(b"").seal
+        choices, seal = [PartChoice(number=1, etag=part.etag)], put_request(b"").seal
         requests = [
             lambda store: store.put_part(bucket, key, upload, 1, put_request(b"x")),
             lambda store: store.put_part(bucket, key, upload, 2, put_request(bytes(500))),

@@ -17,7 +17,7 @@ from cluster.base.errors import (
 )
 from cluster.objects.buckets import catalog as buckets, deletion as bucket_deletion
 from cluster.objects.model import Bucket, PartChoice, Seal
-from cluster.register.mutations import Absent, ValidatorIn
+from cluster.register.mutations import Absent, ETagIn
 from cluster.register.proposer import Committed
 from cluster.register.records import Part, Upload
 from tests.objects.local_store import noise, open_store, put_request, read_all
@@ -71,8 +71,8 @@ async def test_a_bucket_whose_deletion_was_refused_goes_on_for_who_knew_it(tmp_p
         assert len((await store.list_parts(bucket, b"up", upload, after=0, limit=9))[0]) == 1
         assert len((await store.list_uploads(bucket, prefix=b"", start=b"", limit=9))[0]) == 1
         await store.complete_upload(
-            bucket, b"up", upload, [PartChoice(number=1, validator=part.validator)],
-            lambda _, __: Seal(validator="v", attributes=b""),
+            bucket, b"up", upload, [PartChoice(number=1, etag=part.etag)],
+            lambda _, __: Seal(etag="v", attributes=b""),
         )  # fmt: skip
         await store.abort_upload(bucket, b"x", await store.create_upload(bucket, b"x", b""))
         await store.delete(bucket, b"key")
@@ -102,7 +102,7 @@ async def test_writers_of_one_key_get_their_own_version_and_the_last_stays(tmp_p
 
         async def write(number: int) -> None:
             version = await store.put(bucket, b"key", put_request(b"%d" % number))
-            versions[version.stamp] = b"%d" % number
+            versions[version.version_ballot] = b"%d" % number
 
         async with trio.open_nursery() as nursery:
             for number in range(16):
@@ -116,7 +116,7 @@ async def test_conditional_deletes_of_a_vanishing_key_succeed(tmp_path: Path) ->
         store = local.store
         bucket = await store.create_bucket("bucket", "me", b"")
         version = await store.put(bucket, b"key", put_request(b"data"))
-        expect = (ValidatorIn(validators=(version.validator,)),)
+        expect = (ETagIn(etags=(version.etag,)),)
         async with trio.open_nursery() as nursery:
             for _ in range(8):
                 nursery.start_soon(store.delete, bucket, b"key", expect)
@@ -125,7 +125,7 @@ async def test_conditional_deletes_of_a_vanishing_key_succeed(tmp_path: Path) ->
 
 
 def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(validator=f"multi-{len(parts)}", attributes=b"")
+    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 async def test_an_upload_is_either_completed_or_aborted(tmp_path: Path) -> None:
@@ -137,7 +137,7 @@ async def test_an_upload_is_either_completed_or_aborted(tmp_path: Path) -> None:
             upload = await store.create_upload(bucket, key, b"")
             data = noise(70_000, number)
             part = await store.put_part(bucket, key, upload, 1, put_request(data))
-            choices = [PartChoice(number=1, validator=part.validator)]
+            choices = [PartChoice(number=1, etag=part.etag)]
             done: list[str] = []
 
             async def complete() -> None:
@@ -174,11 +174,11 @@ async def test_a_repeated_complete_after_an_overwrite_says_what_the_first_said(
         bucket = await store.create_bucket("bucket", "me", b"")
         upload = await store.create_upload(bucket, b"key", b"")
         part = await store.put_part(bucket, b"key", upload, 1, put_request(b"data"))
-        choices = [PartChoice(number=1, validator=part.validator)]
+        choices = [PartChoice(number=1, etag=part.etag)]
         first = await store.complete_upload(bucket, b"key", upload, choices, _judge)
         await store.put(bucket, b"key", put_request(b"newer"))
         again = await store.complete_upload(bucket, b"key", upload, choices, _judge)
-        assert (again.validator, again.stamp) == (first.validator, first.stamp)
+        assert (again.etag, again.version_ballot) == (first.etag, first.version_ballot)
         assert await read_all(store, bucket, b"key") == b"newer"
 
 

@@ -73,17 +73,17 @@ def test_a_disk_that_was_waited_for_is_avoided_for_a_while():
 
 def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
     times = ReadTimes(0.03, 0.02)
-    while times.try_double():
+    while times.try_hedge():
         pass
     assert times.hedged == 10
     for _ in range(1000):
         times.note_start()
-        times.try_double()
+        times.try_hedge()
     assert 29 <= times.hedged - 10 <= 30
     for _ in range(1000):
         times.note_start()
     before = times.hedged
-    while times.try_double():
+    while times.try_hedge():
         pass
     assert times.hedged - before == 10
 
@@ -91,4 +91,4 @@ def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
 def test_without_a_share_nothing_is_doubled():
     times = ReadTimes(0.0, 0.02)
     times.note_start()
-    assert not times.try_double()
+    assert not times.try_hedge()

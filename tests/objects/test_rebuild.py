@@ -59,7 +59,7 @@ async def test_a_damaged_source_is_left_out_and_becomes_debt(tmp_path, is_cut):
         files[1].write_bytes(good[:100_000] + (b"" if is_cut else b"rotten" + good[100_006:]))
         await lose_and_rebuild(cached, ref, part, files, [0])
         with trio.fail_after(60):
-            while not (await cached.drives[1].status()).heal_debt:  # noqa: ASYNC110 - a commit
+            while not (await cached.drives[1].status()).missing_shards:  # noqa: ASYNC110 - a commit
                 await trio.sleep(0.01)
 
 
@@ -72,7 +72,7 @@ async def test_bytes_that_the_record_does_not_name_are_not_written(tmp_path):
 
 
 async def test_a_read_that_hangs_does_not_hold_up_the_repair(tmp_path, monkeypatch):
-    let_go, open_file = threading.Event(), FileOps.open_past_cache
+    let_go, open_file = threading.Event(), FileOps.open_direct
 
     def hang(self, path):
         let_go.wait(120)
@@ -80,7 +80,7 @@ async def test_a_read_that_hangs_does_not_hold_up_the_repair(tmp_path, monkeypat
 
     async with open_cached(tmp_path, stall_seconds=0.2) as cached:
         stored = await put(cached, MI)
-        monkeypatch.setattr(FileOps, "open_past_cache", hang)
+        monkeypatch.setattr(FileOps, "open_direct", hang)
         try:
             with trio.fail_after(60):
                 await lose_and_rebuild(cached, *stored, [0])

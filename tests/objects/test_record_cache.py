@@ -44,9 +44,9 @@ def test_a_hot_key_is_read_without_asking_drives_until_any_process_writes_to_it(
 class Memory:
     """A cache over registers that the test writes. A read takes `seconds`, and shows what was there when it began."""
 
-    def __init__(self, budget, stamp=(0, 0), seconds=0):
+    def __init__(self, budget, version_ballot=(0, 0), seconds=0):
         self.value, self.seconds, self.asked = 1, seconds, []
-        self.reads = RecordCache(self.read_register, budget, lambda _: stamp)
+        self.reads = RecordCache(self.read_register, budget, lambda _: version_ballot)
 
     async def read_register(self, _, *, bodies=False):
         self.asked.append(bodies)
@@ -104,7 +104,7 @@ async def test_the_budget_holds():
 
 
 async def test_where_other_nodes_write_only_the_bytes_of_hot_keys_are_kept():
-    memory, ref = Memory(100_000, stamp=None), RegisterRef(RowKey(b"key"), 0)
+    memory, ref = Memory(100_000, version_ballot=None), RegisterRef(RowKey(b"key"), 0)
     for _ in range(5):
         assert (await memory.reads.read_object(ref)).bodies
     assert memory.asked == [True, True, True, False, False]  # a quorum is asked each time
@@ -114,7 +114,7 @@ async def test_where_other_nodes_write_only_the_bytes_of_hot_keys_are_kept():
 
 
 async def test_no_caller_misses_a_write_from_before_its_call(autojump_clock):
-    register = Memory(0, stamp=None, seconds=1)
+    register = Memory(0, version_ballot=None, seconds=1)
 
     async def ask(at):
         await trio.sleep(at)
@@ -135,7 +135,7 @@ async def test_no_caller_misses_a_write_from_before_its_call(autojump_clock):
 
 
 async def test_who_waited_for_a_read_that_was_given_up_or_failed_reads_again(autojump_clock):
-    register = Memory(0, stamp=None, seconds=1)
+    register = Memory(0, version_ballot=None, seconds=1)
 
     async def give_up():
         with trio.move_on_after(0.5):

@@ -19,7 +19,7 @@ from cluster.drives.drive import Drive
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
-from cluster.register.mutations import Absent, Precondition, ValidatorIn
+from cluster.register.mutations import Absent, ETagIn, Precondition
 from cluster.register.records import Part, Upload
 from tests.objects.faulty_drive import FaultyDrive, Mode
 from tests.objects.local_store import noise, open_store, put_request, read_all, read_range
@@ -80,7 +80,7 @@ class Host:
 
 
 def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(validator=f"multi-{len(parts)}", attributes=b"")
+    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 class StoreMachine(RuleBasedStateMachine):
@@ -118,11 +118,11 @@ class StoreMachine(RuleBasedStateMachine):
                 self.host.call(self.store.put, self.bucket, key, request)
             return
         version = self.host.call(self.store.put, self.bucket, key, request)
-        self.objects[key] = (version.validator, data)
+        self.objects[key] = (version.etag, data)
 
     @rule(key=KEYS, matching=st.booleans())
     def delete(self, key: bytes, matching: bool) -> None:
-        expect = (ValidatorIn(validators=("other",)),) if not matching else ()
+        expect = (ETagIn(etags=("other",)),) if not matching else ()
         if expect and key in self.objects:
             with pytest.raises(PreconditionError):
                 self.host.call(self.store.delete, self.bucket, key, expect)
@@ -136,9 +136,9 @@ class StoreMachine(RuleBasedStateMachine):
             with pytest.raises(NotFoundError):
                 self.host.call(self.store.get, self.bucket, key)
             return
-        validator, data = self.objects[key]
+        etag, data = self.objects[key]
         found = self.host.call(self.store.get, self.bucket, key)
-        assert (found.version.validator, found.version.size) == (validator, len(data))
+        assert (found.version.etag, found.version.size) == (etag, len(data))
         start, stop = sorted(int(part * len(data)) for part in cut)
         assert self.host.call(read_range, found, start, stop) == data[start:stop]
         assert self.host.call(read_all, self.store, self.bucket, key) == data
@@ -184,7 +184,7 @@ class StoreMachine(RuleBasedStateMachine):
         body = noise(size, seed)
         request = put_request(body)
         part = self.host.call(self.store.put_part, self.bucket, key, upload, number, request)
-        parts[number] = (part.validator, body)
+        parts[number] = (part.etag, body)
 
     @precondition(lambda self: self.uploads)
     @rule(data=st.data(), completed=st.booleans())
@@ -194,12 +194,12 @@ class StoreMachine(RuleBasedStateMachine):
         if not completed or not parts:
             self.host.call(self.store.abort_upload, self.bucket, key, upload)
             return
-        choices = [PartChoice(number=n, validator=parts[n][0]) for n in sorted(parts)]
+        choices = [PartChoice(number=n, etag=parts[n][0]) for n in sorted(parts)]
         complete = self.store.complete_upload
         version = self.host.call(complete, self.bucket, key, upload, choices, _judge)
         again = self.host.call(complete, self.bucket, key, upload, choices, _judge)
-        assert again.stamp == version.stamp
-        self.objects[key] = (version.validator, b"".join(parts[n][1] for n in sorted(parts)))
+        assert again.version_ballot == version.version_ballot
+        self.objects[key] = (version.etag, b"".join(parts[n][1] for n in sorted(parts)))
 
     @rule()
     def delete_bucket(self) -> None:

@@ -1,4 +1,4 @@
-"""The object store over six folders: every verb once, at the sizes where something changes."""
+"""The object store over six directories: every verb once, at the sizes where something changes."""
 
 import hashlib
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, Preco
 from cluster.objects.model import Bucket, PartChoice, Seal
 from cluster.objects.read.source import object_source
 from cluster.objects.store import ObjectStore
-from cluster.register.mutations import Absent, ValidatorIn
+from cluster.register.mutations import Absent, ETagIn
 from cluster.register.records import Part, Upload
 from tests.objects.local_store import noise, open_store, put_request, read_all, read_range
 
@@ -29,7 +29,7 @@ async def test_bodies_of_every_size_come_back(tmp_path: Path) -> None:
             key = b"size/%d" % size
             version = await store.put(bucket, key, put_request(data))
             assert version.size == size
-            assert version.validator == hashlib.md5(data).hexdigest()
+            assert version.etag == hashlib.md5(data).hexdigest()
             found = await store.get(bucket, key)
             assert found.version == version
             assert await read_all(store, bucket, key) == data
@@ -55,12 +55,12 @@ async def test_overwrite_and_delete(tmp_path: Path) -> None:
         with pytest.raises(PreconditionError):
             await store.put(bucket, b"key", put_request(b"x", expect=(Absent(),)))
         with pytest.raises(PreconditionError):
-            await store.delete(bucket, b"key", (ValidatorIn(validators=("other",)),))
+            await store.delete(bucket, b"key", (ETagIn(etags=("other",)),))
         await store.delete(bucket, b"key")
         with pytest.raises(NotFoundError):
             await store.get(bucket, b"key")
         await store.delete(bucket, b"key")
-        await store.delete(bucket, b"key", (ValidatorIn(validators=("other",)),))
+        await store.delete(bucket, b"key", (ETagIn(etags=("other",)),))
 
 
 async def test_listing_with_prefix_delimiter_and_pages(tmp_path: Path) -> None:
@@ -97,7 +97,7 @@ async def _pages(
 
 
 def _judge(_: Upload, parts: Sequence[Part]) -> Seal:
-    return Seal(validator=f"multi-{len(parts)}", attributes=b"")
+    return Seal(etag=f"multi-{len(parts)}", attributes=b"")
 
 
 @pytest.mark.parametrize("count", [3, 20])
@@ -112,7 +112,7 @@ async def test_multipart(tmp_path: Path, count: int) -> None:
         for number, data in enumerate(bodies, 1):
             await store.put_part(bucket, b"key", upload, number, put_request(b"overwritten"))
             part = await store.put_part(bucket, b"key", upload, number, put_request(data))
-            choices.append(PartChoice(number=number, validator=part.validator))
+            choices.append(PartChoice(number=number, etag=part.etag))
         first, more = await store.list_parts(bucket, b"key", upload, after=0, limit=2)
         assert ([info.part.number for info in first], more) == ([1, 2], True)
         rest, more = await store.list_parts(bucket, b"key", upload, after=2, limit=1000)
@@ -122,7 +122,7 @@ async def test_multipart(tmp_path: Path, count: int) -> None:
             [(b"key", upload)],
             False,
         )
-        wrong = [*choices[:-1], PartChoice(number=count, validator="other")]
+        wrong = [*choices[:-1], PartChoice(number=count, etag="other")]
         with pytest.raises(NotFoundError, match="part"):
             await store.complete_upload(bucket, b"key", upload, wrong, _judge)
         version = await store.complete_upload(bucket, b"key", upload, choices, _judge)
@@ -145,7 +145,7 @@ async def test_abort(tmp_path: Path) -> None:
         upload = await store.create_upload(bucket, b"key", b"")
         part = await store.put_part(bucket, b"key", upload, 1, put_request(b"data"))
         await store.abort_upload(bucket, b"key", upload)
-        choices = [PartChoice(number=1, validator=part.validator)]
+        choices = [PartChoice(number=1, etag=part.etag)]
         for attempt in [
             store.complete_upload(bucket, b"key", upload, choices, _judge),
             store.put_part(bucket, b"key", upload, 1, put_request(b"data")),
@@ -169,7 +169,7 @@ async def test_copy(tmp_path: Path) -> None:
                 bucket, b"to",
                 type(request)(source=await object_source(source), digests=request.digests, seal=request.seal),
             )  # fmt: skip
-            assert copied.validator == source.version.validator
+            assert copied.etag == source.version.etag
             assert await read_all(store, bucket, b"to") == noise(size)
 
 

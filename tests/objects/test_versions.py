@@ -26,11 +26,11 @@ from cluster.objects.model import (
     PartChoice,
     Seal,
     Versioning,
-    VersionPlace,
+    VersionPosition,
 )
 from cluster.objects.write.delete import removed_version
 from cluster.register import mutations, spill
-from cluster.register.mutations import Absent, ValidatorIn
+from cluster.register.mutations import Absent, ETagIn
 from cluster.register.proposer import Committed
 from cluster.register.records import KeyState, Version
 from tests.objects.local_store import Bytes, noise, open_store, put_request, read_range
@@ -71,7 +71,7 @@ async def shown(
 ) -> list[tuple[bytes, bytes | None, bool]]:
     """Key, version id (None: a prefix) and whether it is the latest, page by page."""
     rows: list[tuple[bytes, bytes | None, bool]] = []
-    start: VersionPlace | None = VersionPlace(b"")
+    start: VersionPosition | None = VersionPosition(b"")
     while start is not None:
         page = await store.list_versions(
             bucket, prefix=prefix, delimiter=delimiter, start=start, limit=limit
@@ -174,10 +174,10 @@ async def test_preconditions_look_at_the_current_version(opening: Opening) -> No
             await store.put(bucket, b"key", put_request(b"x", expect=(Absent(),)))
         await store.put(bucket, b"key", put_request(b"new"))
         with pytest.raises(PreconditionError):
-            await store.delete(bucket, b"key", (ValidatorIn(validators=(old.validator,)),))
+            await store.delete(bucket, b"key", (ETagIn(etags=(old.etag,)),))
         await store.delete(bucket, b"key")
         # A marker counts as no object: nothing to delete on that condition, and room for a new one.
-        assert await store.delete(bucket, b"key", (ValidatorIn(validators=("x",)),)) is None
+        assert await store.delete(bucket, b"key", (ETagIn(etags=("x",)),)) is None
         await store.put(bucket, b"key", put_request(b"again", expect=(Absent(),)))
         assert await content(store, bucket, b"key") == b"again"
 
@@ -189,7 +189,7 @@ async def test_a_conditional_deletion_by_id_is_not_acknowledged_while_the_versio
         bucket = await store.create_bucket("bucket", "me", b"", ENABLED)
         made = [await store.put(bucket, b"key", put_request(b"x")) for _ in range(4)]
         await store.delete(bucket, b"key")  # the current version is a marker, so no ETag matches
-        expect = (ValidatorIn(validators=(made[0].validator,)),)
+        expect = (ETagIn(etags=(made[0].etag,)),)
         for version in made:
             with pytest.raises(PreconditionError) as refused:
                 await store.delete(bucket, b"key", expect, version_id=version.version_id)
@@ -220,10 +220,10 @@ async def test_an_upload_makes_a_version_and_a_repetition_names_the_same(opening
         choices = []
         for number, body in enumerate(bodies, 1):
             part = await store.put_part(bucket, b"key", upload, number, put_request(body))
-            choices.append(PartChoice(number=number, validator=part.validator))
+            choices.append(PartChoice(number=number, etag=part.etag))
 
         async def complete():
-            seal = Seal(validator="whole", attributes=b"")
+            seal = Seal(etag="whole", attributes=b"")
             return await store.complete_upload(bucket, b"key", upload, choices, lambda _, __: seal)
 
         made = await complete()
@@ -284,7 +284,7 @@ async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening
         ][::-1]
 
         async def behind(version_id: bytes) -> list[bytes]:
-            start = VersionPlace(b"key", version_id)
+            start = VersionPosition(b"key", version_id)
             page = await store.list_versions(
                 bucket, prefix=b"", delimiter=b"", start=start, limit=10
             )
@@ -299,7 +299,7 @@ async def test_a_listing_goes_on_where_it_was_though_the_version_is_gone(opening
         bucket = await store.set_versioning(bucket, SUSPENDED)
         await store.put(bucket, b"key", put_request(b"null"))
         page = await store.list_versions(
-            bucket, prefix=b"", delimiter=b"", start=VersionPlace(b""), limit=1
+            bucket, prefix=b"", delimiter=b"", start=VersionPosition(b""), limit=1
         )
         assert [name(entry.version) for entry in page.entries] == [NULL_VERSION]
         await store.put(bucket, b"key", put_request(b"null again"))
@@ -355,10 +355,10 @@ async def test_old_versions_are_read_tagged_and_deleted_wherever_they_are(openin
             assert await content(store, bucket, b"key", version.version_id) == noise(size)
         tagged = await store.change_attributes(bucket, b"key", made[3].version_id, lambda _: b"tag")
         assert (await store.get(bucket, b"key", made[3].version_id)).version == tagged
-        expired = AttributesAre(stamp=made[3].stamp, attributes=b"")
+        expired = AttributesAre(version_ballot=made[3].version_ballot, attributes=b"")
         with pytest.raises(PreconditionError):
             await store.delete(bucket, b"key", (expired,), version_id=made[3].version_id)
-        mismatch = ValidatorIn(validators=("other",))
+        mismatch = ETagIn(etags=("other",))
         with pytest.raises(PreconditionError):
             await store.delete(bucket, b"key", (mismatch,), version_id=made[3].version_id)
         found = await store.delete(bucket, b"key", version_id=made[3].version_id)
@@ -406,13 +406,17 @@ async def test_a_key_with_too_many_versions_takes_no_more(
 def test_a_deletion_that_met_its_own_effect_does_not_take_a_later_version_for_what_it_removed() -> (
     None
 ):
-    stamp = Ballot(5, 0, 1)
+    version_ballot = Ballot(5, 0, 1)
     later = Version(
-        version_id=None, delete_marker=True, stamp=stamp, op_hlc=5, size=0, validator="", attributes=b"", mtime_ms=1,
+        version_id=None, delete_marker=True, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,
     )  # fmt: skip
     before, after = KeyState(versions=(later,)), KeyState()
-    first = Committed(ballot=stamp, state=after, base=before, wrote=True, stamp=stamp)
+    first = Committed(
+        ballot=version_ballot, state=after, base=before, wrote=True, version_ballot=version_ballot
+    )
     assert removed_version(first, None) == later
     # A repeated proposal finds the state as it is now: the later null version is somebody else's.
-    again = Committed(ballot=stamp, state=before, base=before, wrote=True, stamp=stamp)
+    again = Committed(
+        ballot=version_ballot, state=before, base=before, wrote=True, version_ballot=version_ballot
+    )
     assert removed_version(again, None) is None

@@ -1,7 +1,7 @@
 """Record a workload on a LocalDrive, cut the power everywhere, start the engine on every state, and check what was promised.
 
 Runs as a process of its own, because the recording VFS must lie below the checksum VFS, which registers itself once:
-`python -m tests.powercut.engine FOLDER [MUTANT]`. Exit status 0: every state kept its promises; 1: some did not.
+`python -m tests.powercut.engine DIRECTORY [MUTANT]`. Exit status 0: every state kept its promises; 1: some did not.
 """
 
 import hashlib
@@ -82,7 +82,7 @@ async def workload(drive, log, numbers=range(1, 13)):
         body = body_of(number, 3000)
         ref = BodyRef(id=BodyId(b"%016d" % number), size=len(body), digest=b"")
         version = Version(
-            version_id=None, delete_marker=False, stamp=ballot, op_hlc=ballot.hlc, size=len(body), validator=str(number),
+            version_id=None, delete_marker=False, version_ballot=ballot, op_hlc=ballot.hlc, size=len(body), etag=str(number),
             attributes=b"", mtime_ms=0, body=ref,
         )  # fmt: skip
         promise = await ask(drive, Prepare(row=row, ballot=ballot, epoch=1, bucket_epoch=0))
@@ -134,12 +134,8 @@ async def verify(root, form, acks):
                 assert isinstance(value, Value), value
                 live = value.register.state.live
                 assert live is not None, f"row {facts} is gone"
-                assert int(live.validator) >= int(facts[1]), (
-                    f"row {facts} went back to {live.validator}"
-                )
-                assert value.bodies[live.body.id] == body_of(int(live.validator), 3000), (
-                    "wrong body"
-                )
+                assert int(live.etag) >= int(facts[1]), f"row {facts} went back to {live.etag}"
+                assert value.bodies[live.body.id] == body_of(int(live.etag), 3000), "wrong body"
             elif kind == "promise":
                 low = Ballot(int(facts[0]), 0, 1)
                 row = object_row(BUCKET, b"another")
@@ -177,19 +173,19 @@ def mutate(mutant):
 
 def format_drive(root):
     plan = plan_drives(
-        [drive_format.inspect_folder(root)],
+        [drive_format.inspect_directory(root)],
         code=None,
         arrange=lambda n: ("1+0", [(0, 0)]),
         new_id=lambda: Random(1).randbytes(16),
     )
     format_drives(plan, FileOps())
     mark_formed(plan, FileOps())
-    return drive_format.inspect_folder(root).format
+    return drive_format.inspect_directory(root).format
 
 
-def main(folder, mutant=None):
+def main(directory, mutant=None):
     mutate(mutant)
-    scratch = Path(folder)
+    scratch = Path(directory)
     root, base = scratch / "drive", scratch / "base"
     log = Log()
     log.root = str(root)

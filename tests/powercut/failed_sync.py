@@ -3,7 +3,7 @@
 The writes of a failed fsync stay in the page cache and never reach the disk (Rebello et al., 2020). The drive must
 either keep everything that it has acknowledged, before the error and after it, or stay out of service.
 
-`python -m tests.powercut.failed_sync FOLDER [MUTANT]`; exit statuses as for the engine.
+`python -m tests.powercut.failed_sync DIRECTORY [MUTANT]`; exit statuses as for the engine.
 """
 
 import shutil
@@ -16,7 +16,7 @@ import attrs
 import trio
 
 from cluster.drives.drive import ANSWERING, DriveError, DriveState
-from cluster.drives.local import directory as drive_folder
+from cluster.drives.local import directory as drive_directory
 from cluster.drives.local.drive import open_local_drive
 from cluster.drives.local.shards.files import verify_unknown_shard
 from tests.powercut.engine import SETTINGS, Runtime, format_drive, verify, workload
@@ -86,19 +86,19 @@ def check(scratch, vfs, fault):
         trio.run(verify, state, form, [io.data for io in log.entries[:cut] if io.kind == "ack"])
 
 
-def main(folder, mutant=None):
+def main(directory, mutant=None):
     faults = FAULTS
     if mutant == "page-cache-trusted":
         RecordingFiles.evict = lambda self, path: None
         faults = FAULTS[1:]  # even on a disk that keeps what it has synced
     elif mutant == "commit-number-ignored":
-        drive_folder.describe_rollback = lambda **_: ""
+        drive_directory.describe_rollback = lambda **_: ""
     else:
         assert mutant is None, mutant
     vfs = RecordingVFS(Log())
     for number, fault in enumerate(faults):
         try:
-            check(Path(folder, str(number)), vfs, fault)
+            check(Path(directory, str(number)), vfs, fault)
         except BaseException as error:
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]

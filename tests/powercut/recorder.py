@@ -2,7 +2,7 @@
 
 SIGKILL proves nothing about fsync: the page cache survives it. Here the index runs on a VFS that records below the
 checksum VFS, and shard files go through a recording FileOps. A state after a cut holds what was synced, and any part of
-what was not: none of it, all of it, or a random subset torn at 512 bytes. A new file whose folder was not synced may be
+what was not: none of it, all of it, or a random subset torn at 512 bytes. A new file whose directory was not synced may be
 missing altogether. A sync can be made to fail: then the real file stands for the page cache, and the log for the disk.
 """
 
@@ -153,7 +153,7 @@ class _File:
     durable: bytearray = attrs.field(factory=bytearray)
     pending: list = attrs.field(factory=list)
     entry_durable: bool = False
-    replaced: "_File | None" = None  # what the name means until the folder is synced
+    replaced: "_File | None" = None  # what the name means until the directory is synced
     # What was durable before each of the last syncs.
     before_syncs: deque = attrs.field(factory=lambda: deque([b""], maxlen=FORGOTTEN_SYNCS))
 
@@ -191,7 +191,7 @@ class _File:
 
 
 def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: Random):
-    """Build the folder as it may be after a power cut behind entry `cut`; `base` is its state before the log began."""
+    """Build the directory as it may be after a power cut behind entry `cut`; `base` is its state before the log began."""
     shutil.copytree(base, into)
     files: dict[str, _File] = {}
 
@@ -212,7 +212,7 @@ def materialise(base: Path, log: Log, cut: int, into: Path, variant: str, rng: R
                 file.record(io)
                 if ".db" in io.path:
                     file.entry_durable = (
-                        True  # SQLite syncs the folder of a file that it has created
+                        True  # SQLite syncs the directory of a file that it has created
                     )
             case "sync-dir":
                 for path, file in files.items():

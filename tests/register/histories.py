@@ -230,7 +230,7 @@ class History:
         expected = None
         if kind == "replace":
             states = [d.register(ROW).state for d in self.layout.drives]
-            seen = [s.live.validator for s in states if s.live]
+            seen = [s.live.etag for s in states if s.live]
             expected = int(rng.choice(seen)) if seen else 0
         shown = "put" if kind == "upload" else kind
         op = Op(kind=shown, key=b"key", value=value, expected=expected, start=self.now)

@@ -20,10 +20,10 @@ from cluster.register.mutations import (
     Absent,
     CompleteUpload,
     DeleteVersion,
+    ETagIn,
     OpenUpload,
     PutVersion,
     UploadOpen,
-    ValidatorIn,
 )
 from cluster.register.proposer import (
     Committed,
@@ -217,7 +217,7 @@ class Client:
         if found is None:
             return "failed"
         live = found.state.live
-        return "ok", int(live.validator) if live else None
+        return "ok", int(live.etag) if live else None
 
     def delete(self):
         return _outcome((yield from self.commit(ROW, DeleteVersion())))
@@ -230,7 +230,7 @@ class Client:
         if self.op.kind == "create":
             expect = (Absent(),)
         elif self.op.kind == "replace":
-            expect = (ValidatorIn(validators=(str(self.op.expected),)),)
+            expect = (ETagIn(etags=(str(self.op.expected),)),)
         return _outcome((yield from self._put(ROW, part, expect)))
 
     def _put(self, row, part, expect=()):
@@ -240,8 +240,8 @@ class Client:
     def version(self, *parts):
         value = str(self.op.value)
         return Version(
-            version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=self.clock.tick().hlc, size=1,
-            validator=value, attributes=b"", mtime_ms=0, parts=parts,
+            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=self.clock.tick().hlc, size=1,
+            etag=value, attributes=b"", mtime_ms=0, parts=parts,
         )  # fmt: skip
 
     def stage(self):
@@ -261,7 +261,7 @@ class Client:
             return None
         self.staged[data_id] = [layout.drives[i] for i in on]
         return Part(
-            number=1, size=1, validator="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
+            number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
             k=self.h.k, m=0, block=1, staged=sum(1 << i for i in on), digest_root=b"",
         )  # fmt: skip
 

@@ -39,6 +39,8 @@ from cluster.register.mutations import (
     AttributesAre,
     CompleteUpload,
     DeleteVersion,
+    ETagIn,
+    ETagNotIn,
     HeadIs,
     ModifiedAt,
     MovePart,
@@ -48,8 +50,6 @@ from cluster.register.mutations import (
     SizeIs,
     Unchanged,
     UploadOpen,
-    ValidatorIn,
-    ValidatorNotIn,
     apply_mutation,
     check_preconditions,
     removed_data,
@@ -81,7 +81,7 @@ def data_id(ms, tail=b"0"):
 
 def part(data, **changes):
     base = Part(
-        number=1, size=1, validator="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=4, m=2, block=1,
+        number=1, size=1, etag="p", attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=4, m=2, block=1,
         staged=0b111111, digest_root=b"",
     )  # fmt: skip
     return attrs_replace(base, **changes)
@@ -93,22 +93,22 @@ def attrs_replace(struct, **changes):
     return msgspec.structs.replace(struct, **changes)
 
 
-def version(validator="e", **changes):
+def version(etag="e", **changes):
     base = Version(
         version_id=None,
         delete_marker=False,
-        stamp=BALLOT_ZERO,
+        version_ballot=BALLOT_ZERO,
         op_hlc=900,
         size=1,
-        validator=validator,
+        etag=etag,
         attributes=b"",
         mtime_ms=5,
     )
     return attrs_replace(base, **changes)
 
 
-LIVE = KeyState(versions=(version("live", stamp=B1),))
-MARKED = KeyState(versions=(version("gone", delete_marker=True, stamp=B1),))
+LIVE = KeyState(versions=(version("live", version_ballot=B1),))
+MARKED = KeyState(versions=(version("gone", delete_marker=True, version_ballot=B1),))
 OPEN = KeyState(uploads=(Upload(upload_id=UPLOAD, created=B1, attributes=b"", mtime_ms=1),))
 
 
@@ -120,24 +120,24 @@ OPEN = KeyState(uploads=(Upload(upload_id=UPLOAD, created=B1, attributes=b"", mt
         (Absent(), LIVE, "exists"),
         (Present(), LIVE, None),
         (Present(), MARKED, "absent"),
-        (ValidatorIn(validators=("x", "live")), LIVE, None),
-        (ValidatorIn(validators=("x",)), LIVE, "mismatch"),
-        (ValidatorIn(validators=("gone",)), MARKED, "absent"),
-        (ValidatorNotIn(validators=("x",)), LIVE, None),
-        (ValidatorNotIn(validators=("x", "live")), LIVE, "mismatch"),
-        (ValidatorNotIn(validators=("gone",)), MARKED, None),
+        (ETagIn(etags=("x", "live")), LIVE, None),
+        (ETagIn(etags=("x",)), LIVE, "mismatch"),
+        (ETagIn(etags=("gone",)), MARKED, "absent"),
+        (ETagNotIn(etags=("x",)), LIVE, None),
+        (ETagNotIn(etags=("x", "live")), LIVE, "mismatch"),
+        (ETagNotIn(etags=("gone",)), MARKED, None),
         (SizeIs(size=LIVE.versions[0].size), LIVE, None),
         (SizeIs(size=77), LIVE, "mismatch"),
         (SizeIs(size=77), EMPTY, "absent"),
         (ModifiedAt(second=LIVE.versions[0].mtime_ms // 1000), LIVE, None),
         (ModifiedAt(second=77), LIVE, "mismatch"),
         (ModifiedAt(second=77), MARKED, "absent"),
-        (AttributesAre(stamp=B1, attributes=LIVE.versions[0].attributes), LIVE, None),
-        (AttributesAre(stamp=B1, attributes=b"other"), LIVE, "changed"),
-        (AttributesAre(stamp=B2, attributes=LIVE.versions[0].attributes), LIVE, "changed"),
-        (HeadIs(stamp=B1), LIVE, None),
-        (HeadIs(stamp=B2), LIVE, "changed"),
-        (HeadIs(stamp=None), EMPTY, None),
+        (AttributesAre(version_ballot=B1, attributes=LIVE.versions[0].attributes), LIVE, None),
+        (AttributesAre(version_ballot=B1, attributes=b"other"), LIVE, "changed"),
+        (AttributesAre(version_ballot=B2, attributes=LIVE.versions[0].attributes), LIVE, "changed"),
+        (HeadIs(version_ballot=B1), LIVE, None),
+        (HeadIs(version_ballot=B2), LIVE, "changed"),
+        (HeadIs(version_ballot=None), EMPTY, None),
         (UploadOpen(upload_id=UPLOAD), OPEN, None),
         (UploadOpen(upload_id=UPLOAD), EMPTY, "no-upload"),
     ],
@@ -151,8 +151,8 @@ def test_put_replaces_and_stamps_and_clamps_the_time():
     new = apply_mutation(
         PutVersion(version=version("n", mtime_ms=1, parts=(part(data_id(1)),))), LIVE, B2
     )
-    assert [v.validator for v in new.versions] == ["n"]
-    assert new.live.stamp == B2
+    assert [v.etag for v in new.versions] == ["n"]
+    assert new.live.version_ballot == B2
     assert new.live.parts[0].intro == B2
     assert new.live.mtime_ms == 5
 
@@ -181,14 +181,14 @@ def test_a_version_refers_to_a_copy_of_its_data_unless_it_has_changed_or_the_cop
         part(data_id(2), intro=B1),
         part(data_id(3), set_id=1),
     )
-    base = KeyState(versions=(version("w", stamp=B1, parts=(old, kept)),))
-    move = MovePart(stamp=B1, old=old.data_id, copy=copy, until_ms=B3.hlc)
+    base = KeyState(versions=(version("w", version_ballot=B1, parts=(old, kept)),))
+    move = MovePart(version_ballot=B1, old=old.data_id, copy=copy, until_ms=B3.hlc)
     new = apply_mutation(move, base, B3)
     assert new.live == attrs_replace(base.live, parts=(attrs_replace(copy, intro=B3), kept))
     assert removed_data(base, new) == (old.data_id,)
     for late_or_gone, state in (
         (attrs_replace(move, until_ms=B3.hlc - 1), base),
-        (attrs_replace(move, stamp=B2), base),
+        (attrs_replace(move, version_ballot=B2), base),
         (move, new),
         (move, EMPTY),
     ):
@@ -280,14 +280,14 @@ def test_other_epochs_and_fenced_buckets_are_refused():
 
 def test_the_age_rule():
     a = acceptor()
-    old = KeyState(versions=(version(stamp=B2, op_hlc=1499),))
+    old = KeyState(versions=(version(version_ballot=B2, op_hlc=1499),))
     assert isinstance(a.accept(accept(B2, old), BOTTOM, ()), Expired)
     fresh = KeyState(
-        versions=(version(stamp=B2, op_hlc=1500, parts=(part(data_id(0), intro=B2),)),)
+        versions=(version(version_ballot=B2, op_hlc=1500, parts=(part(data_id(0), intro=B2),)),)
     )
     assert isinstance(a.accept(accept(B2, fresh), BOTTOM, ()), WriteRow)
     stale_data = KeyState(
-        versions=(version(stamp=B3, op_hlc=2900, parts=(part(data_id(0), intro=B3),)),)
+        versions=(version(version_ballot=B3, op_hlc=2900, parts=(part(data_id(0), intro=B3),)),)
     )
     assert isinstance(a.accept(accept(B3, stale_data), BOTTOM, ()), Expired)
 
@@ -295,15 +295,19 @@ def test_the_age_rule():
 def test_missing_bodies_are_asked_for_and_missing_shards_are_debt():
     a = acceptor()
     body = BodyRef(id=BodyId(b"i" * 16), size=1, digest=b"")
-    state = KeyState(versions=(version(stamp=B2, op_hlc=2000, body=body),))
+    state = KeyState(versions=(version(version_ballot=B2, op_hlc=2000, body=body),))
     assert isinstance(a.accept(accept(B2, state), BOTTOM, ()), NeedBodies)
     assert isinstance(a.accept(accept(B2, state), BOTTOM, (body.id,)), WriteRow)
     unstaged = KeyState(
         versions=(
-            version(stamp=B3, op_hlc=3000, parts=(part(data_id(2999), intro=B3, staged=0b111101),)),
+            version(
+                version_ballot=B3,
+                op_hlc=3000,
+                parts=(part(data_id(2999), intro=B3, staged=0b111101),),
+            ),
         )
     )
-    assert len(a.accept(accept(B3, unstaged), BOTTOM, ()).debt) == 1
+    assert len(a.accept(accept(B3, unstaged), BOTTOM, ()).repair) == 1
 
 
 def test_a_corrupt_row_gives_no_vote_and_is_repaired_from_above():

@@ -39,13 +39,13 @@ TEXT = st.text(max_size=6)
 BYTES = st.binary(max_size=6)
 BALLOTS = st.builds(Ballot, NUMBERS, NUMBERS, NUMBERS)
 PARTS = st.builds(
-    Part, number=NUMBERS, size=NUMBERS, validator=TEXT, attributes=BYTES, data_id=IDS, intro=BALLOTS,
+    Part, number=NUMBERS, size=NUMBERS, etag=TEXT, attributes=BYTES, data_id=IDS, intro=BALLOTS,
     codec=TEXT, set_id=NUMBERS, k=NUMBERS, m=NUMBERS, block=NUMBERS, staged=NUMBERS, digest_root=IDS,
 )  # fmt: skip
 BODIES = st.builds(BodyRef, id=IDS, size=NUMBERS, digest=IDS, count=NUMBERS)
 VERSIONS = st.builds(
-    Version, version_id=st.none() | BYTES, delete_marker=st.booleans(), stamp=BALLOTS, op_hlc=NUMBERS,
-    size=NUMBERS, validator=TEXT, attributes=BYTES, mtime_ms=NUMBERS, body=st.none() | BODIES,
+    Version, version_id=st.none() | BYTES, delete_marker=st.booleans(), version_ballot=BALLOTS, op_hlc=NUMBERS,
+    size=NUMBERS, etag=TEXT, attributes=BYTES, mtime_ms=NUMBERS, body=st.none() | BODIES,
     parts=st.lists(PARTS, max_size=2).map(tuple), upload_id=st.none() | IDS,
 )  # fmt: skip
 UPLOADS = st.builds(Upload, upload_id=IDS, created=BALLOTS, attributes=BYTES, mtime_ms=NUMBERS)
@@ -54,7 +54,7 @@ STATES = st.builds(
     versions=st.lists(VERSIONS, max_size=2).map(tuple),
     uploads=st.lists(UPLOADS, max_size=2).map(tuple),
     done=st.lists(
-        st.builds(CompletedUpload, upload_id=IDS, stamp=BALLOTS, validator=TEXT), max_size=2
+        st.builds(CompletedUpload, upload_id=IDS, version_ballot=BALLOTS, etag=TEXT), max_size=2
     ).map(tuple),
     ring=st.lists(
         st.builds(Applied, op_id=IDS, ballot=BALLOTS, removed=st.lists(IDS, max_size=2).map(tuple)),

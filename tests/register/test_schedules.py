@@ -70,7 +70,7 @@ class Set:
             done = self.attempt(proposer(None, b"r", again.hlc), again, prepare=positions)
             assert isinstance(done, Committed)
             state = done.state
-        self.saw("get", int(state.live.validator) if state.live else None)
+        self.saw("get", int(state.live.etag) if state.live else None)
         return state
 
     def saw(self, kind, value=None):
@@ -96,11 +96,11 @@ def writer(history, op_hlc):
     data_id = new_data_id(op_hlc, NodeId(1), Random(1))
     assert set(history.ask_all(Stage(data_id)).values()) == {Done()}
     part = Part(
-        number=1, size=1, validator="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
+        number=1, size=1, etag="", attributes=b"", data_id=data_id, intro=BALLOT_ZERO, codec="", set_id=0,
         k=K, m=1, block=1, staged=7, digest_root=b"",
     )  # fmt: skip
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=op_hlc, size=1, validator="1",
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=op_hlc, size=1, etag="1",
         attributes=b"", mtime_ms=0, parts=(part,),
     )  # fmt: skip
     return proposer(PutVersion(version=version), b"w", op_hlc)
@@ -120,7 +120,7 @@ def test_a_repeated_attempt_that_finds_itself_applied_reports_what_it_replaced()
     delete = proposer(DeleteVersion(), b"d", T + 1)
     assert isinstance(w.attempt(delete, Ballot(T + 1, 0, 2), accept=[0]), Retry)
     done = w.attempt(delete, Ballot(T + 2, 0, 2))
-    assert (done.stamp, done.base) == (Ballot(T + 1, 0, 2), before)
+    assert (done.version_ballot, done.base) == (Ballot(T + 1, 0, 2), before)
 
 
 def slow_writer_after_a_purge(mutant, *, first, buried, again):

@@ -14,7 +14,7 @@ from cluster.register.mutations import (
     SetAttributes,
     Unchanged,
     apply_mutation,
-    check_place,
+    check_not_moved,
     record_data,
     removed_data,
 )
@@ -48,7 +48,7 @@ class Registers:
         """The state after a commit; None: another register decides."""
         self.now += 1
         base = self.states.get(row, EMPTY)
-        if check_place(mutation, base) is not None:
+        if check_not_moved(mutation, base) is not None:
             return None
         after = apply_mutation(mutation, base, Ballot(self.now, 0, 1))
         if isinstance(after, Unchanged):
@@ -71,7 +71,7 @@ class Registers:
             return False
         if spilled.move is Move.OUT:
             leaving = spill.leaving_versions(state)
-            row = spill_row(KEY, leaving[-1].stamp, spilled.changed)
+            row = spill_row(KEY, leaving[-1].version_ballot, spilled.changed)
             self.take(row, FillSpill(versions=leaving, until_ms=self.now + TTL_MS))
             after = Spilled(spilled.edge, spilled.edge, BALLOT_ZERO)
             self.take(KEY, MoveVersions(since=spilled.changed, spilled=after))
@@ -86,20 +86,20 @@ class Registers:
             self.take(KEY, MoveVersions(since=spilled.changed, spilled=after))
         return True
 
-    def spills(self, stamp):
+    def spills(self, version_ballot):
         """The registers with versions among those of the names from this stamp on."""
-        start, stop = spills_from(KEY, stamp)
+        start, stop = spills_from(KEY, version_ballot)
         return [r for r in sorted(self.states) if start <= r < stop and self.states[r].versions]
 
-    def change(self, stamp, mutation):
+    def change(self, version_ballot, mutation):
         """Change a named version in the register that has it, as `change_version` does."""
         while (after := self.commit(KEY, mutation)) is None:
             state = self.states[KEY]
             if self.move():
                 continue
             below = state.spilled.below
-            if stamp is not None and stamp < below:
-                return self.commit(self.spills(stamp)[0], mutation)
+            if version_ballot is not None and version_ballot < below:
+                return self.commit(self.spills(version_ballot)[0], mutation)
             rows = self.spills(below)
             after = replace(state.spilled, move=Move.BACK, row=rows[0]) if rows else None
             self.take(KEY, MoveVersions(since=state.spilled.changed, spilled=after))
@@ -118,7 +118,7 @@ class Registers:
             below = state.spilled.below
             for row in self.spills(below):
                 found += self.states[row].versions if spill_oldest(row) < below else ()
-        return sorted(found, key=lambda version: version.stamp, reverse=True)
+        return sorted(found, key=lambda version: version.version_ballot, reverse=True)
 
 
 KINDS = [
@@ -158,18 +158,22 @@ def run(steps):
                 version = template("v", data=DataId(b"%016d" % number))
                 state = registers.commit(KEY, PutVersion(version=version, named=named))
                 model = [entry for entry in model if named or entry[1]]
-                model.insert(0, (state.versions[0].stamp, named, b""))
+                model.insert(0, (state.versions[0].version_ballot, named, b""))
             case "newest" | "any" if model:
-                stamp, named, _ = gone = model[0 if kind == "newest" else pick % len(model)]
-                name = stamp.pack() if named else None
-                registers.change(stamp if named else None, DeleteVersion(version_id=name))
+                version_ballot, named, _ = gone = model[
+                    0 if kind == "newest" else pick % len(model)
+                ]
+                name = version_ballot.pack() if named else None
+                registers.change(version_ballot if named else None, DeleteVersion(version_id=name))
                 model.remove(gone)
             case "tag" if model:
                 at = pick % len(model)
-                stamp, named, _ = model[at]
+                version_ballot, named, _ = model[at]
                 tag = b"%d" % number
-                registers.change(stamp, SetAttributes(stamp=stamp, attributes=tag))
-                model[at] = (stamp, named, tag)
+                registers.change(
+                    version_ballot, SetAttributes(version_ballot=version_ballot, attributes=tag)
+                )
+                model[at] = (version_ballot, named, tag)
             case "step":
                 registers.move()
             case "late" if registers.steps:
@@ -177,17 +181,17 @@ def run(steps):
             case "purge":
                 registers.purge()
         shown = registers.versions()
-        assert [(v.stamp, v.version_id is not None, v.attributes) for v in shown] == model
+        assert [(v.version_ballot, v.version_id is not None, v.attributes) for v in shown] == model
         state = registers.states.get(KEY, EMPTY)
-        assert [v.stamp for v in state.versions[:1]] == [entry[0] for entry in model[:1]]
+        assert [v.version_ballot for v in state.versions[:1]] == [entry[0] for entry in model[:1]]
         assert not registers.garbage & record_data(KeyState(versions=tuple(shown)))
 
 
 def test_a_spill_register_is_named_so_that_a_version_finds_it():
     rows = [spill_row(KEY, Ballot(at, 0, 1), Ballot(at + 9, 0, 1)) for at in (30, 20, 10)]
     assert rows == sorted(rows)
-    for stamp, first in ((35, 0), (30, 0), (29, 1), (10, 2)):
-        start, stop = spills_from(KEY, Ballot(stamp, 0, 1))
+    for version_ballot, first in ((35, 0), (30, 0), (29, 1), (10, 2)):
+        start, stop = spills_from(KEY, Ballot(version_ballot, 0, 1))
         assert [row for row in rows if start <= row < stop] == rows[first:]
     assert {owner_row(row) for row in rows} == {KEY}
     assert spill_oldest(rows[0]) == Ballot(30, 0, 1)
@@ -199,7 +203,7 @@ def test_long_part_lists_leave_a_record_soon():
         body = BodyRef(BodyId(b"%016d" % number), spill.MOST_BODY_BYTES // 2, bytes(16), count=9000)
         put = PutVersion(version=template("v", body=body), named=True)
         state = apply_mutation(put, state, Ballot(1000 + number, 0, 1))
-    assert [version.stamp.hlc for version in spill.leaving_versions(state)] == [1001, 1000]
+    assert [version.version_ballot.hlc for version in spill.leaving_versions(state)] == [1001, 1000]
 
 
 def test_an_upload_whose_version_may_have_moved_keeps_its_parts():

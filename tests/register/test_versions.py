@@ -11,13 +11,13 @@ from cluster.register import mutations
 from cluster.register.messages import Promise
 from cluster.register.mutations import (
     Absent,
+    BelowVersionLimit,
     CompleteUpload,
     DeleteVersion,
+    ETagIn,
     OpenUpload,
     PutVersion,
-    RoomForVersion,
     Unchanged,
-    ValidatorIn,
     apply_mutation,
     check_preconditions,
     find_version,
@@ -44,12 +44,12 @@ def template(name, *, marker=False, data=None, body=None):
     if data is not None:
         parts = (
             Part(
-                number=1, size=1, validator=name, attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=1, m=0,
+                number=1, size=1, etag=name, attributes=b"", data_id=data, intro=BALLOT_ZERO, codec="c", set_id=0, k=1, m=0,
                 block=1, staged=1, digest_root=b"",
             ),
         )  # fmt: skip
     return Version(
-        version_id=None, delete_marker=marker, stamp=BALLOT_ZERO, op_hlc=0, size=0, validator=name, attributes=b"", mtime_ms=1,
+        version_id=None, delete_marker=marker, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag=name, attributes=b"", mtime_ms=1,
         body=body, parts=parts,
     )  # fmt: skip
 
@@ -115,7 +115,7 @@ def test_versions_behave_like_a_plain_list(steps):
                 )
                 new = apply_mutation(done, opened, ballot(number))
                 assert not new.uploads
-                assert new.done[-1].stamp == new.versions[0].stamp
+                assert new.done[-1].version_ballot == new.versions[0].version_ballot
                 model.put(number, named=named)
             case "delete":
                 made = pick % (number + 1)
@@ -138,19 +138,19 @@ def test_versions_behave_like_a_plain_list(steps):
 def agree(state, model):
     expected = model.versions[::-1]
     assert [
-        (int(v.validator), v.version_id is None, v.delete_marker) for v in state.versions
+        (int(v.etag), v.version_id is None, v.delete_marker) for v in state.versions
     ] == expected
-    stamps = [v.stamp for v in state.versions]
+    stamps = [v.version_ballot for v in state.versions]
     assert stamps == sorted(set(stamps), reverse=True)
     for version in state.versions:
-        assert version.version_id in {None, version.stamp.pack()}
+        assert version.version_id in {None, version.version_ballot.pack()}
         assert find_version(state, version.version_id) == version
     live = state.live
     assert (live is None) == (not expected or expected[0][2])
     # Preconditions are about the current version, whatever lies below it.
     assert (check_preconditions((Absent(),), state) is None) == (live is None)
     for number, _, _ in expected[1:]:
-        refused = check_preconditions((ValidatorIn(validators=(str(number),)),), state)
+        refused = check_preconditions((ETagIn(etags=(str(number),)),), state)
         assert refused is not None
 
 
@@ -165,9 +165,9 @@ def test_deleting_the_newest_makes_the_next_one_live_again():
     )
     assert state.live is None
     state = apply_mutation(DeleteVersion(version_id=ballot(3).pack()), state, ballot(4))
-    assert state.live.validator == "2"
+    assert state.live.etag == "2"
     state = apply_mutation(DeleteVersion(version_id=ballot(2).pack()), state, ballot(5))
-    assert state.live.validator == "1"
+    assert state.live.etag == "1"
 
 
 def promised(proposer, number, register):
@@ -187,8 +187,8 @@ def test_a_version_that_is_proposed_again_is_there_once_with_its_first_stamp():
     other = apply_mutation(PutVersion(version=template("w"), named=True), sent.state, ballot(2))
     step = promised(proposer, 3, Register(ballot=ballot(2), state=other, chosen=True))
     assert isinstance(step, Committed)
-    assert step.stamp == ballot(1)
-    assert [v.validator for v in step.state.versions] == ["w", "v"]
+    assert step.version_ballot == ballot(1)
+    assert [v.etag for v in step.state.versions] == ["w", "v"]
 
 
 def test_a_deletion_by_id_that_is_proposed_again_does_not_touch_what_came_later():
@@ -199,7 +199,7 @@ def test_a_deletion_by_id_that_is_proposed_again_does_not_touch_what_came_later(
     later = apply_mutation(PutVersion(version=template("new")), sent.state, ballot(2))
     step = promised(proposer, 3, Register(ballot=ballot(2), state=later, chosen=True))
     assert isinstance(step, Committed)
-    assert step.state.live.validator == "new"
+    assert step.state.live.etag == "new"
 
 
 def test_a_confirmation_changes_no_stamp():
@@ -220,7 +220,7 @@ def test_a_confirmation_changes_no_stamp():
 def test_a_key_takes_no_more_versions_than_fit_a_message(size, monkeypatch):
     monkeypatch.setattr(mutations, "MAX_VERSIONS", 100)
     monkeypatch.setattr(mutations, "MAX_RECORD_BYTES", 200_000)
-    state, room = EMPTY, (RoomForVersion(),)
+    state, room = EMPTY, (BelowVersionLimit(),)
     while check_preconditions(room, state) is None:
         body = BodyRef(BodyId(b"b" * 16), size, bytes(16)) if size else None
         put = PutVersion(version=template("v", body=body), named=True)

@@ -77,7 +77,7 @@ class Client:
     region: str = "us-east-1"  # that the operator has named
     signs_for: str = ""
     grants: Grants = EVERYTHING
-    data_keys: KeySource | None = None
+    key_encryption_keys: KeySource | None = None
     scheme: str = "http"
     context: Context = attrs.field(init=False)
 
@@ -87,7 +87,7 @@ class Client:
             region=self.region,
             now=lambda: START_MS / 1000 + 500,
             offload=trio.to_thread.run_sync,
-            data_keys=self.data_keys,
+            key_encryption_keys=self.key_encryption_keys,
         )
 
     async def __call__(

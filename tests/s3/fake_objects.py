@@ -11,7 +11,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.errors import ExistsError, NotEmptyError, NotFoundError, PreconditionError
 from cluster.base.ids import BucketId, DataId, UploadId
 from cluster.metadata.commit import refusal_error
-from cluster.objects.listing import resume_behind
+from cluster.objects.listing import position_after
 from cluster.objects.model import (
     Bucket,
     Entry,
@@ -27,19 +27,19 @@ from cluster.objects.model import (
     VersionEntry,
     Versioning,
     VersionListing,
-    VersionPlace,
+    VersionPosition,
 )
 from cluster.objects.read.get import choose_version
-from cluster.objects.spill.listing import versions_behind
+from cluster.objects.spill.listing import versions_after
 from cluster.register.mutations import (
     AbortUpload,
+    BelowVersionLimit,
     CompleteUpload,
     DeleteVersion,
     Mutation,
     OpenUpload,
     Precondition,
     PutVersion,
-    RoomForVersion,
     SetAttributes,
     Unchanged,
     UploadOpen,
@@ -82,7 +82,7 @@ class FakeObject:
 
     async def open(self, start: int, stop: int) -> FakeReader:
         assert 0 <= start <= stop <= self.version.size
-        data = memoryview(self.store.bodies[self.version.stamp])[start:stop]
+        data = memoryview(self.store.bodies[self.version.version_ballot])[start:stop]
         self.store.open_readers += 1
         step = 100_000
         return FakeReader(
@@ -120,7 +120,7 @@ class FakeObjects:
             raise ExistsError(name)
         ballot = self._tick()
         self.buckets[name] = Bucket(
-            name=name, bucket_id=BucketId(ballot.pack()), epoch=1, generation=(0,),
+            name=name, bucket_id=BucketId(ballot.pack()), epoch=1, placement_sets=(0,),
             created_ms=ballot.hlc, owner=owner, attributes=attributes,
             versioning=versioning, quota=quota, creator=creator,
         )  # fmt: skip
@@ -181,7 +181,7 @@ class FakeObjects:
     ) -> KeyState:
         base = self._state(bucket, key)
         if isinstance(mutation, PutVersion | CompleteUpload) and mutation.named:
-            expect = (*expect, RoomForVersion())
+            expect = (*expect, BelowVersionLimit())
         refused = check_preconditions(expect, base)
         if refused is not None:
             raise refusal_error(refused)
@@ -202,8 +202,8 @@ class FakeObjects:
 
     def _version(self, seal: Seal, size: int, parts: tuple[Part, ...] = ()) -> Version:
         return Version(
-            version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0, size=size,
-            validator=seal.validator, attributes=seal.attributes,
+            version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
+            etag=seal.etag, attributes=seal.attributes,
             mtime_ms=START_MS + 1000 * (self.ticks + 1) + 123, parts=parts,
         )  # fmt: skip
 
@@ -214,7 +214,7 @@ class FakeObjects:
         put = PutVersion(version=template, named=self._now(bucket).names_versions)
         live = self._commit(bucket, key, put, request.expect).live
         assert live is not None
-        self.bodies[live.stamp] = data
+        self.bodies[live.version_ballot] = data
         return live
 
     async def get(self, bucket: Bucket, key: bytes, version_id: bytes | None = None) -> FakeObject:
@@ -242,9 +242,7 @@ class FakeObjects:
                 raise PreconditionError
             return None
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
-            marker = replace(
-                self._version(Seal(validator="", attributes=b""), 0), delete_marker=True
-            )
+            marker = replace(self._version(Seal(etag="", attributes=b""), 0), delete_marker=True)
             put = PutVersion(version=marker, named=now.names_versions)
             return self._commit(bucket, key, put, expect).head
         self._commit(bucket, key, DeleteVersion(version_id=version_id or None), expect)
@@ -255,7 +253,11 @@ class FakeObjects:
     ) -> Version:
         version = choose_version(self._state(bucket, key), version_id)
         changed = replace(version, attributes=change(version.attributes))
-        self._commit(bucket, key, SetAttributes(stamp=version.stamp, attributes=changed.attributes))
+        self._commit(
+            bucket,
+            key,
+            SetAttributes(version_ballot=version.version_ballot, attributes=changed.attributes),
+        )
         return changed
 
     async def list(
@@ -279,7 +281,7 @@ class FakeObjects:
         return Listing(entries=tuple(entries.values()), resume=None)
 
     async def list_versions(
-        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPlace, limit: int
+        self, bucket: Bucket, *, prefix: bytes, delimiter: bytes, start: VersionPosition, limit: int
     ) -> VersionListing:
         assert limit >= 1
         entries: dict[tuple[bytes, bytes | None], VersionEntry] = {}
@@ -292,13 +294,13 @@ class FakeObjects:
                 name = key[: cut + len(delimiter)]
                 entries[name, None] = VersionEntry(key=name)
                 continue
-            for version in versions_behind(versions, start.behind if key == start.key else None):
-                entries[key, version.stamp.pack()] = VersionEntry(
+            for version in versions_after(versions, start.behind if key == start.key else None):
+                entries[key, version.version_ballot.pack()] = VersionEntry(
                     key=key, version=version, is_latest=version == versions[0]
                 )
         page = tuple(entries.values())[:limit]
         return VersionListing(
-            entries=page, resume=resume_behind(page[-1]) if len(entries) > limit else None
+            entries=page, resume=position_after(page[-1]) if len(entries) > limit else None
         )
 
     # -- uploads
@@ -351,7 +353,7 @@ class FakeObjects:
         chosen = [self.parts.get((upload, choice.number)) for choice in choices]
         rows = []
         for row, choice in zip(chosen, choices, strict=True):
-            if row is None or row[0].validator != choice.validator:
+            if row is None or row[0].etag != choice.etag:
                 raise NotFoundError("part", str(choice.number))
             rows.append(row)
         parts = tuple(row[0] for row in rows)
@@ -368,17 +370,17 @@ class FakeObjects:
             (UploadOpen(upload_id=upload), *expect),
         ).live
         assert live is not None
-        self.bodies[live.stamp] = b"".join(row[1] for row in rows)
+        self.bodies[live.version_ballot] = b"".join(row[1] for row in rows)
         return live
 
     def _overwritten(self, bucket: Bucket, done: CompletedUpload) -> Version:
-        version = self._version(Seal(validator=done.validator, attributes=b""), 0)
-        version_id = done.stamp.pack() if self._now(bucket).names_versions else None
+        version = self._version(Seal(etag=done.etag, attributes=b""), 0)
+        version_id = done.version_ballot.pack() if self._now(bucket).names_versions else None
         return replace(
             version,
             version_id=version_id,
-            stamp=done.stamp,
-            mtime_ms=done.stamp.hlc,
+            version_ballot=done.version_ballot,
+            mtime_ms=done.version_ballot.hlc,
             upload_id=done.upload_id,
         )
 
@@ -401,7 +403,7 @@ class FakeObjects:
 
 def _part(number: int, seal: Seal, size: int) -> Part:
     return Part(
-        number=number, size=size, validator=seal.validator, attributes=seal.attributes,
+        number=number, size=size, etag=seal.etag, attributes=seal.attributes,
         data_id=DataId(bytes(16)), intro=BALLOT_ZERO, codec="none/1", set_id=0, k=1, m=0, block=1 << 20,
         staged=1, digest_root=b"",
     )  # fmt: skip

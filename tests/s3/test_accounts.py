@@ -10,7 +10,7 @@ from s3.policies.language import EVERYTHING, grants_of
 from s3.request import Credential, Identity
 from tests.s3.client import Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_gateway import ACCESS, SECRET, gateway, request
+from tests.s3.test_service import ACCESS, SECRET, gateway, request
 
 ALL = [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]
 CALLERS = {

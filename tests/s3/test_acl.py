@@ -12,7 +12,7 @@ from s3.protocol.messages import Headers
 from tests.s3.browsers.test_forms import encode, post
 from tests.s3.client import Client, Raw
 from tests.s3.ops.test_versioning import configuration
-from tests.s3.test_gateway import gateway, request
+from tests.s3.test_service import gateway, request
 
 ALL = "http://acs.amazonaws.com/groups/global/AllUsers"
 ENFORCED = b"<OwnershipControls><Rule><ObjectOwnership>BucketOwnerEnforced</ObjectOwnership></Rule></OwnershipControls>"

@@ -13,7 +13,7 @@ from s3.policies.public import is_public
 from s3.request import Credential, Identity, Need
 from tests.s3.client import Client, Raw, md5_header
 from tests.s3.fake_objects import FakeObjects
-from tests.s3.test_gateway import ACCESS, NOW, SECRET, gateway, request
+from tests.s3.test_service import ACCESS, NOW, SECRET, gateway, request
 
 ANN = {"AWS": "arn:aws:iam::123456789012:user/ann"}
 

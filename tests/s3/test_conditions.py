@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from cluster.base.clock import Ballot
-from cluster.objects.model import Absent, ModifiedAt, Present, ValidatorIn, ValidatorNotIn
+from cluster.objects.model import Absent, ETagIn, ETagNotIn, ModifiedAt, Present
 from cluster.register.mutations import PutVersion, apply_mutation
 from cluster.register.records import KeyState
 from s3.errors import S3Error
@@ -118,11 +118,11 @@ def test_writes() -> None:
     assert write_conditions(headers()) == ()
     assert write_conditions(headers(if_none_match="*")) == (Absent(),)
     assert write_conditions(headers(if_match="*")) == (Present(),)
-    assert write_conditions(headers(if_match='"a"')) == (ValidatorIn(validators=("a",)),)
-    none_of = ValidatorNotIn(validators=("a", "b"))
+    assert write_conditions(headers(if_match='"a"')) == (ETagIn(etags=("a",)),)
+    none_of = ETagNotIn(etags=("a", "b"))
     assert write_conditions(headers(if_none_match='"a", "b"')) == (none_of,)
     both = headers(if_none_match="*", if_match='"a"')
-    assert write_conditions(both) == (ValidatorIn(validators=("a",)), Absent())
+    assert write_conditions(both) == (ETagIn(etags=("a",)), Absent())
 
 
 @pytest.mark.parametrize("text", [AT, "1994-11-06T08:49:37Z", "1994-11-06T09:49:37.500+01:00"])

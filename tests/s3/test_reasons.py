@@ -8,8 +8,8 @@ import pytest
 import s3
 from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from s3.errors import CODES
-from s3.rate_limits import RateLimit, RateLimits
-from tests.s3.test_gateway import Empty, FixedHealth, Untouchable, all_run, gateway, request
+from s3.http.rate_limits import RateLimit, RateLimits
+from tests.s3.test_service import Empty, FixedHealth, Untouchable, all_run, gateway, request
 
 
 @pytest.mark.parametrize(

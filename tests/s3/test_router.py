@@ -34,11 +34,11 @@ def route_of(
 
 
 def aws_model() -> dict[str, Any]:
-    folder = Path(botocore.__file__).parent / "data/s3/2006-03-01"
-    zipped = folder / "service-2.json.gz"
+    directory = Path(botocore.__file__).parent / "data/s3/2006-03-01"
+    zipped = directory / "service-2.json.gz"
     if zipped.exists():
         return json.loads(gzip.decompress(zipped.read_bytes()))
-    return json.loads((folder / "service-2.json").read_text())
+    return json.loads((directory / "service-2.json").read_text())
 
 
 MODEL = aws_model()

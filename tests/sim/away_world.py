@@ -114,7 +114,7 @@ class AwayWorld(Spread):
                 await self._upload(store, bucket, key, value)
             case "copy":
                 found = await store.get(bucket, self.rng.choice(KEYS))
-                number, _, size = found.version.validator.partition("-")
+                number, _, size = found.version.etag.partition("-")
                 source = await object_source(found)
                 request = put_request((int(number), int(size)), self.rng, source=source)
                 try:
@@ -136,14 +136,14 @@ class AwayWorld(Spread):
             piece = data[(number - 1) * step : number * step]
             for body in [b"superseded"] * rng.choice([0, 0, 1]) + [piece]:
                 part = await store.put_part(bucket, key, upload, number, part_request(body, rng))
-            choices.append(PartChoice(number=number, validator=part.validator))
+            choices.append(PartChoice(number=number, etag=part.etag))
         end = rng.random()
         if end < 0.2:
             return
         if end < 0.4:
             await store.abort_upload(bucket, key, upload)
             return
-        seal = Seal(validator=f"{value[0]}-{value[1]}", attributes=b"")
+        seal = Seal(etag=f"{value[0]}-{value[1]}", attributes=b"")
         self._note(await store.complete_upload(bucket, key, upload, choices, lambda _, __: seal))
 
     # -- what goes on beside
@@ -235,7 +235,7 @@ class AwayWorld(Spread):
             found = await store.get(bucket, key)
         except NotFoundError:
             return
-        number, _, size = found.version.validator.partition("-")
+        number, _, size = found.version.etag.partition("-")
         reader = await found.open(0, found.version.size)
         data = b""
         while (buffers := await reader.next()) is not None:

@@ -49,7 +49,7 @@ class ChangingWorld(ClusterWorld):
         self.oracle.sets = lambda: self.sets
         self.oracle.system = self.system_drives
         # Where drives come and go, what each of them held before says nothing of the one in its place.
-        self.clients.acknowledged = lambda row, stamp: None
+        self.clients.acknowledged = lambda row, version_ballot: None
         self.changes = []  # what the layout came to, by name
         self.cut_off = 0  # times that a drive was replaced while it lived on, behind a partition
 

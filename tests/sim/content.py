@@ -35,9 +35,9 @@ def tag_of(value):
     return f"{value[0]}-{value[1]}"
 
 
-def value_of(validator):
+def value_of(etag):
     """Inverse of tag_of."""
-    number, _, size = validator.partition("-")
+    number, _, size = etag.partition("-")
     return int(number), int(size)
 
 
@@ -47,17 +47,15 @@ def put_request(value, rng, expect=(), source=None):
     return PutRequest(
         source=Bytes(content(value), rng) if source is None else source,
         digests=[md5],
-        seal=lambda size: Seal(validator=tag_of(value), attributes=b""),
+        seal=lambda size: Seal(etag=tag_of(value), attributes=b""),
         expect=expect,
     )
 
 
 def part_request(data, rng):
     """A part of an upload; its validator is the hash of its bytes."""
-    validator = hashlib.sha256(data).hexdigest()
-    return PutRequest(
-        source=Bytes(data, rng), seal=lambda _: Seal(validator=validator, attributes=b"")
-    )
+    etag = hashlib.sha256(data).hexdigest()
+    return PutRequest(source=Bytes(data, rng), seal=lambda _: Seal(etag=etag, attributes=b""))
 
 
 def border_sizes(k, block, chunk):

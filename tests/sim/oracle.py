@@ -135,11 +135,16 @@ class Oracle:
         self._durable.add((header.data_id, header.position))
         self._check_prints(drive)
 
-    def acknowledged(self, row, stamp):
+    def acknowledged(self, row, version_ballot):
         """I5: a write that a client was told of is durable on an accept quorum."""
-        have = sum(self._durable_ballot(drive, row, stamp) >= stamp for drive in self.drives)
+        have = sum(
+            self._durable_ballot(drive, row, version_ballot) >= version_ballot
+            for drive in self.drives
+        )
         if have < Quorum(len(self.drives)).accept:
-            raise ViolationError(f"I5: {row!r} at {stamp} was acknowledged with {have} drives")
+            raise ViolationError(
+                f"I5: {row!r} at {version_ballot} was acknowledged with {have} drives"
+            )
 
     # -- what is held
 
@@ -155,7 +160,7 @@ class Oracle:
         for drive in self.drives:
             self._check_prints(drive)
             self._check_rows(drive)
-        self.check_debt()
+        self.check_repair_queue()
 
     def _check_prints(self, drive):
         """I6: a shard's bytes never change under its name, unless the disk changes them."""
@@ -223,7 +228,7 @@ class Oracle:
                 data = index.body(bodies[version.body.id])
                 yield from decode_parts(data) if data is not None else ()
 
-    def check_debt(self):
+    def check_repair_queue(self):
         """I17: for every chosen state, a position without its shard is a durable debt. What lies in other sets is owed there."""
         for set_id, drives in enumerate(self.sets()):
             for row, (head, index) in self.newest(drives).items():

@@ -88,7 +88,7 @@ class Recovering(Spread):
         """Reads a key. Raises ViolationError, and UnavailableError unless the key was listed as undecodable."""
         store = (life or self.rng.choice(self.living)).store
         try:
-            value = value_of((await store.get(self.bucket, key)).version.validator)
+            value = value_of((await store.get(self.bucket, key)).version.etag)
         except NotFoundError:
             value = None
         if value not in self.possible[key]:

@@ -185,10 +185,10 @@ class Face:
     def cost(self):
         return self._inner.cost
 
-    def forgive(self, bodies):
+    def exclude_unreferenced(self, bodies):
         """Never raises, as on a real drive: a task that was already woken runs one more step after the crash."""
         if not self._died.is_set():
-            self._inner.forgive(bodies)
+            self._inner.exclude_unreferenced(bodies)
 
     def submit(self, request, reply):
         if not self._died.is_set():

@@ -48,7 +48,7 @@ async def bucket_in_the_first_set(world: Spread):
     layout, store = world.layout, world.lives[world.nodes[0]].store
     keys = iter(range(1_000_000))
     bucket = await store.create_bucket("sim", "me", b"")
-    assert bucket.generation == tuple(s.set_id for s in layout.sets)
+    assert bucket.placement_sets == tuple(s.set_id for s in layout.sets)
 
     def key():
         while True:
@@ -151,7 +151,7 @@ def test_free_space_weighs_and_is_measured_now_and_then():
                 async def status(inner=drive.status, set_id=set_id, free=free):
                     asked[set_id] += 1
                     found = await inner()
-                    return replace(found, usage=replace(found.usage, room=free))
+                    return replace(found, usage=replace(found.usage, available=free))
 
                 drive.status = status
         await trio.sleep(2)
@@ -186,9 +186,9 @@ def test_multipart_and_copy_use_any_set():
                 bucket, name, upload, number, part_request(piece, Random(1))
             )
             sets.append(part.set_id)
-            choices.append(PartChoice(number=number, validator=part.validator))
+            choices.append(PartChoice(number=number, etag=part.etag))
         assert sets == [0, 1, 1]
-        seal = Seal(validator="v", attributes=b"")
+        seal = Seal(etag="v", attributes=b"")
         await store.complete_upload(bucket, name, upload, choices, lambda _, __: seal)
         await read(store, bucket, name, 3 * SIZE)
         found = await store.get(bucket, name)

@@ -62,7 +62,7 @@ def test_drives_that_break_under_a_body_fail_the_put_and_nothing_else():
                             drive.fail("broken")
                     return len(buffer)
 
-            seal = Seal(validator="v", attributes=b"")
+            seal = Seal(etag="v", attributes=b"")
             with pytest.raises(ClusterError):
                 await store.put(bucket, b"key", PutRequest(source=Source(), seal=lambda _: seal))
             nursery.cancel_scope.cancel()
@@ -106,13 +106,13 @@ def test_a_drive_that_missed_a_body_and_takes_the_next_write_owes_the_shard(is_l
             drive = MemoryDrive(DriveId(bytes(16)), SimRuntime(rng), nursery, position=1)
             replies = []
             part = Part(
-                number=1, size=9000, validator="v", attributes=b"", data_id=DataId(b"d" * 16),
+                number=1, size=9000, etag="v", attributes=b"", data_id=DataId(b"d" * 16),
                 intro=BALLOT, codec="c", set_id=0, k=4, m=2, block=65536, staged=0b111101,
                 digest_root=bytes(16),
             )  # fmt: skip
             version = Version(
-                version_id=None, delete_marker=False, stamp=BALLOT, op_hlc=1, size=9000,
-                validator="v", attributes=b"", mtime_ms=1, parts=(part,),
+                version_id=None, delete_marker=False, version_ballot=BALLOT, op_hlc=1, size=9000,
+                etag="v", attributes=b"", mtime_ms=1, parts=(part,),
             )  # fmt: skip
             bodies = {}
             if (

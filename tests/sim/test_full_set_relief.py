@@ -9,7 +9,7 @@ from cluster.base.errors import NotFoundError, UnavailableError
 from cluster.drives.drive import DriveUsage
 from cluster.erasure.profile import Profile
 from cluster.healing.rebalance import data_moves as moving
-from cluster.healing.rebalance.full_sets import is_roomy
+from cluster.healing.rebalance.full_sets import has_space_for_moves
 from cluster.healing.settings import HealingSettings
 from cluster.metadata.table import Table
 from cluster.objects.model import PartChoice, Seal, Versioning
@@ -37,12 +37,12 @@ async def put_upload(store, bucket, key, size, count=3):
     for number in range(count):
         piece = part_request(data[number * step : (number + 1) * step], Random(1))
         part = await store.put_part(bucket, key, upload, number + 1, piece)
-        choices.append(PartChoice(number=number + 1, validator=part.validator))
-    seal = Seal(validator="upload", attributes=b"")
+        choices.append(PartChoice(number=number + 1, etag=part.etag))
+    seal = Seal(etag="upload", attributes=b"")
     await store.complete_upload(bucket, key, upload, choices, lambda *_: seal)
 
 
-@pytest.mark.parametrize("state", ["full", "crowded"])
+@pytest.mark.parametrize("state", ["full", "out_of_space"])
 def test_bodies_of_a_full_set_move_to_one_with_room(state):
     async def work(world):
         store, bucket, key = await bucket_in_the_first_set(world)
@@ -57,8 +57,8 @@ def test_bodies_of_a_full_set_move_to_one_with_room(state):
             setattr(drive.faults, state, True)
         await trio.sleep(30)
         after = (await store.get(bucket, single)).version
-        assert (after.stamp, after.validator, after.mtime_ms) == (
-            before.stamp, before.validator, before.mtime_ms,
+        assert (after.version_ballot, after.etag, after.mtime_ms) == (
+            before.version_ballot, before.etag, before.mtime_ms,
         )  # fmt: skip
         new = [*after.parts, *await parts_of(store, bucket, upload)]
         assert [holders(world, part, 1) for part in new] == [list(range(6))] * 4
@@ -82,7 +82,7 @@ def test_an_object_with_a_long_part_list_moves_under_its_readers_and_leaves_noth
         fill_up(world, 0)
         await trio.sleep(60)
         new = await parts_of(store, bucket, name)
-        assert [(p.number, p.validator) for p in new] == [(p.number, p.validator) for p in old]
+        assert [(p.number, p.etag) for p in new] == [(p.number, p.etag) for p in old]
         assert [holders(world, part, 1) for part in new] == [list(range(6))] * 40
         assert [holders(world, part, 0) for part in old] == [[]] * 40
         for reader in (begun, await found.open(0, size)):
@@ -104,9 +104,9 @@ def test_a_drive_that_missed_copies_of_listed_parts_gets_them():
         name, copy = key(), moving._copy
 
         async def copy_without_a_drive(*args):
-            world.bare[1][2].faults.crowded = True
+            world.bare[1][2].faults.out_of_space = True
             made = await copy(*args)
-            world.bare[1][2].faults.crowded = False
+            world.bare[1][2].faults.out_of_space = False
             return made
 
         await put_upload(store, bucket, name, 17 * 9000, 17)
@@ -218,10 +218,12 @@ def test_a_client_that_changes_an_object_while_it_moves_wins(monkeypatch, change
 
 
 def test_nothing_moves_to_a_set_that_will_soon_be_full_itself():
-    roomy, nearly_full = (DriveUsage(total=1600, free=300, room=room) for room in (100, 99))
-    assert is_roomy([roomy] * 5, 5)
-    assert not is_roomy([roomy] * 4, 5)
-    assert not is_roomy([*[roomy] * 5, nearly_full], 5)
+    roomy, nearly_full = (
+        DriveUsage(total=1600, free=300, available=available) for available in (100, 99)
+    )
+    assert has_space_for_moves([roomy] * 5, 5)
+    assert not has_space_for_moves([roomy] * 4, 5)
+    assert not has_space_for_moves([*[roomy] * 5, nearly_full], 5)
 
 
 def test_one_full_drive_sends_no_body_to_a_set_that_needs_one_machine():

@@ -21,9 +21,9 @@ SMALL, LARGE = 1_000, 200_000
 
 async def crowd(world, set_id, count=6):
     for drive in world.bare[set_id][:count]:
-        drive.faults.crowded = True
+        drive.faults.out_of_space = True
     await trio.sleep(2)  # until every node has heard of it
-    assert world.bare[set_id][0].state is DriveState.CROWDED
+    assert world.bare[set_id][0].state is DriveState.OUT_OF_SPACE
 
 
 def test_a_small_body_goes_to_another_set_where_its_record_has_no_room_for_it():
@@ -87,8 +87,8 @@ def test_drives_with_hardly_room_for_records_only_forget(sets):
             await store.delete(bucket, name)
             with pytest.raises(NotFoundError):
                 await store.get(bucket, name)
-        seal = Seal(validator="v", attributes=b"")
-        choices = [PartChoice(number=1, validator=part.validator)]
+        seal = Seal(etag="v", attributes=b"")
+        choices = [PartChoice(number=1, etag=part.etag)]
         await store.complete_upload(bucket, uploading, upload, choices, lambda _, __: seal)
         await store.delete(bucket, uploading)
         await store.delete_bucket(bucket)
@@ -119,11 +119,11 @@ def test_a_new_bucket_leaves_out_sets_that_take_no_records():
         store = world.lives[world.nodes[0]].store
         await crowd(world, 0)
         bucket = await store.create_bucket("new", "me", b"")
-        assert bucket.generation == (1,)
+        assert bucket.placement_sets == (1,)
         for number in range(10):
             await store.put(bucket, b"%d" % number, put_request((1, SMALL), Random(1)))
         await crowd(world, 1)
-        assert (await store.create_bucket("newer", "me", b"")).generation == (0, 1)
+        assert (await store.create_bucket("newer", "me", b"")).placement_sets == (0, 1)
 
     run(work)
 
@@ -138,7 +138,7 @@ def test_a_body_whose_home_set_became_crowded_while_it_came_in_is_taken():
 
         def late(size):
             for drive in world.bare[0]:
-                drive.faults.crowded = True
+                drive.faults.out_of_space = True
             return seal(size)
 
         await store.put(bucket, key(), replace(request, seal=late))

@@ -55,7 +55,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
 
     def by_layout(self, bucket, key):
         sets = tuple(range(len(self.layout().sets)))
-        return key_ref(self, replace(bucket, generation=sets), key)
+        return key_ref(self, replace(bucket, placement_sets=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)
     find_violation(scenario, range(TRIES), "not linearizable")

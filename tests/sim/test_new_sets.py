@@ -91,7 +91,7 @@ def test_a_new_bucket_takes_the_set_into_use_and_one_that_exists_does_not():
             await core.store.create_bucket("old", "me", b"")
         assert not core.layout.sets[1].is_used
         bucket = await core.store.create_bucket("new", "me", b"")
-        assert bucket.generation == (0, 1)
+        assert bucket.placement_sets == (0, 1)
         await put_many(core.store, bucket, 100, 10)
         with pytest.raises(StillInUseError):
             await core.agreement.propose(core.table, REMOVE)
@@ -105,7 +105,7 @@ def test_a_new_set_whose_drives_are_gone_gets_no_bucket_and_can_be_removed():
         for drive in world.bare[1]:
             drive.vanish()
         await trio.sleep(2)
-        assert (await core.store.create_bucket("new", "me", b"")).generation == (0,)
+        assert (await core.store.create_bucket("new", "me", b"")).placement_sets == (0,)
         await core.agreement.propose(core.table, REMOVE)
         assert core.describe_lost_quorum() == ""
 
@@ -143,7 +143,9 @@ def race_with_a_removal(seed):
         layout = await first.agreement.refresh(first.table)
         outcome.append(layout.find_set(1) is None)
         if outcome[0]:
-            assert all(one.generation == (0,) for one in await first.store.list_buckets()), "named"
+            assert all(one.placement_sets == (0,) for one in await first.store.list_buckets()), (
+                "named"
+            )
             assert not any(drive.disk.shards for drive in world.bare[1]), "named"
         await trio.sleep(3)  # no background task stumbles over the set
 

@@ -112,7 +112,7 @@ def holders(world, part, set_id=0):
     return [position for position, drive in drives if drive.disk.holds(part.data_id, position)]
 
 
-def debt(world, set_id=0):
+def repair(world, set_id=0):
     return [len(drive.disk.index.heal) for drive in world.bare[set_id]]
 
 
@@ -140,7 +140,7 @@ def test_a_node_that_fails_in_the_middle_is_left_out_within_the_straggler_deadli
             assert took < usual + SETTINGS.straggler_max_seconds
         if fault == "stuck":
             await trio.sleep(2)
-            assert debt(world)[4] == 1
+            assert repair(world)[4] == 1
         store = world.lives[world.nodes[0]].store
         await read(store, await store.get_bucket("sim"), size=size)
 
@@ -160,7 +160,7 @@ def test_a_slow_node_is_fed_after_the_acknowledgement(size):
         assert holders(world, part) == [0, 1, 2, 3, 5]
         await trio.sleep(SETTINGS.straggler_feed_seconds)
         assert holders(world, part) == [0, 1, 2, 3, 4, 5]
-        assert debt(world) == [0] * 6
+        assert repair(world) == [0] * 6
         assert world.lives[world.nodes[0]].store.context.buffers.used == 0
 
     run(work)
@@ -175,7 +175,7 @@ def test_a_node_that_is_too_slow_is_not_fed_for_ever():
         assert buffers.used > 0
         await trio.sleep(SETTINGS.straggler_feed_seconds + 1)
         assert holders(world, part) == [0, 1, 2, 3, 5]
-        assert debt(world)[4] == 1
+        assert repair(world)[4] == 1
         assert buffers.used == 0
 
     run(work)

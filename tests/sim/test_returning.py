@@ -40,7 +40,7 @@ async def read_after_a_lost_commit(rng, trace):
 
         async def read():
             with suppress(UnavailableError), trio.move_on_after(2):
-                return value_of((await store.get(bucket, b"key")).version.validator)
+                return value_of((await store.get(bucket, b"key")).version.etag)
 
         await store.put(bucket, b"key", put_request((1, 1), rng))
         await trio.sleep(1)

@@ -65,8 +65,8 @@ async def object_of_a_long_list_away(world):
         piece = part_request(content((number, 9_000)), Random(1))
         part = await life.store.put_part(bucket, b"key", upload, number, piece)
         assert part.set_id == 1
-        choices.append(PartChoice(number=number, validator=part.validator))
-    seal = Seal(validator="v", attributes=b"")
+        choices.append(PartChoice(number=number, etag=part.etag))
+    seal = Seal(etag="v", attributes=b"")
     await life.store.complete_upload(bucket, b"key", upload, choices, lambda _, __: seal)
     return life.store, bucket
 

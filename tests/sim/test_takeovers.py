@@ -54,7 +54,7 @@ async def read_beside_a_new_drive(rng, trace):
 
         async def read():
             with suppress(UnavailableError), trio.move_on_after(2):
-                return value_of((await store.get(bucket, b"key")).version.validator)
+                return value_of((await store.get(bucket, b"key")).version.etag)
 
         await store.put(bucket, b"key", put_request((1, 1), rng))
         await trio.sleep(1)
@@ -145,7 +145,7 @@ def test_keys_that_go_to_new_sets_when_there_are_any_are_missed(monkeypatch):
 
     def by_layout(self, bucket, key):
         sets = tuple(range(len(self.layout().sets)))
-        return key_ref(self, replace(bucket, generation=sets), key)
+        return key_ref(self, replace(bucket, placement_sets=sets), key)
 
     monkeypatch.setattr(StoreContext, "key_ref", by_layout)
     find_violation(read_after_a_new_set, [1], "a key vanished")

@@ -8,7 +8,7 @@ from cluster.drives.remote.operations import OpenOperations
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.drives.rows.superseded import SupersededData
-from cluster.healing.anti_entropy import scan as row_walk
+from cluster.healing.anti_entropy import scan as anti_entropy_scan
 from cluster.healing.anti_entropy.scan import ScannedPage
 from cluster.healing.row_repair import Copier
 from cluster.objects.write import put, staging
@@ -74,7 +74,7 @@ def test_a_tombstone_that_goes_before_all_hold_it(monkeypatch):
 
     simulate(deleted_while_a_node_is_away, seed=1)
     monkeypatch.setattr(Copier, "ask_each", take_silence_for_yes)
-    monkeypatch.setattr(row_walk, "ANSWERING", frozenset(DriveState))
+    monkeypatch.setattr(anti_entropy_scan, "ANSWERING", frozenset(DriveState))
     find_violation(deleted_while_a_node_is_away, [1], "I9")
 
 
@@ -123,7 +123,7 @@ def test_data_that_nobody_discards(monkeypatch):
 
 def test_parts_that_nobody_drops(monkeypatch):
     monkeypatch.setattr(SupersededData, "_close_upload", lambda self, *_: None)
-    monkeypatch.setattr(row_walk, "drop_closed_parts", drop_nothing)
+    monkeypatch.setattr(anti_entropy_scan, "drop_closed_parts", drop_nothing)
     find_violation(garbage, [1], "closed upload")
 
 

@@ -48,8 +48,8 @@ class Key:
         for number in range(1, 18):
             request = part_request(data[100 * number - 100 : 100 * number], self.rng)
             part = await store.put_part(bucket, KEY, upload, number, request)
-            choices.append(PartChoice(number=number, validator=part.validator))
-        seal = Seal(validator="whole", attributes=b"")
+            choices.append(PartChoice(number=number, etag=part.etag))
+        seal = Seal(etag="whole", attributes=b"")
         made = await store.complete_upload(bucket, KEY, upload, choices, lambda *_: seal)
         self.ids.append(made.version_id)
 

@@ -37,7 +37,7 @@ RARE_BUGS = {
     "a read misses a version that has moved back": (
         spilled.find_register, "again = (await table.read(ref)).state", "again = state", UNEXPLAINED,
     ),
-    "attributes change while their version moves": (spill.may_change, "stamp >= state.spilled.edge", "True", UNEXPLAINED),
+    "attributes change while their version moves": (spill.may_change, "version_ballot >= state.spilled.edge", "True", UNEXPLAINED),
     "attributes overwrite each other": (
         attributes.change_attributes, "(unchanged, *is_current)", "is_current", UNEXPLAINED,
     ),

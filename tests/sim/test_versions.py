@@ -75,13 +75,13 @@ def test_a_confirmation_that_changes_a_stamp_is_caught(monkeypatch):
 
     def wrong(self, state, base, then, bodies=None):
         if self.operation.mutation is None and state.versions:
-            newest = replace(state.versions[0], stamp=self.ballot)
+            newest = replace(state.versions[0], version_ballot=self.ballot)
             state = replace(state, versions=(newest, *state.versions[1:]))
             then = replace(then, state=state)
         return right(self, state, base, then, bodies)
 
     monkeypatch.setattr(Proposer, "_propose", wrong)
-    find_violation(scenario, range(MUTANT_SEEDS), "is not its stamp")
+    find_violation(scenario, range(MUTANT_SEEDS), "is not its version ballot")
 
 
 @pytest.mark.sim
@@ -106,17 +106,17 @@ def test_a_write_follows_no_mode_that_had_ended_before_it():
 
 
 def test_a_version_keeps_its_stamp_and_its_name():
-    stamp = Ballot(5, 0, 1)
+    version_ballot = Ballot(5, 0, 1)
     version = Version(
-        version_id=stamp.pack(), delete_marker=False, stamp=stamp, op_hlc=5, size=0, validator="", attributes=b"", mtime_ms=1,
+        version_id=version_ballot.pack(), delete_marker=False, version_ballot=version_ballot, op_hlc=5, size=0, etag="", attributes=b"", mtime_ms=1,
     )  # fmt: skip
-    later = replace(version, stamp=Ballot(6, 0, 1), version_id=Ballot(6, 0, 1).pack())
+    later = replace(version, version_ballot=Ballot(6, 0, 1), version_id=Ballot(6, 0, 1).pack())
     observed = Observations()
-    assert observed.note_all(b"k", [("a", version, True)]) == [(stamp.pack().hex(), "a")]
+    assert observed.note_all(b"k", [("a", version, True)]) == [(version_ballot.pack().hex(), "a")]
     with pytest.raises(ViolationError, match="another version"):
         observed.note(b"k", "a", later)
-    with pytest.raises(ViolationError, match="not its stamp"):
-        observed.note(b"k", "b", replace(later, version_id=stamp.pack()))
+    with pytest.raises(ViolationError, match="not its version ballot"):
+        observed.note(b"k", "b", replace(later, version_id=version_ballot.pack()))
     with pytest.raises(ViolationError, match="order"):
         observed.note_all(b"k", [("a", version, True), ("b", later, False)])
     with pytest.raises(ViolationError, match="latest"):

@@ -137,7 +137,7 @@ class Multipart:
                         )
                     )
 
-            op.value = request.seal(0).validator
+            op.value = request.seal(0).etag
             answered = await self.attempt(op, who, work, "part", number)
             if op.outcome == "failed":
                 op.outcome = (
@@ -149,7 +149,7 @@ class Multipart:
                 upload.parts.pop(number, None)
                 return
             if body is bodies[-1]:
-                upload.parts[number] = kept[0].validator
+                upload.parts[number] = kept[0].etag
             else:
                 upload.parts.pop(number, None)
 
@@ -159,13 +159,13 @@ class Multipart:
         All that it can say is judged together with its likes.
         """
         choices = [
-            PartChoice(number=n, validator=part_request(upload.body(n), self.rng).seal(0).validator)
+            PartChoice(number=n, etag=part_request(upload.body(n), self.rng).seal(0).etag)
             for n in range(1, len(upload.cuts) + 1)
         ]
         if upload.lacking and self.rng.random() < 0.8:
             await self.send_part(store, upload, who)
             return True, None
-        seal = Seal(validator=tag_of(upload.op.value), attributes=b"")
+        seal = Seal(etag=tag_of(upload.op.value), attributes=b"")
         whole, begun = upload.op, trio.current_time()
         whole.start = min(whole.start, begun)
         upload.closing = min(upload.closing, begun)
@@ -185,8 +185,10 @@ class Multipart:
             except ClusterError as error:
                 errors.append(error)
                 raise
-            upload.completed.append(version.stamp)
-            self.acknowledged(object_row(upload.bucket.bucket_id, upload.key), version.stamp)
+            upload.completed.append(version.version_ballot)
+            self.acknowledged(
+                object_row(upload.bucket.bucket_id, upload.key), version.version_ballot
+            )
 
         await self.attempt(op, who, work)
         if op.outcome == "ok":
@@ -246,7 +248,7 @@ class Multipart:
         if op.start > upload.closed:
             raise ViolationError(f"the parts of a closed upload were listed: {upload}")
         infos, more = pages[0]
-        shown = {info.part.number: info.part.validator for info in infos}
+        shown = {info.part.number: info.part.etag for info in infos}
         if list(shown) != sorted(shown) or len(infos) > limit or len(shown) != len(infos):
             raise ViolationError(f"parts are out of order, or too many: {infos}")
         if upload.closing > op.end:

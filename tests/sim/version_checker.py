@@ -1,7 +1,7 @@
 """What the simulator knows about versions beyond the linearizability checker of `storectl chaos`.
 
 That is the versioning modes which a write may have met, and the stamps: they fall within a listing, a version's id is
-its stamp, and neither ever changes.
+its version ballot, and neither ever changes.
 """
 
 import math
@@ -49,17 +49,17 @@ class Observations:
     def note(self, key: bytes, value: Any, version: Version) -> str:
         """The version's id. Raises ViolationError where it was seen under another, or with another stamp."""
         version_id = version_text(version.version_id)
-        if version_id not in {NULL, version.stamp.pack().hex()}:
-            raise ViolationError(f"{key!r}: {version_id} is not its stamp")
-        name = (key, value if value != MARKER else version.stamp)
-        known = self.known.setdefault(name, (version.stamp, version_id))
-        if known != (version.stamp, version_id):
+        if version_id not in {NULL, version.version_ballot.pack().hex()}:
+            raise ViolationError(f"{key!r}: {version_id} is not its version ballot")
+        name = (key, value if value != MARKER else version.version_ballot)
+        known = self.known.setdefault(name, (version.version_ballot, version_id))
+        if known != (version.version_ballot, version_id):
             raise ViolationError(f"{key!r}: {value} has become another version: {known}")
         return version_id
 
     def note_all(self, key: bytes, rows: Sequence[tuple[Any, Version, bool]]) -> list[Any]:
         """A listing of one key: (value, version, is latest), newest first. Raises ViolationError."""
-        stamps = [version.stamp for _, version, _ in rows]
+        stamps = [version.version_ballot for _, version, _ in rows]
         if stamps != sorted(set(stamps), reverse=True):
             raise ViolationError(f"{key!r}: versions out of order: {stamps}")
         if [latest for _, _, latest in rows] != [at == 0 for at in range(len(rows))]:

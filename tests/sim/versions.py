@@ -20,7 +20,7 @@ from cluster.base.errors import (
     OutcomeUnknownError,
     PreconditionError,
 )
-from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionPlace
+from cluster.objects.model import Absent, PartChoice, Seal, Versioning, VersionPosition
 from cluster.register import spill
 from cluster.register.messages import Learn
 from s3.protocol.version_ids import NULL, parse_version_id, version_text
@@ -197,7 +197,7 @@ class VersionClients:
     async def listed(self, store, bucket, key):
         """The versions of one key, on one page: its state at one moment."""
         page = await store.list_versions(
-            bucket, prefix=key, delimiter=b"", start=VersionPlace(key), limit=1000
+            bucket, prefix=key, delimiter=b"", start=VersionPosition(key), limit=1000
         )
         rows = [(value_of(e.version), e.version, e.is_latest) for e in page.entries]
         seen = self.observed.note_all(key, rows)
@@ -207,7 +207,7 @@ class VersionClients:
 
     async def list_page(self, store, bucket):
         """All keys over small pages: in order, and nothing twice."""
-        start, rows = VersionPlace(b""), []
+        start, rows = VersionPosition(b""), []
         try:
             while start is not None:
                 page = await store.list_versions(
@@ -231,8 +231,8 @@ class VersionClients:
         bodies = (data[:100], data[100:]) if len(data) > 100 else (data,)
         for number, body in enumerate(bodies, 1):
             part = await store.put_part(bucket, key, upload, number, part_request(body, self.rng))
-            choices.append(PartChoice(number=number, validator=part.validator))
-        seal = Seal(validator=tag_of(value), attributes=b"")
+            choices.append(PartChoice(number=number, etag=part.etag))
+        seal = Seal(etag=tag_of(value), attributes=b"")
         verdicts = []
 
         async def complete():
@@ -276,7 +276,7 @@ class VersionClients:
 def value_of(version):
     if version.delete_marker:
         return MARKER
-    number, _, size = version.validator.partition("-")
+    number, _, size = version.etag.partition("-")
     return int(number), int(size)
 
 

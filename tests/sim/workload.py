@@ -15,7 +15,7 @@ from cluster.base.errors import (
     PreconditionError,
     UnavailableError,
 )
-from cluster.objects.model import Absent, ValidatorIn
+from cluster.objects.model import Absent, ETagIn
 from cluster.objects.read.source import object_source
 from cluster.register.keys import object_row
 from tests.sim.checkers import PREFIX, ListPage, Op, ViolationError
@@ -66,7 +66,7 @@ class Habits:
 
 
 class Workload(Multipart):
-    """All clients of a run together. `acknowledged(row, stamp)` is told of every write, the moment it is acknowledged."""
+    """All clients of a run together. `acknowledged(row, version_ballot)` is told of every write, the moment it is acknowledged."""
 
     def __init__(self, rng, trace, habits):
         super().__init__()
@@ -76,7 +76,7 @@ class Workload(Multipart):
         self.pages: list[ListPage] = []
         self.numbers = count(1)
         self.held = {}  # the bucket of each name as somebody last saw it: perhaps no longer so
-        self.acknowledged = lambda row, stamp: None
+        self.acknowledged = lambda row, version_ballot: None
 
     async def turn(self, store, who):
         """One thing that a client does."""
@@ -252,19 +252,19 @@ class Workload(Multipart):
             case "delete":
                 await store.delete(bucket, key)
             case "remove":
-                expect = (ValidatorIn(validators=(tag_of(op.expected),)),)
+                expect = (ETagIn(etags=(tag_of(op.expected),)),)
                 await store.delete(bucket, key, expect)
             case "put":
                 await self.put(store, bucket, op)
             case "create":
                 await self.put(store, bucket, op, (Absent(),))
             case "replace":
-                await self.put(store, bucket, op, (ValidatorIn(validators=(tag_of(op.expected),)),))
+                await self.put(store, bucket, op, (ETagIn(etags=(tag_of(op.expected),)),))
 
     async def put(self, store, bucket, op, expect=(), source=None):
         request = put_request(op.value, self.rng, expect, source)
         version = await store.put(bucket, op.key[1], request)
-        self.acknowledged(object_row(bucket.bucket_id, op.key[1]), version.stamp)
+        self.acknowledged(object_row(bucket.bucket_id, op.key[1]), version.version_ballot)
 
     async def copy(self, store, bucket, key, who, *, origin=None):
         """A copy of whatever lies under another key, perhaps in another bucket; or of the `origin`, a bucket and a key."""
@@ -279,7 +279,7 @@ class Workload(Multipart):
                 raise UnavailableError("there is nothing to copy") from error
             source = await object_source(found)
             try:
-                op.value = value_of(found.version.validator)
+                op.value = value_of(found.version.etag)
                 with self.watching(bucket):
                     await self.put(store, bucket, op, source=source)
             finally:
@@ -295,7 +295,7 @@ class Workload(Multipart):
             if error.kind == "bucket":
                 raise
             return None
-        value = value_of(found.version.validator)
+        value = value_of(found.version.etag)
         if found.version.size != value[1]:
             raise ViolationError(f"{key!r}: {found.version.size} bytes of {value}")
         if not head_only:
@@ -364,7 +364,7 @@ class Workload(Multipart):
             return False, None
         entries = found[0].entries
         shown = {
-            entry.key: PREFIX if entry.is_prefix else value_of(entry.versions[0].validator)
+            entry.key: PREFIX if entry.is_prefix else value_of(entry.versions[0].etag)
             for entry in entries
         }
         page = ListPage(

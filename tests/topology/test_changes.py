@@ -36,7 +36,7 @@ from cluster.topology.changes.system_set import (
     finish_system_change,
     switch_system_set,
 )
-from cluster.topology.formation import CrowdedNodeError
+from cluster.topology.formation import TooManyPositionsError
 from tests.topology.layouts import drive_ref, make_layout, with_system_apart
 
 LAYOUT = make_layout(6, 1, 4, 2)  # Qw 4, Qr 3
@@ -162,11 +162,11 @@ def test_drives_with_a_place_unknown_nodes_and_crowds_are_refused():
         replace_drive(LAYOUT, PositionRef(1, 0), NEW)
     with pytest.raises(NotInLayoutError):
         replace_drive(LAYOUT, PositionRef(0, 6), NEW)
-    crowded = make_layout(3, 2, 4, 2)
-    with pytest.raises(CrowdedNodeError, match="3 drives on the machine of node 2"):
-        replace_drive(crowded, FIRST, OTHER)
-    assert replace_drive(crowded, FIRST, OTHER, force=True)
-    assert replace_drive(crowded, FIRST, NEW)
+    out_of_space = make_layout(3, 2, 4, 2)
+    with pytest.raises(TooManyPositionsError, match="3 drives on the machine of node 2"):
+        replace_drive(out_of_space, FIRST, OTHER)
+    assert replace_drive(out_of_space, FIRST, OTHER, force=True)
+    assert replace_drive(out_of_space, FIRST, NEW)
 
 
 # -- moving
@@ -231,9 +231,9 @@ def test_moves_of_one_set_may_be_planned_together_and_take_turns():
     first = switch_move(moving, FIRST)
     with pytest.raises(ChangeInFlightError):
         switch_move(first, SECOND)
-    crowded = begin_move(begin_move(LAYOUT, FIRST, MORE), SECOND, drive_ref(4, 7))
-    with pytest.raises(CrowdedNodeError):  # two will be there
-        begin_move(crowded, PositionRef(0, 4), drive_ref(3, 8))
+    out_of_space = begin_move(begin_move(LAYOUT, FIRST, MORE), SECOND, drive_ref(4, 7))
+    with pytest.raises(TooManyPositionsError):  # two will be there
+        begin_move(out_of_space, PositionRef(0, 4), drive_ref(3, 8))
 
 
 @pytest.mark.parametrize("code", [(1, 0), (1, 1)])
@@ -278,7 +278,7 @@ def test_a_pool_adds_sets_and_moves_nothing():
         add_pool(grown, "second", fresh)
     with pytest.raises(DriveInUseError):
         add_pool(grown, "third", drives)
-    with pytest.raises(CrowdedNodeError):
+    with pytest.raises(TooManyPositionsError):
         add_pool(LAYOUT, "x", {NodeId(1): [drive_ref(1, i).drive for i in range(7, 13)]})
     with pytest.raises(ChangeInFlightError):
         add_pool(begin_move(LAYOUT, FIRST, NEW), "third", fresh)

@@ -8,7 +8,7 @@ from cluster.base.ids import NodeId
 from cluster.erasure.profile import Profile
 from cluster.layout.document import Machines
 from cluster.topology.formation import (
-    CrowdedNodeError,
+    TooManyPositionsError,
     form_pool,
     fullest_machine,
     interleave,
@@ -50,14 +50,14 @@ def test_every_set_has_as_many_drives_of_a_node():
     ],
 )
 def test_a_crowded_node_is_refused_with_what_would_work(counts, code, says):
-    with pytest.raises(CrowdedNodeError, match=says):
+    with pytest.raises(TooManyPositionsError, match=says):
         form_pool(shelves(*counts), Profile(*code))
     assert form_pool(shelves(*counts), Profile(*code), force=True)
 
 
 def test_nodes_of_one_machine_count_as_one():
     machines = Machines({NodeId(1): "machine a", NodeId(2): "machine a"})
-    with pytest.raises(CrowdedNodeError, match="4 of its 6 drives on machine a"):
+    with pytest.raises(TooManyPositionsError, match="4 of its 6 drives on machine a"):
         form_pool(shelves(2, 2, 2), Profile(4, 2), machines=machines)
     sets = form_pool(shelves(1, 1, 2, 2), Profile(4, 2), machines=machines)
     assert [p.node for p in sets[0].positions] == [1, 3, 4, 2, 3, 4]
@@ -80,7 +80,7 @@ def test_no_node_holds_more_than_m_of_a_set_and_every_choice_named_works(counts,
     profile, given_drives = Profile(k, m), shelves(*counts)
     try:
         sets = form_pool(given_drives, profile)
-    except CrowdedNodeError:
+    except TooManyPositionsError:
         for code in workable_codes(interleave(given_drives), profile, Machines()):
             assert form_pool(given_drives, code)
         return

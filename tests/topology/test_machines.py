@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.topology.changes.positions import PositionRef, replace_drive
 from cluster.topology.changes.system_set import choose_system_drives
-from cluster.topology.formation import CrowdedNodeError
+from cluster.topology.formation import TooManyPositionsError
 from cluster.topology.tolerance import tolerates
 from tests.topology.layouts import drive_ref, make_layout
 
@@ -27,7 +27,7 @@ def test_the_loss_of_a_machine_is_the_loss_of_its_nodes():
 def test_a_drive_of_a_crowded_machine_is_refused_whatever_its_node():
     layout = on_machines(make_layout(6, 1, 4, 2), "a", "a", "b", "b", "c", "c")
     assert replace_drive(layout, PositionRef(0, 0), drive_ref(2, 7))
-    with pytest.raises(CrowdedNodeError, match="3 drives on the machine of node 3"):
+    with pytest.raises(TooManyPositionsError, match="3 drives on the machine of node 3"):
         replace_drive(layout, PositionRef(0, 0), drive_ref(3, 7))
 
 

@@ -13,11 +13,11 @@ LAYOUT = make_layout(1, 6, 4, 2)
 ACTIVE, MISSING, FULL = DriveState.ACTIVE, DriveState.MISSING, DriveState.READONLY
 
 
-def status(number, state=ACTIVE, debt=0, *, hints=False):
+def status(number, state=ACTIVE, repair=0, *, hints=False):
     position = LAYOUT.sets[0].positions[number]
     return DriveStatus(
         drive=position.drive, path="", set_id=0, position=number, state=state, reason="", usage=None,
-        heal_debt=None if state is MISSING else debt, holds_hints=hints,
+        missing_shards=None if state is MISSING else repair, holds_hints=hints,
     )  # fmt: skip
 
 
@@ -33,10 +33,10 @@ def drives(**others):
         ({"d1": status(1, MISSING)}, 1, 1),
         ({"d1": status(1, MISSING), "d4": status(4, MISSING)}, 0, 0),
         ({f"d{n}": status(n, MISSING) for n in (1, 2, 4)}, -1, -1),
-        ({"d1": status(1, debt=7)}, 1, 2),  # of any object, one shard may be missing
-        ({"d1": status(1, MISSING), "d2": status(2, debt=1)}, 0, 1),
+        ({"d1": status(1, repair=7)}, 1, 2),  # of any object, one shard may be missing
+        ({"d1": status(1, MISSING), "d2": status(2, repair=1)}, 0, 1),
         # Three shards are missing: nobody knows whether of one object.
-        ({f"d{n}": status(n, debt=1) for n in (1, 2, 4)}, None, 2),
+        ({f"d{n}": status(n, repair=1) for n in (1, 2, 4)}, None, 2),
         ({"d0": status(0, hints=True)}, None, 2),  # somebody has yet to learn what it owes
         ({"d0": status(0, hints=True), "d1": status(1, MISSING)}, 1, 1),
         ({"d1": status(1, FULL)}, 2, 1),

@@ -10,7 +10,7 @@ import trio.lowlevel
 from hypothesis import given, strategies as st
 
 from cluster.transport.base import PeerDownError, Traffic
-from cluster.transport.greeting import GreetingError, Hello, say_hello, unpack_hello
+from cluster.transport.greeting import GreetingError, Hello, send_hello, unpack_hello
 from cluster.transport.mux.frames import (
     LINK_WINDOW,
     MAX_PAYLOAD,
@@ -164,7 +164,7 @@ async def test_a_peer_that_sends_junk_after_its_greeting_is_cut_off():
         for _ in range(30):
             tcp = await trio.open_tcp_stream(*place(cluster, TWO))
             stream = trio.SSLStream(tcp, make_client_context(broken))
-            assert not (await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
+            assert not (await send_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
             mux = Mux(dialled=True)
             mux.data(mux.open(), memoryview(b"hello"))
             frames = bytearray(mux.take())
@@ -186,7 +186,7 @@ async def test_a_peer_that_asks_and_never_reads_is_cut_off():
     async with cluster.open(TWO) as two, serving(two):
         tcp = await trio.open_tcp_stream(*place(cluster, TWO))
         stream = trio.SSLStream(tcp, make_client_context(broken))
-        assert not (await say_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
+        assert not (await send_hello(stream, Hello(broken.name, TWO, Traffic.CALLS))).refusal
         mux = Mux(dialled=True)
         for _ in range(10_000):
             mux.ping()

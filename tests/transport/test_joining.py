@@ -11,7 +11,7 @@ from cluster.transport.join_channel import (
     MAX_JOIN_MESSAGE,
     MAX_JOINING,
     MAX_REPLY_BYTES,
-    open_joining,
+    open_join_channel,
 )
 from cluster.transport.tls.contexts import make_joining_context
 from cluster.transport.tls.identity import IdentityError, fingerprint, make_authority
@@ -34,11 +34,11 @@ async def test_a_joining_node_knows_its_seed():
     pin = fingerprint(cluster.authority.certificate)
     async with cluster.open(ONE) as seed, trio.open_nursery() as nursery:
         with pytest.raises(PeerDownError, match="is not accepting new nodes"):
-            async with open_joining(*place(cluster), pin, NOW_MS):
+            async with open_join_channel(*place(cluster), pin, NOW_MS):
                 pass
         nursery.start_soon(seed.serve_joining, answer)
         await trio.testing.wait_all_tasks_blocked(0.01)
-        async with open_joining(*place(cluster), pin, NOW_MS) as (channel, name):
+        async with open_join_channel(*place(cluster), pin, NOW_MS) as (channel, name):
             assert name.node == ONE
             await channel.send(b"token")
             assert await channel.receive() == b"heard token"
@@ -59,7 +59,7 @@ async def test_nothing_is_said_to_a_seed_of_another_cluster():
         nursery.start_soon(seed.serve_joining, listen)
         await trio.testing.wait_all_tasks_blocked(0.01)
         with pytest.raises(IdentityError, match="another cluster than the token"):
-            async with open_joining(*place(cluster), pin, NOW_MS):
+            async with open_join_channel(*place(cluster), pin, NOW_MS):
                 pass
         nursery.cancel_scope.cancel()
     assert not heard
@@ -76,7 +76,7 @@ async def test_whoever_joins_is_bounded_in_number_and_size():
 
     async def join():
         with pytest.raises(StreamBrokenError):
-            async with open_joining(*place(cluster), pin, NOW_MS) as (channel, _):
+            async with open_join_channel(*place(cluster), pin, NOW_MS) as (channel, _):
                 await channel.receive()
 
     async with cluster.open(ONE) as seed, trio.open_nursery() as nursery:
@@ -87,11 +87,11 @@ async def test_whoever_joins_is_bounded_in_number_and_size():
                 joining.start_soon(join)
             await wait_until(lambda: len(waiting) == MAX_JOINING // 4)
             with pytest.raises(PeerDownError, match="is not accepting new nodes"):
-                async with open_joining(*place(cluster), pin, NOW_MS):
+                async with open_join_channel(*place(cluster), pin, NOW_MS):
                     pass
             joining.cancel_scope.cancel()
         await wait_until(lambda: not seed._acceptor._joins)
-        async with open_joining(*place(cluster), pin, NOW_MS) as (channel, _):
+        async with open_join_channel(*place(cluster), pin, NOW_MS) as (channel, _):
             await channel._stream.send_all((MAX_JOIN_MESSAGE + 1).to_bytes(4, "big"))
             with pytest.raises(StreamBrokenError):
                 await channel.receive()
@@ -127,7 +127,7 @@ async def test_a_seed_can_send_the_largest_layout():
         nursery.start_soon(seed.serve_joining, welcome)
         await trio.testing.wait_all_tasks_blocked(0.01)
         pin = fingerprint(cluster.authority.certificate)
-        async with open_joining(*place(cluster), pin, NOW_MS) as (channel, _):
+        async with open_join_channel(*place(cluster), pin, NOW_MS) as (channel, _):
             await channel.send(b"token")
             assert len(await channel.receive(MAX_REPLY_BYTES)) == MAX_REPLY_BYTES
         nursery.cancel_scope.cancel()

@@ -132,7 +132,7 @@ async def _add(
     directory = Path(request.directory)
     if not directory.is_absolute():
         raise ConfigError(f"{request.directory!r} is not an absolute path")
-    await node.node_drives.check_folder(directory)
+    await node.node_drives.check_directory(directory)
     if not request.force:
         await node.node_drives.check_mount(directory)
     return api.NewDrive(

@@ -92,7 +92,7 @@ async def _switch_key(
 async def _replace_master_key(
     context: AdminContext, _: api.ReplaceMasterKey
 ) -> api.NewKeyPair | None:
-    pair = await context.node.replace_sealing_key()
+    pair = await context.node.replace_master_key()
     return None if pair is None else api.NewKeyPair(pair.access_key, pair.secret_key)
 
 
@@ -101,23 +101,23 @@ async def _list_encryption_keys(
 ) -> list[api.EncryptionKeyInfo]:
     return [
         api.EncryptionKeyInfo(key.name, key.disabled, len(key.secrets), key.created_ms)
-        for key in await context.node.core.data_keys.list()
+        for key in await context.node.core.key_encryption_keys.list()
     ]
 
 
 async def _create_encryption_key(context: AdminContext, request: api.CreateEncryptionKey) -> None:
-    await context.node.core.data_keys.create(request.name)
+    await context.node.core.key_encryption_keys.create(request.name)
 
 
 async def _rotate_encryption_key(context: AdminContext, request: api.RotateEncryptionKey) -> None:
-    await context.node.core.data_keys.rotate(request.name)
+    await context.node.core.key_encryption_keys.rotate(request.name)
 
 
 async def _switch_encryption_key(
     context: AdminContext, request: api.DisableEncryptionKey | api.EnableEncryptionKey
 ) -> None:
     disabled = isinstance(request, api.DisableEncryptionKey)
-    await context.node.core.data_keys.set_disabled(request.name, disabled=disabled)
+    await context.node.core.key_encryption_keys.set_disabled(request.name, disabled=disabled)
 
 
 IAM_OPERATIONS = (

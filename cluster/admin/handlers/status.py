@@ -30,7 +30,7 @@ async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.Clu
     statuses = await node.core.drive_statuses()
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
-    missing = [None if status.holds_hints else status.heal_debt for status in statuses]
+    missing = [None if status.holds_hints else status.missing_shards for status in statuses]
     sets = [_describe_set(node, erasure_set, statuses) for erasure_set in layout.sets]
     remaining = remaining_tolerance(
         layout, statuses, can_read=node.waits is None, can_write=all(one.can_write for one in sets)
@@ -105,7 +105,7 @@ def _largest_object(
 ) -> int:
     """Returns the size in bytes of the largest object that the set can store now."""
     spaces = sorted(
-        drive.usage.room
+        drive.usage.available
         for drive in drives
         if drive.drive in members and drive.state in STAGING and drive.usage is not None
     )
@@ -122,7 +122,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
     node, key = context.node, request.key.encode()
     bucket = await node.store.get_bucket(request.bucket)
     row = object_row(bucket.bucket_id, key)
-    ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.generation), bucket.epoch)
+    ref = RegisterRef(row, home_set(bucket.bucket_id, key, bucket.placement_sets), bucket.epoch)
     reading = await node.table.read(ref, bodies=True)
     live = reading.state.live
     if live is None:
@@ -138,7 +138,7 @@ async def _inspect_object(context: AdminContext, request: api.InspectObject) -> 
         home_set=ref.set_id,
         ballot=astuple(reading.ballot),
         version=api.VersionInfo(
-            size=live.size, etag=live.validator, ballot=astuple(live.stamp), mtime_ms=live.mtime_ms,
+            size=live.size, etag=live.etag, ballot=astuple(live.version_ballot), mtime_ms=live.mtime_ms,
             inline=live.body is not None and not live.body.count,
         ),
         parts=[await _describe_part(node, part) for part in parts],

@@ -78,7 +78,7 @@ class Batch:
     heal: dict[tuple[DataId, int], tuple[RowKey, str] | None] = attrs.field(
         factory=dict
     )  # repair queue entries as (owner, reason); None deletes the entry
-    debt: dict[tuple[DataId, int], RowKey] = attrs.field(
+    repair: dict[tuple[DataId, int], RowKey] = attrs.field(
         factory=dict
     )  # shards to queue for repair unless they are present
     hints: dict[RowKey, int] = attrs.field(factory=dict)  # 0: delete
@@ -104,7 +104,7 @@ class Batch:
     @property
     def brings_work(self) -> bool:
         """Whether the batch may add repair queue entries, garbage or reference checks."""
-        return bool(self.debt or self.heal or self.garbage or self.checks)
+        return bool(self.repair or self.heal or self.garbage or self.checks)
 
     def delete_head(self, row: RowKey) -> None:
         """Deletes a register's row together with its hint and its entry in the upload table."""
@@ -230,7 +230,9 @@ class IndexReads(Protocol):
         """Returns up to `limit` encoded reference checks of one kind, in order of data id."""
         ...
 
-    def debts_after(self, after: DataId, limit: int) -> list[tuple[DataId, RowKey, bytes | None]]:
+    def missing_shards_after(
+        self, after: DataId, limit: int
+    ) -> list[tuple[DataId, RowKey, bytes | None]]:
         """Returns a page of the repair queue in order of data id, as (data id, owner, encoded OWN check or None)."""
         ...
 
@@ -238,7 +240,7 @@ class IndexReads(Protocol):
         """Returns those of the given bodies whose shard is absent or queued for repair."""
         ...
 
-    def count_debt(self, without: Collection[DataId]) -> int:
+    def count_missing_shards(self, without: Collection[DataId]) -> int:
         """Returns the length of the repair queue, not counting the bodies in `without`."""
         ...
 

@@ -17,7 +17,6 @@ import apsw.sqlite_extra
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import DataId, RowKey
-from cluster.drives.index.kept_log import keep_log, restore_log
 from cluster.drives.index.rows import (
     ROWS_PASSED,
     Batch,
@@ -28,6 +27,7 @@ from cluster.drives.index.rows import (
     unpack_control,
 )
 from cluster.drives.index.scans import read_heads, read_page
+from cluster.drives.index.wal_link import keep_log, restore_log
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
@@ -386,7 +386,9 @@ class Index:
         sql = "SELECT packed FROM note WHERE kind=? AND data_id > ? ORDER BY data_id LIMIT ?"
         return [packed for (packed,) in self._db.execute(sql, (kind, after, limit))]
 
-    def debts_after(self, after: DataId, limit: int) -> list[tuple[DataId, RowKey, bytes | None]]:
+    def missing_shards_after(
+        self, after: DataId, limit: int
+    ) -> list[tuple[DataId, RowKey, bytes | None]]:
         """See IndexReads."""
         sql = (
             "SELECT heal.data_id, heal.owner, note.packed FROM heal LEFT JOIN note "
@@ -405,7 +407,7 @@ class Index:
         intact = {data_id for (data_id,) in self._among(sql, data)}
         return [data_id for data_id in data if data_id not in intact]
 
-    def count_debt(self, without: Collection[DataId]) -> int:
+    def count_missing_shards(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
         sql = "SELECT count(*) FROM heal WHERE data_id=?"
         return self.count("heal") - sum(int(self._one(sql, (one,))[0]) for one in without)

@@ -18,7 +18,7 @@ from cluster.register.messages import CHOSEN
 
 (
     _NOTHING, _PUT_HEAD, _MARK_CHOSEN, _PUT_CONTROL, _DROP_BODY, _PUT_BODY, _DROP_HEAD, _OPEN_UPLOAD, _CLOSE_UPLOAD, _PUT_SHARD,
-    _DROP_SHARD, _PUT_DEBT, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
+    _DROP_SHARD, _PUT_MISSING, _PUT_HEAL, _DROP_HEAL, _PUT_HINT, _DROP_HINT, _PUT_GARBAGE, _DROP_GARBAGE, _REPLACE_CHECK,
     _DROP_CHECK, _PUT_CHECK, _PUT_FENCE, _DROP_FENCE, _RECHECK_GARBAGE,
 ) = range(24)  # fmt: skip
 _LAST_FREQUENT = _DROP_BODY  # small PUTs and DELETEs use only the kinds up to this one
@@ -36,7 +36,7 @@ _TRIGGERS = {
     _CLOSE_UPLOAD: "DELETE FROM upload WHERE row=new.a",
     _PUT_SHARD: "INSERT OR REPLACE INTO shard VALUES (new.a, new.b, new.c, new.d, new.e, new.f)",
     _DROP_SHARD: "DELETE FROM shard WHERE data_id=new.a AND position=new.b",
-    _PUT_DEBT: (
+    _PUT_MISSING: (
         "INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, 'not staged at commit' "
         "WHERE NOT EXISTS (SELECT 1 FROM shard WHERE data_id=new.a AND position=new.b)"
     ),
@@ -185,8 +185,8 @@ def _list_shard_changes(batch: Batch) -> Iterator[_Change]:
         yield _PUT_SHARD, s.data_id, s.position, s.owner, s.payload_bytes, s.digests, s.body
     for data_id, position in batch.drop_shards:
         yield _DROP_SHARD, data_id, position
-    for (data_id, position), owner in batch.debt.items():
-        yield _PUT_DEBT, data_id, position, owner
+    for (data_id, position), owner in batch.repair.items():
+        yield _PUT_MISSING, data_id, position, owner
     for (data_id, position), why in batch.heal.items():
         yield (
             (_DROP_HEAL, data_id, position) if why is None else (_PUT_HEAL, data_id, position, *why)

@@ -12,7 +12,7 @@ from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_isolated
 from cluster.drives.drive import ANSWERING, FULL, UNLIMITED, DriveError, DriveState
 from cluster.drives.index.group_commit import GroupCommit
-from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.directory import DriveDirectory
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.free_space import FreeSpace
@@ -30,7 +30,7 @@ class DriveTasks:
 
     def __init__(
         self,
-        folder: DriveFolder,
+        directory: DriveDirectory,
         *,
         health: DriveHealth,
         commits: GroupCommit,
@@ -47,7 +47,7 @@ class DriveTasks:
 
         A task with nothing to do should block until it has work, so that an idle node uses no CPU time.
         """
-        self._folder, self._health, self._commits, self._rows = folder, health, commits, rows
+        self._directory, self._health, self._commits, self._rows = directory, health, commits, rows
         self._threads, self._files, self._space = threads, files, space
         self._runtime, self._settings, self._jobs = runtime, settings, jobs
         self._writing = writing
@@ -65,7 +65,7 @@ class DriveTasks:
             # This is separate from the directory guard, which may itself hang.
             watch_seconds = min(settings.guard_seconds, settings.hung_seconds / 6)
             nursery.start_soon(self._repeat, watch_seconds, self._find_hung_calls)
-            nursery.start_soon(self._repeat, settings.guard_seconds, self.guard_folder)
+            nursery.start_soon(self._repeat, settings.guard_seconds, self.guard_directory)
             for seconds, job in self._jobs:
                 nursery.start_soon(self._repeat, seconds, job)
 
@@ -92,7 +92,7 @@ class DriveTasks:
                         else describe_index_error(error, "checked")
                     )
 
-        name = f"{job.__qualname__} of {self._folder.root}"
+        name = f"{job.__qualname__} of {self._directory.root}"
         await run_isolated(work, task=name, emit=self._runtime.emit)
 
     async def _find_hung_calls(self) -> None:
@@ -102,9 +102,9 @@ class DriveTasks:
             reason = f"{what} hung for more than {self._settings.hung_seconds:g} seconds"
             self._health.take_out(DriveState.HUNG, reason)
 
-    async def guard_folder(self) -> None:
+    async def guard_directory(self) -> None:
         """Takes the drive out of service if its directory has disappeared or been replaced."""
-        found = await self._threads.run(self._folder.guard.check)
+        found = await self._threads.run(self._directory.guard.check)
         if found is not None:
             self._health.take_out(*found)
 
@@ -122,7 +122,7 @@ class DriveTasks:
 
     async def measure(self) -> None:
         """Measures the free space and updates the drive's state accordingly. See FreeSpace."""
-        root, spare = self._folder.root, None
+        root, spare = self._directory.root, None
         with suppress(DriveError):  # the index is busy; try again next time
             spare = await self._rows.read(lambda index: index.spare_bytes())
         try:  # query the file system last, because the update clears all reservations
@@ -150,7 +150,7 @@ class DriveTasks:
             limit = 0  # reclaim every page of the log
         durable = self._commits.durable
         if durable != self._checkpointed and await self._threads.run(
-            partial(self._folder.checkpoint, limit, file_limit), may_take_long=True
+            partial(self._directory.checkpoint, limit, file_limit), may_take_long=True
         ):
             self._checkpointed = durable
             await self.measure()  # the checkpoint may have freed space

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import FileOps
 
 _NAME = "ballast"
@@ -23,7 +23,7 @@ def ballast_bytes(roots: Iterable[Path]) -> int:
         return []
 
     devices = [
-        device for found in call_for_folders(find_device, roots).values() for device in found
+        device for found in call_for_directories(find_device, roots).values() for device in found
     ]
     is_own = None not in devices and len(set(devices)) == len(devices)
     return _OWN_BYTES if is_own else _SHARED_BYTES

@@ -15,10 +15,10 @@ from cluster.drives.index.group_commit import COMMIT_SEQ, ROLLBACK, describe_rol
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import INDEX_FILE, Index
 from cluster.drives.local.ballast import Ballast
-from cluster.drives.local.directory_lock import DriveLock, FolderGuard
+from cluster.drives.local.directory_lock import DirectoryGuard, DriveLock
 from cluster.drives.local.file_ops import FileOps, make_private
 from cluster.drives.local.format import SYSTEM_ENTRIES
-from cluster.drives.local.shards.files import make_folders, skip_empty_folders
+from cluster.drives.local.shards.files import make_directories, skip_empty_directories
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows.layout_copy import restart_commits_at
 
@@ -31,10 +31,12 @@ _READ_BYTES = 1 << 20
 # The log is limited to about this fraction of the file system. A checkpoint grows the database by less than the size
 # of the log, so the reserve of a full drive is enough for both.
 _MAX_LOG_SHARE = 1 / 64
-NO_ROOM = "there is no space left even for deletions: free some space on its file system"
+NO_SPACE_FOR_DELETES = (
+    "there is no space left even for deletions: free some space on its file system"
+)
 
 
-class DriveFolder:
+class DriveDirectory:
     """An open drive directory. Opening it recovers the index, which may read the whole write-ahead log.
 
     The log is always read from the disk rather than from the page cache. After a failed fsync, the cache holds a commit
@@ -98,14 +100,14 @@ class DriveFolder:
                 self.rollback = lost
                 self.apply(Batch(ctl={ROLLBACK: lost.encode()}))
             self.scrub = self.writer.value(SCRUB)
-            make_folders(root, files)  # fsck may have removed some
+            make_directories(root, files)  # fsck may have removed some
             # After a crash, any shard directory may contain files that have no row.
             reconciled = self.writer.value(RECONCILED) if self.was_clean else None
-            self.reconciled = skip_empty_folders(root, int(reconciled or 0))
+            self.reconciled = skip_empty_directories(root, int(reconciled or 0))
             self.apply(Batch(ctl={"clean": b"0", RECONCILED: b"%d" % self.reconciled}))
             if not was_opened:  # no fsync, because the next open rewrites a lost file
                 (root / _OPENED_FILE).write_text(drive.hex())
-            self.guard = FolderGuard(root, drive)
+            self.guard = DirectoryGuard(root, drive)
             self._ballast.restore()
             on_error.pop_all()
 
@@ -146,7 +148,7 @@ class DriveFolder:
                 self.is_out_of_space = True
                 raise
         except Exception as error:
-            self.may_retry = classify_error(error) is ErrorClass.PASSING
+            self.may_retry = classify_error(error) is ErrorClass.TRANSIENT
             raise
 
     def checkpoint(self, limit: int, file_limit: int) -> bool:

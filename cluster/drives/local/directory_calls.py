@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 _T = TypeVar("_T")
-PATIENCE_SECONDS = 5.0  # enough to read or write a few small files
+DIRECTORY_TIMEOUT_SECONDS = 5.0  # enough to read or write a few small files
 
 _locks: dict[
     Path, threading.Lock
@@ -22,36 +22,36 @@ _locks: dict[
 os.register_at_fork(after_in_child=_locks.clear)  # their holders do not exist in the child
 
 
-def call_for_folders(work: Callable[[Path], _T], folders: Iterable[Path]) -> dict[Path, _T]:
-    """Calls `work` on all directories in parallel, and returns the results that arrive within PATIENCE_SECONDS.
+def call_for_directories(work: Callable[[Path], _T], directories: Iterable[Path]) -> dict[Path, _T]:
+    """Calls `work` on all directories in parallel, and returns the results that arrive within DIRECTORY_TIMEOUT_SECONDS.
 
     Errors from `work` propagate. Calls on the same directory are serialized, so `work` may safely read and then replace
     a file there.
     """
-    deadline = time.monotonic() + PATIENCE_SECONDS  # noqa: TID251 - Trio has no clock for this thread
+    deadline = time.monotonic() + DIRECTORY_TIMEOUT_SECONDS  # noqa: TID251 - Trio has no clock for this thread
     results: dict[Path, Future[_T]] = {}
-    left = list(folders)
+    left = list(directories)
     for may_wait in (False, True):  # start with the directories that are not locked
-        for folder in left.copy():
-            lock = _locks.setdefault(folder, threading.Lock())
+        for directory in left.copy():
+            lock = _locks.setdefault(directory, threading.Lock())
             if lock.acquire(timeout=_seconds_until(deadline) if may_wait else 0):
-                left.remove(folder)
-                results[folder] = _start_thread(work, folder, lock)
+                left.remove(directory)
+                results[directory] = _start_thread(work, directory, lock)
     done = wait(results.values(), timeout=_seconds_until(deadline)).done
-    return {folder: result.result() for folder, result in results.items() if result in done}
+    return {directory: result.result() for directory, result in results.items() if result in done}
 
 
 def _seconds_until(deadline: float) -> float:
     return max(0.0, deadline - time.monotonic())  # noqa: TID251 - as above
 
 
-def _start_thread(work: Callable[[Path], _T], folder: Path, lock: threading.Lock) -> Future[_T]:
+def _start_thread(work: Callable[[Path], _T], directory: Path, lock: threading.Lock) -> Future[_T]:
     """Runs `work` in a new thread, which releases `lock` when it ends."""
     result: Future[_T] = Future()
 
     def call() -> None:
         try:
-            result.set_result(work(folder))
+            result.set_result(work(directory))
         except Exception as error:  # noqa: BLE001 - the caller gets it
             result.set_exception(error)
         finally:

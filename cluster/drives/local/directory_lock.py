@@ -9,8 +9,8 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
 from cluster.drives.index.sqlite import INDEX_FILE
-from cluster.drives.local.format import inspect_folder
-from cluster.drives.local.shards.files import find_missing_folders
+from cluster.drives.local.format import inspect_directory
+from cluster.drives.local.shards.files import find_missing_directories
 from cluster.drives.os_errors import is_shortage
 
 LOCK_FILE = "lock"
@@ -36,7 +36,7 @@ class DriveLock:
             self._fd = -1
 
 
-class FolderGuard:
+class DirectoryGuard:
     """Detects that a drive's directory has been unmounted, swapped or emptied since it was opened."""
 
     def __init__(self, root: Path, drive: DriveId) -> None:
@@ -62,7 +62,7 @@ class FolderGuard:
                 DriveState.MISSING,
                 f"{self._root} is no longer the same directory: was the drive unmounted?",
             )
-        found = inspect_folder(self._root)
+        found = inspect_directory(self._root)
         if found.has_io_error:
             return DriveState.FAULTY, f"{self._root} {found.detail}"
         if found.format is None:
@@ -73,6 +73,6 @@ class FolderGuard:
         if found.format.drive != self._drive:
             return DriveState.WRONG, f"{self._root} holds a different drive"
         # The next open recreates the shard directories and determines what happened to the index.
-        if not (self._root / INDEX_FILE).exists() or find_missing_folders(self._root):
+        if not (self._root / INDEX_FILE).exists() or find_missing_directories(self._root):
             return DriveState.MISSING, f"{self._root} has lost its index or a directory for shards"
         return None

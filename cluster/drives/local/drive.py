@@ -30,7 +30,7 @@ from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS
 from cluster.drives.index.threads import ReaderThread, WriterThread
 from cluster.drives.local.background import DriveTasks
-from cluster.drives.local.directory import NO_ROOM, DriveFolder
+from cluster.drives.local.directory import NO_SPACE_FOR_DELETES, DriveDirectory
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.format import NodeDrive
@@ -45,14 +45,14 @@ from cluster.drives.local.shards.reads import ShardReads
 from cluster.drives.local.shards.stage import LocalStage
 from cluster.drives.rows.layout_copy import (
     LayoutCopy,
+    adopt_position,
     restart_commits_at,
     state_by_vote,
-    take_place,
 )
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
-from cluster.drives.running import Brake, PretendedFault, apply_pretended_fault
+from cluster.drives.running import DiskFaultInjector, InjectedDiskFault, inject_disk_fault
 from cluster.drives.throttle import DriveLoad
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
@@ -67,7 +67,7 @@ class LocalDrive:
 
     def __init__(
         self,
-        folder: DriveFolder,
+        directory: DriveDirectory,
         cluster: ClusterId,
         member: NodeDrive,
         runtime: Runtime,
@@ -75,21 +75,21 @@ class LocalDrive:
         files: FileOps,
         threads: FileThreads,
     ) -> None:
-        self.folder, self.root, self.drive_id = folder, folder.root, member.drive
+        self.directory, self.root, self.drive_id = directory, directory.root, member.drive
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
-        self.health = DriveHealth(member.drive, folder.root, runtime.emit)
+        self.health = DriveHealth(member.drive, directory.root, runtime.emit)
         self._unreferenced: Collection[DataId] = ()
         self.write_error = ""  # the first commit error, even if it came after leaving service
         self._closed: trio.Event | None = None  # created when closing begins
         soon = partial(loop_calls().soon, self._run_callback)
         self._writer = WriterThread(
-            folder.apply, threads.running, self._report_bug, on_idle=folder.writer.drop_cache
+            directory.apply, threads.running, self._report_bug, on_idle=directory.writer.drop_cache
         )
-        self._reader = ReaderThread(folder.open_reader, threads.running, self._report_bug)
+        self._reader = ReaderThread(directory.open_reader, threads.running, self._report_bug)
         self._commits = GroupCommit(
             lambda batch, on_committed: self._writer.begin(batch, partial(self._end_commit, on_committed)),
             soon, self._handle_commit_failure,
-            incarnation=runtime.rng.getrandbits(63), durable=folder.durable,
+            incarnation=runtime.rng.getrandbits(63), durable=directory.durable,
         )  # fmt: skip
         self._reads = GroupRead(
             lambda some, deliver: self._reader.begin(some, partial(self._run_callback, deliver)),
@@ -97,20 +97,23 @@ class LocalDrive:
         )  # fmt: skip
         self.health.when_out(self._commits.fail, self._reads.fail, threads.fail)
         self._acceptor = Acceptor(
-            folder.control, set_id=member.set_id, position=member.position, limits=settings.limits
+            directory.control,
+            set_id=member.set_id,
+            position=member.position,
+            limits=settings.limits,
         )
         self._registers = Registers(
             self._acceptor,
             self._commits,
             self._reads,
             cache_bytes=settings.cache_bytes,
-            last_body=folder.last_body,
+            last_body=directory.last_body,
             steady_ms=runtime.steady_ms,
             grace_ms=settings.read_grace_ms,
             on_layout=self._apply_layout,
             on_write=settings.on_write,
         )
-        self._apply_layout(folder.control.layout)
+        self._apply_layout(directory.control.layout)
         self._rows = ShardRows(self._registers, self._commits, self._reads)
         self._shards = ShardReads(
             self.root, cluster, files, threads, self._rows,
@@ -125,19 +128,19 @@ class LocalDrive:
         throttle.load = self._measure_load
         self._reconciler = Reconciler(
             self.root, cluster, self._rows, self._commits, threads, files,
-            begin_at=folder.reconciled, find_stages=self._writing.copy, throttle=throttle,
+            begin_at=directory.reconciled, find_stages=self._writing.copy, throttle=throttle,
         )  # fmt: skip
         self._garbage = GarbageCollector(
             self.root, self._rows, threads, files, self._space, settings, throttle
         )
         target = ScrubTarget(
-            open_index=folder.open_check, saved=folder.scrub, acceptor=self._acceptor,
+            open_index=directory.open_check, saved=directory.scrub, acceptor=self._acceptor,
             registers=self._registers.rows, rows=self._rows, shards=self._shards,
             commits=self._commits, threads=threads, throttle=throttle, runtime=runtime,
         )  # fmt: skip
         self._scrubber = None if settings.scrubber is None else settings.scrubber(target)
         self.tasks = DriveTasks(
-            folder, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
+            directory, health=self.health, commits=self._commits, rows=self._rows, threads=threads, files=files,
             space=self._space, runtime=runtime, settings=settings, writing=self._writing,
             jobs=[
                 (settings.flags_seconds, self._write_chosen_flags),
@@ -184,16 +187,16 @@ class LocalDrive:
 
     def _handle_commit_failure(self, reason: str) -> None:
         """Takes the drive out of service. It becomes FAULTY unless it is out of space or the error is transient."""
-        if self.folder.is_out_of_space:
-            self.health.take_out(DriveState.EXHAUSTED, f"{NO_ROOM}: {reason}")
-        elif self.folder.may_retry:
+        if self.directory.is_out_of_space:
+            self.health.take_out(DriveState.EXHAUSTED, f"{NO_SPACE_FOR_DELETES}: {reason}")
+        elif self.directory.may_retry:
             self.health.take_out(DriveState.MISSING, f"{reason}; reopening the drive")
         else:
             self.health.fail(reason)
 
     def _apply_layout(self, layout: bytes) -> None:
         """Adopts the position and the vote that a new layout gives the drive."""
-        self._has_position = take_place(self._acceptor, layout, self.drive_id)
+        self._has_position = adopt_position(self._acceptor, layout, self.drive_id)
         health = self.health
         health.set_state(*state_by_vote(health.state, health.reason, voting=self._acceptor.voting))
 
@@ -232,7 +235,7 @@ class LocalDrive:
         """The ballot up to which the drive may refuse proposals. A proposer's clock must be past it."""
         return self._acceptor.fenced
 
-    def forgive(self, bodies: Collection[DataId]) -> None:
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
         """See HostedDrive."""
         self._unreferenced = bodies
 
@@ -241,17 +244,17 @@ class LocalDrive:
         self._registers.drop_caches()
 
     @property
-    def is_taken_back(self) -> bool:
+    def is_readmitted(self) -> bool:
         """Whether a forced recovery has accepted the drive's rollback, so that it serves again once reopened."""
         restart = restart_commits_at(self.layout.data, self.drive_id)
-        return restart > self.folder.durable or (restart > 0 and not self.folder.rollback)
+        return restart > self.directory.durable or (restart > 0 and not self.directory.rollback)
 
     def check_rollback(self, watermark: CommitWatermark) -> None:
         """See HostedDrive."""
         lost = self._commits.find_rollback(watermark)
         if lost:
             # The loss is recorded on the drive itself, because its node may have no other drive.
-            self.folder.rollback = lost
+            self.directory.rollback = lost
             self._commits.batch.ctl[ROLLBACK] = lost.encode()
             self._commits.when_durable(self._commits.seq, lambda _: self.health.fail(lost))
 
@@ -266,16 +269,16 @@ class LocalDrive:
 
     # -- shards
 
-    def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
-        states = STAGING | FULL if is_owed else STAGING
+        states = STAGING | FULL if for_repair else STAGING
         if self.state in FULL and self.state not in states:
             raise DriveFullError(self.reason)
         if self.state not in states:
             raise DriveError(self.reason)
         if (header.data_id, header.position) in self._writing:
             raise DriveError(BEING_WRITTEN)
-        if not self._space.reserve(size_hint, is_owed=is_owed):
+        if not self._space.reserve(size_hint, for_repair=for_repair):
             raise DriveFullError("the object does not fit")
         return LocalStage(
             self.root, self._cluster, header, health=self.health, rows=self._rows, threads=self._threads,
@@ -321,7 +324,7 @@ class LocalDrive:
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
         """See Drive."""
-        self._rows.add_debt(header, reason)
+        self._rows.queue_repair(header, reason)
 
     async def collect(self) -> None:
         """Removes one batch of garbage."""
@@ -329,11 +332,11 @@ class LocalDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        debt, has_hints = None, False
+        repair, has_hints = None, False
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
-                await self.tasks.guard_folder()
-                debt, has_hints = await self._rows.count_debt(self._unreferenced)
+                await self.tasks.guard_directory()
+                repair, has_hints = await self._rows.count_missing_shards(self._unreferenced)
                 await self.tasks.measure()
         return DriveStatus(
             drive=self.drive_id,
@@ -343,7 +346,7 @@ class LocalDrive:
             state=self.state,
             reason=self.reason,
             usage=self._space.usage,
-            heal_debt=debt,
+            missing_shards=repair,
             holds_hints=has_hints,
             scrub=self._scrubber.status() if self._scrubber else None,
         )
@@ -353,10 +356,10 @@ class LocalDrive:
         if self._scrubber:
             self._scrubber.start_now()
 
-    def pretend(self, fault: PretendedFault) -> None:
+    def pretend(self, fault: InjectedDiskFault) -> None:
         """Injects a disk fault, which lasts until the next call."""
-        apply_pretended_fault(self._threads.running.brake, fault)
-        self._space.counts_as_full = fault is PretendedFault.FULL
+        inject_disk_fault(self._threads.running.brake, fault)
+        self._space.counts_as_full = fault is InjectedDiskFault.FULL
 
     # -- shutdown
 
@@ -409,9 +412,9 @@ class LocalDrive:
         self._reader.join()
         self._threads.join()
         try:
-            self.folder.close(checkpoint=checkpoint)
+            self.directory.close(checkpoint=checkpoint)
         finally:
-            self.folder.release()
+            self.directory.release()
 
 
 @asynccontextmanager
@@ -424,36 +427,36 @@ async def open_local_drive(
     settings: DriveSettings | None = None,
     files: FileOps | None = None,
     vfs: str = CHECKSUM_VFS,
-    brake: Brake | None = None,
+    brake: DiskFaultInjector | None = None,
     acknowledged: int = 0,
     check_index: bool = False,
     quarantine: bool = False,
 ) -> AsyncIterator[LocalDrive]:
     """Opens a drive and runs its threads and background tasks for the duration of the block.
 
-    See DriveFolder for `acknowledged`, `check_index` and the errors raised. A drive that was rolled back starts as
+    See DriveDirectory for `acknowledged`, `check_index` and the errors raised. A drive that was rolled back starts as
     FAULTY. With `quarantine`, it answers requests instead, but does no background work.
     """
     settings, files, threads = settings or DriveSettings(), files or FileOps(), FileThreads(brake)
-    folder = await _open_folder(
+    directory = await _open_directory(
         threads,
         partial(
-            DriveFolder, root, member.drive, files, vfs, ballast_bytes=settings.ballast_bytes,
+            DriveDirectory, root, member.drive, files, vfs, ballast_bytes=settings.ballast_bytes,
             acknowledged=acknowledged, check_index=check_index,
         ),
     )  # fmt: skip
     try:
-        drive = LocalDrive(folder, cluster, member, runtime, settings, files, threads)
+        drive = LocalDrive(directory, cluster, member, runtime, settings, files, threads)
     except BaseException:  # for example, a thread could not be started
-        folder.close()
-        folder.release()
+        directory.close()
+        directory.release()
         raise
     try:
         if quarantine:
             yield drive
             return
-        if folder.rollback:
-            drive.health.fail(folder.rollback)
+        if directory.rollback:
+            drive.health.fail(directory.rollback)
         else:
             await drive.tasks.measure()
         async with trio.open_nursery() as nursery:
@@ -464,18 +467,20 @@ async def open_local_drive(
         await drive.aclose()
 
 
-async def _open_folder(threads: FileThreads, opening: Callable[[], DriveFolder]) -> DriveFolder:
+async def _open_directory(
+    threads: FileThreads, opening: Callable[[], DriveDirectory]
+) -> DriveDirectory:
     """Opens the directory in a thread. If the caller is cancelled, the thread closes it again."""
     is_given_up = False
 
-    def work() -> DriveFolder:
+    def work() -> DriveDirectory:
         threads.running.brake.hold()
         threads.running.brake.check_write()
-        folder = opening()
+        directory = opening()
         if is_given_up:
-            folder.close()
-            folder.release()
-        return folder
+            directory.close()
+            directory.release()
+        return directory
 
     try:
         return await threads.run(work, may_take_long=True)

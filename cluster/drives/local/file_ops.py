@@ -22,7 +22,7 @@ class FileOps:
         """Opens a file for reading."""
         return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
-    def open_past_cache(self, path: Path) -> int:
+    def open_direct(self, path: Path) -> int:
         """Opens a file for direct I/O if possible, so that reading it does not displace clients' data from the cache.
 
         File offsets and buffers must be page-aligned.

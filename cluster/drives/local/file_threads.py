@@ -15,7 +15,7 @@ import trio
 
 from cluster.base.runtime import lacks_thread_or_memory
 from cluster.drives.drive import DriveError
-from cluster.drives.running import Brake, RunningCalls
+from cluster.drives.running import DiskFaultInjector, RunningCalls
 
 _T = TypeVar("_T")
 THREADS = 8  # per drive; enough queue depth for a disk to reorder requests
@@ -29,7 +29,7 @@ _libc = ctypes.CDLL(None)
 class FileThreads:
     """The worker threads of one drive. A cancelled `run` returns at once and leaves its thread to finish."""
 
-    def __init__(self, brake: Brake | None = None) -> None:
+    def __init__(self, brake: DiskFaultInjector | None = None) -> None:
         self._limiter = trio.CapacityLimiter(THREADS)
         self.running = RunningCalls(brake)
         self._waiting: set[trio.CancelScope] = set()

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.base.ids import ClusterId, DriveId, NodeId
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.os_errors import is_shortage
 
@@ -69,7 +69,7 @@ class FormatError(Exception):
     """No copy of format.json is readable."""
 
 
-class FolderContent(enum.Enum):
+class DirectoryContent(enum.Enum):
     """The kind of content found in a directory."""
 
     ABSENT = "absent"
@@ -80,11 +80,11 @@ class FolderContent(enum.Enum):
     UNNAMED = "unnamed"  # the directory is not configured, so it was not inspected
 
 
-class FoundFolder(msgspec.Struct, frozen=True, kw_only=True):
+class FoundDirectory(msgspec.Struct, frozen=True, kw_only=True):
     """The result of inspecting one configured directory."""
 
     path: Path
-    content: FolderContent
+    content: DirectoryContent
     format: Format | None = None
     detail: str = ""
     has_io_error: bool = False  # DAMAGED because of EIO rather than bad content
@@ -150,7 +150,7 @@ def decode_format(data: bytes) -> Format:
     return form
 
 
-def inspect_folder(path: Path) -> FoundFolder:
+def inspect_directory(path: Path) -> FoundDirectory:
     """Determines what a directory contains, without modifying it.
 
     Raises OSError if the directory cannot be read, or if the process is out of file descriptors or memory.
@@ -158,15 +158,19 @@ def inspect_folder(path: Path) -> FoundFolder:
     try:
         mode = path.stat().st_mode
     except (FileNotFoundError, NotADirectoryError):
-        return FoundFolder(path=path, content=FolderContent.ABSENT, detail="does not exist")
+        return FoundDirectory(path=path, content=DirectoryContent.ABSENT, detail="does not exist")
     if not stat.S_ISDIR(mode):
-        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail="is not a directory")
+        return FoundDirectory(
+            path=path, content=DirectoryContent.FOREIGN, detail="is not a directory"
+        )
     copies = [path / name for name in COPIES]
     problems, io_errors = [], []
     for copy in copies:
         try:
-            return FoundFolder(
-                path=path, content=FolderContent.FORMATTED, format=decode_format(copy.read_bytes())
+            return FoundDirectory(
+                path=path,
+                content=DirectoryContent.FORMATTED,
+                format=decode_format(copy.read_bytes()),
             )
         except FileNotFoundError:
             continue
@@ -179,17 +183,21 @@ def inspect_folder(path: Path) -> FoundFolder:
     if io_errors:
         return describe_unreadable(path, io_errors[0])
     if problems:
-        return FoundFolder(path=path, content=FolderContent.DAMAGED, detail="; ".join(problems))
+        return FoundDirectory(
+            path=path, content=DirectoryContent.DAMAGED, detail="; ".join(problems)
+        )
     foreign = sorted(entry.name for entry in path.iterdir() if entry.name not in _IGNORED)
     if foreign:
-        return FoundFolder(path=path, content=FolderContent.FOREIGN, detail=f"holds {foreign[0]!r}")
-    return FoundFolder(path=path, content=FolderContent.EMPTY)
+        return FoundDirectory(
+            path=path, content=DirectoryContent.FOREIGN, detail=f"holds {foreign[0]!r}"
+        )
+    return FoundDirectory(path=path, content=DirectoryContent.EMPTY)
 
 
-def describe_unreadable(path: Path, error: OSError) -> FoundFolder:
+def describe_unreadable(path: Path, error: OSError) -> FoundDirectory:
     """Returns the result for a directory that could not be inspected."""
-    return FoundFolder(
-        path=path, content=FolderContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
+    return FoundDirectory(
+        path=path, content=DirectoryContent.DAMAGED, detail=f"cannot be read ({error.strerror})",
         has_io_error=error.errno == errno.EIO,
     )  # fmt: skip
 
@@ -202,7 +210,7 @@ def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileO
 
     def work(root: Path) -> bool:
         try:
-            form = inspect_folder(root).format
+            form = inspect_directory(root).format
             if form is None:
                 return False
             members = tuple(
@@ -214,7 +222,7 @@ def store_fault(roots: Sequence[Path], drive: DriveId, reason: str, files: FileO
             return False  # that drive is failing, but another may store the mark
         return True
 
-    return any(call_for_folders(work, roots).values())
+    return any(call_for_directories(work, roots).values())
 
 
 def write_format(root: Path, form: Format, files: FileOps) -> None:
@@ -233,9 +241,9 @@ def write_format(root: Path, form: Format, files: FileOps) -> None:
         files.sync_directory(root)
 
 
-def heal_copies(root: Path, files: FileOps) -> None:
+def repair_format_copies(root: Path, files: FileOps) -> None:
     """Rewrites all copies of format.json if one of them is missing or corrupt."""
-    form = inspect_folder(root).format
+    form = inspect_directory(root).format
     if form is None:
         return
     data = encode_format(form)

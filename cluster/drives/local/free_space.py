@@ -14,7 +14,7 @@ class FreeSpace:
     with small objects therefore accepts records again after deletions, although its file system shows no more free
     space.
 
-    Inodes have a reserve too. A drive that is out of inodes is READONLY and never CROWDED, because records need no
+    Inodes have a reserve too. A drive that is out of inodes is READONLY and never OUT_OF_SPACE, because records need no
     inodes. A file system that reports no size (ramfs, some FUSE mounts) counts as full only when a write fails with
     ENOSPC.
     """
@@ -32,14 +32,14 @@ class FreeSpace:
         if self.counts_as_full:
             total, free, spare = total or UNLIMITED, 0, 0
         self._free_inodes, self._inode_reserve = inodes[1], min(_RESERVED_INODES, inodes[0] // 10)
-        room = max(0, free - self._reserve(total)) if total else UNLIMITED
-        self.usage = DriveUsage(total=total, free=free, room=room)
+        available = max(0, free - self._reserve(total)) if total else UNLIMITED
+        self.usage = DriveUsage(total=total, free=free, available=available)
         self._spare_bytes, self._reserved_bytes = spare, 0
 
-    def reserve(self, size: int, *, is_owed: bool = False) -> bool:
+    def reserve(self, size: int, *, for_repair: bool = False) -> bool:
         """Reserves `size` bytes for a stage, and returns False if they are not available.
 
-        A repair (`is_owed`) may use three quarters of the reserve. Records may have used half of the reserve on the
+        A repair (`for_repair`) may use three quarters of the reserve. Records may have used half of the reserve on the
         other drives of a full set, and a replacement drive must hold as much as they do.
         """
         if size > ROW_SHARD_BYTES and self._free_inodes < self._inode_reserve // 4:
@@ -48,25 +48,25 @@ class FreeSpace:
             return True
         free = self.usage.free + (self._spare_bytes if size <= ROW_SHARD_BYTES else 0)
         kept = self._reserve(self.usage.total)
-        if is_owed:
+        if for_repair:
             kept //= 4
         if self._reserved_bytes + size > free - kept:
             return False
         # A repair also reserves space for its commit, since the write-ahead log could otherwise fill the disk.
-        self._reserved_bytes += size + is_owed * _COMMIT_BYTES
+        self._reserved_bytes += size + for_repair * _COMMIT_BYTES
         return True
 
     def decide_state(self, state: DriveState) -> DriveState:
         """Returns the next state of a drive that is ACTIVE or full. Other states are returned unchanged.
 
-        A drive becomes READONLY below its reserve and CROWDED below half of it. To avoid flapping, it leaves CROWDED
+        A drive becomes READONLY below its reserve and OUT_OF_SPACE below half of it. To avoid flapping, it leaves OUT_OF_SPACE
         only above the reserve, and returns to ACTIVE only above 1.5 times the reserve.
         """
         if self.usage is None or (state is not DriveState.ACTIVE and state not in FULL):
             return state
         free, reserve = self.usage.free + self._spare_bytes, self._reserve(self.usage.total)
-        if free < reserve // 2 or (free < reserve and state is DriveState.CROWDED):
-            return DriveState.CROWDED
+        if free < reserve // 2 or (free < reserve and state is DriveState.OUT_OF_SPACE):
+            return DriveState.OUT_OF_SPACE
         if _is_below(free, reserve, was_full=state in FULL):
             return DriveState.READONLY
         is_out = _is_below(self._free_inodes, self._inode_reserve, was_full=state in FULL)

@@ -70,7 +70,7 @@ class DriveHealth:
     def set_fullness(self, state: DriveState, *, lacks_inodes: bool = False) -> None:
         """Sets ACTIVE, READONLY or CROWDED with advice for the operator, and emits an event if that is a change."""
         reason = ""
-        if state is DriveState.CROWDED:
+        if state is DriveState.OUT_OF_SPACE:
             reason = f"{self._root} is nearly out of space even for metadata: delete objects, or enlarge it"
         elif state in FULL:
             what = "has run out of inodes" if lacks_inodes else "is full"

@@ -22,7 +22,7 @@ from cluster.drives.local.file_threads import FileThreads
 from cluster.drives.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
-    list_folder,
+    list_directory,
     verify_unknown_shard,
 )
 from cluster.drives.rows.shards import ShardKey, ShardRows
@@ -57,7 +57,7 @@ class Reconciler:
         self._root, self._cluster = root, cluster
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
         self._find_stages = find_stages
-        self._folder, self._saved_at = begin_at, trio.current_time()
+        self._directory, self._saved_at = begin_at, trio.current_time()
         self._throttle = throttle
 
     async def run(self) -> None:
@@ -65,16 +65,16 @@ class Reconciler:
 
         Raises DriveError or OSError, after which the next call resumes the scan.
         """
-        while self._folder < FANOUT:
-            files = list_folder(self._root, self._folder)
+        while self._directory < FANOUT:
+            files = list_directory(self._root, self._directory)
             while some := await self._threads.run(partial(_next_files, files)):
                 begun = trio.current_time()
                 await self._reconcile(some)
                 await self._throttle.pause(Priority.CLEANUP, begun)
-            self._folder += 1
-            if self._folder == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
+            self._directory += 1
+            if self._directory == FANOUT or trio.current_time() > self._saved_at + _SAVE_SECONDS:
                 self._saved_at = trio.current_time()
-                self._commits.batch.ctl[RECONCILED] = b"%d" % self._folder
+                self._commits.batch.ctl[RECONCILED] = b"%d" % self._directory
                 self._commits.schedule()
         await trio.sleep_forever()
 

@@ -61,7 +61,7 @@ class RemoteDrive:
         """See Drive."""
         self._node.submit(self._drive_id, request, reply)
 
-    def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
         if self.state in FULL:
             raise DriveFullError("the drive is full")
@@ -134,7 +134,7 @@ class RemoteDrive:
         set_id, position = self._set_and_position
         return DriveStatus(
             drive=self._drive_id, path=f"node {self._node.name}", set_id=set_id, position=position,
-            state=DriveState.MISSING, reason=reason, usage=None, heal_debt=None,
+            state=DriveState.MISSING, reason=reason, usage=None, missing_shards=None,
         )  # fmt: skip
 
     async def _ask(self, request: rpc.NodeRequest, kind: type[_ReplyT]) -> _ReplyT:

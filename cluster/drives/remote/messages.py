@@ -300,7 +300,7 @@ class Status(Wire, frozen=True, tag=6):
     position: Uint16
     reason: Text
     usage: tuple[Uint63, Uint63, Uint63] | None  # total, free, and available for shards
-    heal_debt: Uint63 | None
+    missing_shards: Uint63 | None
     holds_hints: bool
     scrub: ScrubStatus | None
     is_quarantined: bool
@@ -310,11 +310,11 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     """Converts a Status reply to a DriveStatus."""
     usage = None
     if status.usage is not None:
-        total, free, room = status.usage
-        usage = DriveUsage(total=total, free=free, room=room)
+        total, free, available = status.usage
+        usage = DriveUsage(total=total, free=free, available=available)
     return DriveStatus(
         drive=drive, path=status.path, set_id=status.set_id, position=status.position, state=status.state,
-        reason=status.reason, usage=usage, heal_debt=status.heal_debt, holds_hints=status.holds_hints,
+        reason=status.reason, usage=usage, missing_shards=status.missing_shards, holds_hints=status.holds_hints,
         scrub=status.scrub, is_quarantined=status.is_quarantined,
     )  # fmt: skip
 
@@ -324,7 +324,7 @@ def pack_status(status: DriveStatus) -> Status:
     usage = status.usage
     return Status(
         status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
-        None if usage is None else (usage.total, usage.free, usage.room), status.heal_debt,
+        None if usage is None else (usage.total, usage.free, usage.available), status.missing_shards,
         status.holds_hints, status.scrub, status.is_quarantined,
     )  # fmt: skip
 

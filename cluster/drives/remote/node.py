@@ -16,8 +16,8 @@ from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_together
 from cluster.base.wire import CallRefused, Header, WireError, make_header, merge_clock
+from cluster.drives.distance import SmoothedLatency
 from cluster.drives.drive import DriveState
-from cluster.drives.nearness import SmoothedLatency
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.operations import OpenOperations
 from cluster.layout.document import EXCLUDED

@@ -18,7 +18,6 @@ from cluster.base.wire import MAX_HLC, Bytes16, Wire, WireError
 from cluster.register import anti_entropy, messages
 from cluster.register.anti_entropy import (
     BucketFence,
-    DebtPage,
     DropHints,
     DropUnneeded,
     GetBallots,
@@ -29,10 +28,11 @@ from cluster.register.anti_entropy import (
     ListRows,
     MissingRow,
     MissingRows,
+    MissingShard,
+    MissingShardPage,
     Purge,
     RowAt,
     RowPage,
-    ShardDebt,
     Sync,
     SyncPage,
     SyncRow,
@@ -91,9 +91,9 @@ _REQUESTS: dict[int, type] = {
     19: anti_entropy.ListRows,
     20: anti_entropy.DropUnneeded,
     23: anti_entropy.DropFences,
-    24: anti_entropy.ListDebts,
+    24: anti_entropy.ListMissingShards,
     25: anti_entropy.FindLacking,
-    26: anti_entropy.DropDebts,
+    26: anti_entropy.DropMissingShards,
     27: anti_entropy.ListChecks,
 }
 _REPLIES: dict[int, type] = {
@@ -115,7 +115,7 @@ _REPLIES: dict[int, type] = {
     16: anti_entropy.MissingRows,
     17: anti_entropy.RowChanged,
     19: anti_entropy.RowPage,
-    20: anti_entropy.DebtPage,
+    20: anti_entropy.MissingShardPage,
     21: anti_entropy.Lacking,
     22: anti_entropy.CheckPage,
 }
@@ -141,7 +141,7 @@ _FIELDS: dict[Any, Any] = {
     Mapping[BodyId, bytes]: _Bodies,
 }
 # msgspec already validates these NamedTuples and array-like structs strictly, so they need no twins.
-for _item in (ScanRow, SyncRow, BucketFence, MissingRow, ShardDebt, ReferenceCheck):
+for _item in (ScanRow, SyncRow, BucketFence, MissingRow, MissingShard, ReferenceCheck):
     _FIELDS[Sequence[_item]] = tuple[_item, ...]  # type: ignore[valid-type]
 _FIELDS[Sequence[RowAt]] = Annotated[tuple[RowAt, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
 _FIELDS[Sequence[DataId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
@@ -230,10 +230,10 @@ def unpack_reply(twin: Any) -> Reply:
     if isinstance(reply, MissingRows | RowPage):
         for want in reply.rows:
             _check_row(want.row)
-    if isinstance(reply, DebtPage):
-        for debt in reply.debts:
-            _check_row(debt.owner)
-            if len(debt.data_id) != _ID_BYTES:
+    if isinstance(reply, MissingShardPage):
+        for repair in reply.repairs:
+            _check_row(repair.owner)
+            if len(repair.data_id) != _ID_BYTES:
                 raise WireError("invalid data id")
     return reply
 
@@ -285,11 +285,11 @@ def _register_ballots(register: Register) -> list[Ballot]:
 def _state_ballots(state: KeyState) -> list[Ballot]:
     found = [applied.ballot for applied in state.ring]
     found += [upload.created for upload in state.uploads]
-    found += [done.stamp for done in state.done]
+    found += [done.version_ballot for done in state.done]
     if state.spilled is not None:
         found += [state.spilled.below, state.spilled.edge, state.spilled.changed]
     for version in state.versions:
-        found.append(version.stamp)
+        found.append(version.version_ballot)
         found += [part.intro for part in version.parts]
     return found
 

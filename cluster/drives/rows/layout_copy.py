@@ -53,7 +53,7 @@ class LayoutCopy:
             self._on_kept(data)
 
 
-def take_place(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
+def adopt_position(acceptor: Acceptor, data: bytes, drive: DriveId) -> bool:
     """Sets the acceptor's set, position and vote from an encoded layout. Returns False if the drive has no position.
 
     A drive without a layout keeps the position for which it was formatted, and votes.

@@ -228,8 +228,8 @@ class RegisterRows:
         row.superseded += write.superseded
         if is_object(key):
             self._update_uploads(key, row, old, register.state)
-        for part in write.debt:
-            batch.debt[part.data_id, self._acceptor.position] = owner_row(key)
+        for part in write.repair:
+            batch.repair[part.data_id, self._acceptor.position] = owner_row(key)
 
     def put_ceiling(self, ceiling_ms: int) -> None:
         """Adds the acceptor's new ceiling to the open batch."""

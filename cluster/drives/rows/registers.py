@@ -18,10 +18,15 @@ from cluster.drives.rows.deleted_buckets import DeletedBuckets
 from cluster.drives.rows.drive_clock import DriveClock
 from cluster.drives.rows.layout_copy import LayoutCopy
 from cluster.drives.rows.listing_pages import ListingPages
-from cluster.drives.rows.queues.repair_queue import ShardDebts
+from cluster.drives.rows.queues.repair_queue import RepairQueue
 from cluster.drives.rows.register_rows import LOST, RegisterRows
 from cluster.register.acceptor import CORRUPT, Acceptor, GivePromise, MarkChosen, WriteRow
-from cluster.register.anti_entropy import DropDebts, FindLacking, ListChecks, ListDebts
+from cluster.register.anti_entropy import (
+    DropMissingShards,
+    FindLacking,
+    ListChecks,
+    ListMissingShards,
+)
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -87,7 +92,7 @@ class Registers:
         self.layout = LayoutCopy(acceptor.control, commits, on_layout)
         self._listings = ListingPages(acceptor, reads, self.rows)
         self._deleted_buckets = DeletedBuckets(acceptor, commits, reads, self.rows)
-        self._debts = ShardDebts(acceptor, commits, reads, self.rows.reply_when_durable)
+        self._repair_queue = RepairQueue(acceptor, commits, reads, self.rows.reply_when_durable)
         self._comparison = RowComparison(self.rows, self._deleted_buckets, acceptor, commits, reads)
 
     @property
@@ -118,8 +123,8 @@ class Registers:
             self._listings.handle(request, reply)
         elif isinstance(request, Fence):
             self._fence(request, reply)
-        elif isinstance(request, ListDebts | FindLacking | DropDebts | ListChecks):
-            self._debts.handle(request, reply)
+        elif isinstance(request, ListMissingShards | FindLacking | DropMissingShards | ListChecks):
+            self._repair_queue.handle(request, reply)
         else:
             self._comparison.handle(request, reply)
 

@@ -90,7 +90,7 @@ class ShardRows:
             batch.drop_bodies.add(row.body)
         self._commits.schedule()
 
-    def add_debt(self, header: ShardHeader | ShardRow, reason: str) -> None:
+    def queue_repair(self, header: ShardHeader | ShardRow, reason: str) -> None:
         """Queues a shard for repair in the open batch.
 
         A shard that is being garbage collected is ignored, because its file is expected to disappear before its row.
@@ -103,10 +103,10 @@ class ShardRows:
     def add_lacking(self, owners: Mapping[DataId, RowKey], position: int) -> None:
         """Queues the shards of these bodies for repair, except those that are present when the batch is committed."""
         for data_id, owner in owners.items():
-            self._commits.batch.debt[data_id, position] = owner
+            self._commits.batch.repair[data_id, position] = owner
         self._commits.schedule()
 
-    async def count_debt(self, without: Collection[DataId]) -> tuple[int, bool]:
+    async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, bool]:
         """Returns the length of the repair queue, and whether the drive holds hints for other drives.
 
         The bodies in `without` are not counted. Hints on system registers are ignored too, because these registers have
@@ -114,7 +114,7 @@ class ShardRows:
         """
         return await self.read(
             lambda index: (
-                index.count_debt(without),
+                index.count_missing_shards(without),
                 bool(index.hints_after(AFTER_SYSTEM, None, 1)),
             )
         )

@@ -93,7 +93,9 @@ class SupersededData:
 
         def on_old(data: bytes | None, _: str) -> None:
             if data is not None:
-                parts = [p for p in decode_parts(data) if made is None or p.intro <= made.stamp]
+                parts = [
+                    p for p in decode_parts(data) if made is None or p.intro <= made.version_ballot
+                ]
                 self.discard({part.data_id for part in parts} - referred)
                 self._reference_checks.on_unreferenced(key, parts, referred, upload, chosen.ballot)
             self._commits.batch.drop_bodies.add(rowid)

@@ -52,7 +52,7 @@ class AbsentDrive:
         del request
         reply(NotVoting(self._status.reason))
 
-    def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
         raise DriveError(self._status.reason)
 
@@ -84,7 +84,7 @@ class AbsentDrive:
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
         """Discards the report, because there is no disk to write it to."""
 
-    def forgive(self, bodies: Collection[DataId]) -> None:
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
         """Does nothing, because the repair queue is unavailable."""
 
     def drop_caches(self) -> None:

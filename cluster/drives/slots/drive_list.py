@@ -15,22 +15,24 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.drive import DriveState
 from cluster.drives.index.sqlite import INDEX_FILE
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import (
-    FolderContent,
+    DirectoryContent,
     Format,
-    FoundFolder,
+    FoundDirectory,
     NodeDrive,
-    inspect_folder,
+    inspect_directory,
     store_fault,
     write_format,
 )
-from cluster.drives.slots.start_plan import Plan, Slot, inspect_folders
+from cluster.drives.slots.start_plan import Plan, Slot, inspect_directories
 
 
-def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) -> DriveId | None:
+def check_new_directory(
+    plan: Plan, path: Path, damaged: Collection[DriveId] = ()
+) -> DriveId | None:
     """Checks that a directory can become a new drive of the node, and raises ConfigError if it cannot.
 
     The directory must be empty or hold one of the `damaged` drives, which are being replaced. Returns the id of that
@@ -42,7 +44,7 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
             raise ConfigError(
                 f"{path} and the drive {slot.path} are nested: choose a separate directory"
             )
-    (found,) = inspect_folders([path])
+    (found,) = inspect_directories([path])
     form = found.format
     if (
         form is not None
@@ -50,16 +52,16 @@ def check_new_folder(plan: Plan, path: Path, damaged: Collection[DriveId] = ()) 
         and (form.cluster, form.node) == (plan.cluster, plan.node)
     ):
         return form.drive
-    if found.content is not FolderContent.EMPTY:
+    if found.content is not DirectoryContent.EMPTY:
         raise ConfigError(f"{path} {_describe_use(plan, found)}")
     return None
 
 
-def _describe_use(plan: Plan, found: FoundFolder) -> str:
+def _describe_use(plan: Plan, found: FoundDirectory) -> str:
     """Returns a message that says why a directory cannot become a drive, and what to do about it."""
     form = found.format
     if form is None:
-        if found.content is FolderContent.ABSENT:
+        if found.content is DirectoryContent.ABSENT:
             return "does not exist: mount the new disk there, or create the directory"
         return f"{found.detail}: only an empty directory can become a drive. Empty it, or choose another"
     if (form.cluster, form.node) != (plan.cluster, plan.node):
@@ -72,7 +74,7 @@ def _describe_use(plan: Plan, found: FoundFolder) -> str:
     )
 
 
-def take_in_folder(
+def format_added_drive(
     plan: Plan,
     path: Path,
     drive: DriveId,
@@ -89,7 +91,7 @@ def take_in_folder(
     Raises:
         ConfigError: The directory is unsuitable, or the format or the list could not be written.
     """
-    former = check_new_folder(plan, path, damaged)
+    former = check_new_directory(plan, path, damaged)
     member = NodeDrive(
         drive=drive, path=str(path), set_id=0, position=0
     )  # the layout assigns the real position later
@@ -98,7 +100,7 @@ def take_in_folder(
         plan,
         slots=(*plan.slots, slot),
         revision=plan.revision + 1,
-        folders=tuple(dict.fromkeys((*plan.folders, path))),
+        directories=tuple(dict.fromkeys((*plan.directories, path))),
         left_out=tuple(found for found in plan.left_out if found.path != path),
     )
     form = Format(
@@ -153,7 +155,7 @@ def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
 
     def work(root: Path) -> bool:
         try:
-            form = inspect_folder(root).format
+            form = inspect_directory(root).format
             if form is None:
                 return False
             if form.revision < plan.revision:
@@ -168,7 +170,7 @@ def store_list(plan: Plan, roots: Iterable[Path], files: FileOps) -> bool:
             return False  # this drive is failing, but another may store the list
         return True
 
-    return any(call_for_folders(work, roots).values())
+    return any(call_for_directories(work, roots).values())
 
 
 def _members(plan: Plan) -> tuple[NodeDrive, ...]:

@@ -1,7 +1,7 @@
 """Supervises one drive: opens it, and reopens it after a fault has cleared.
 
 A drive may return after any length of time, provided that it still has every commit that it acknowledged. Its votes
-then remain valid, and the other drives know what it has missed. DriveFolder checks this on every open, and ADR 18 gives
+then remain valid, and the other drives know what it has missed. DriveDirectory checks this on every open, and ADR 18 gives
 the safety argument. When a drive is reopened depends on its fault:
 
     missing, wrong   when its directory is back
@@ -29,14 +29,14 @@ from cluster.base.runtime import Runtime, lacks_thread_or_memory
 from cluster.base.supervision import TaskFailed
 from cluster.drives.drive import ANSWERING, DriveError, DriveState, DriveStatus
 from cluster.drives.index.sqlite import IndexVersionError
-from cluster.drives.local.directory import NO_ROOM
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory import NO_SPACE_FOR_DELETES
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.drive import LocalDrive, open_local_drive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import heal_copies, store_fault
+from cluster.drives.local.format import repair_format_copies, store_fault
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.os_errors import ErrorClass, classify_error, describe_index_error
-from cluster.drives.running import Brake
+from cluster.drives.running import DiskFaultInjector
 from cluster.drives.slots.absent_drive import AbsentDrive
 from cluster.drives.slots.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.slots.flap_damping import FlapDamping
@@ -103,7 +103,7 @@ class SlotKeeper:
     def __init__(self, slot: Slot, owner: SlotOwner) -> None:
         self._slot, self._owner, self._emit = slot, owner, owner.runtime.emit
         self.drive_id, self.known = slot.member.drive, trio.Event()
-        self.brake = Brake()  # injected faults persist across reopens, as real ones do
+        self.brake = DiskFaultInjector()  # injected faults persist across reopens, as real ones do
         self.mark = owner.marks.get(self.drive_id)
         if slot.state is DriveState.FAULTY:
             self.mark = FaultMark(FaultKind.ROLLBACK, slot.reason)
@@ -240,8 +240,8 @@ class SlotKeeper:
         self._is_serving, self._acknowledged = False, drive.watermark.durable
         self._requested = trio.Event()
         self._slot = replace(self._slot, state=drive.state, reason=drive.reason)
-        if drive.folder.rollback:
-            await self._set_mark(FaultKind.ROLLBACK, drive.folder.rollback)
+        if drive.directory.rollback:
+            await self._set_mark(FaultKind.ROLLBACK, drive.directory.rollback)
         elif drive.state in {DriveState.HUNG, DriveState.FAULTY}:
             is_hung = drive.state is DriveState.HUNG
             kind = FaultKind.HANG if is_hung else classify_failure(drive.reason)
@@ -293,15 +293,15 @@ class SlotKeeper:
         ) as drive:  # fmt: skip
             owner.publish(QuarantinedDrive(drive, await self.describe().status()))
             self._stay_out()
-            while drive.state in ANSWERING and not drive.is_taken_back:
+            while drive.state in ANSWERING and not drive.is_readmitted:
                 await trio.sleep(owner.search_seconds)
-                await drive.tasks.guard_folder()
-            is_taken_back = drive.is_taken_back
-            if is_taken_back:
+                await drive.tasks.guard_directory()
+            is_readmitted = drive.is_readmitted
+            if is_readmitted:
                 await owner.forget_rollback(self.drive_id)
             self.show()
         await drive.wait_closed()
-        return is_taken_back
+        return is_readmitted
 
     async def _store_rollback(self) -> None:
         """Records the rollback on the other drives, in case this drive also loses its own record of it."""
@@ -332,8 +332,8 @@ class SlotKeeper:
                 self.show()
                 self._end_attempt()
         with suppress(OSError):  # the opening will report the error
-            heal = partial(heal_copies, files=owner.files)
-            await self._offload(partial(call_for_folders, heal, [self._slot.path]))
+            heal = partial(repair_format_copies, files=owner.files)
+            await self._offload(partial(call_for_directories, heal, [self._slot.path]))
 
     async def _hold_out(self) -> None:
         """Keeps a flapping drive out of service for the hold time, unless its set needs it."""
@@ -365,7 +365,7 @@ def describe_absent(slot: Slot) -> AbsentDrive:
     member = slot.member
     status = DriveStatus(
         drive=member.drive, path=str(slot.path), set_id=member.set_id, position=member.position,
-        state=slot.state, reason=slot.reason, usage=None, heal_debt=None,
+        state=slot.state, reason=slot.reason, usage=None, missing_shards=None,
     )  # fmt: skip
     return AbsentDrive(status)
 
@@ -382,12 +382,14 @@ def explain_opening_error(slot: Slot, error: Exception) -> Slot:
         return replace(slot, state=DriveState.WRONG, reason=reason)
     code = error.errno if isinstance(error, OSError) else None
     if classify_error(error) is ErrorClass.FULL:
-        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_ROOM}: {reason}")
+        return replace(slot, state=DriveState.EXHAUSTED, reason=f"{NO_SPACE_FOR_DELETES}: {reason}")
     if code in _NO_ACCESS or isinstance(error, apsw.ReadOnlyError | apsw.CantOpenError):
         return replace(
             slot,
             state=DriveState.WRONG,
             reason=f"{reason}: give storectl read and write access to it",
         )
-    state = DriveState.MISSING if classify_error(error) is ErrorClass.PASSING else DriveState.FAULTY
+    state = (
+        DriveState.MISSING if classify_error(error) is ErrorClass.TRANSIENT else DriveState.FAULTY
+    )
     return replace(slot, state=state, reason=reason)

@@ -17,7 +17,7 @@ class LostDrive(AbsentDrive):
     def __init__(self, drive: Drive, set_id: int, position: int) -> None:
         status = DriveStatus(
             drive=drive.drive_id, path="-", set_id=set_id, position=position, usage=None,
-            heal_debt=None, state=DriveState.MISSING, reason=_REASON,
+            missing_shards=None, state=DriveState.MISSING, reason=_REASON,
         )  # fmt: skip
         super().__init__(status)
         self._drive = drive

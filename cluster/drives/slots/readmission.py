@@ -17,15 +17,15 @@ from cluster.base.ids import DriveId
 from cluster.base.supervision import Emit
 from cluster.drives.drive import ANSWERING, DriveState
 from cluster.drives.index.sqlite import CHECKSUM_VFS
-from cluster.drives.local.directory import DriveFolder
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory import DriveDirectory
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.slots.fault_marks import FaultKind, FaultMark, FaultMarks, classify_failure
 from cluster.drives.slots.keeper import OPENING_ERRORS, explain_opening_error
 from cluster.drives.slots.slots import DriveSlots
-from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_folders, plan_known_drives
-from cluster.state.directory import StateFolder
+from cluster.drives.slots.start_plan import NO_ANSWER, Slot, inspect_directories, plan_known_drives
+from cluster.state.directory import StateDirectory
 
 Outcome: TypeAlias = Literal["readmitted", "healthy", "pending", "refused"]
 _ANSWER_SECONDS = 20.0  # shorter than the command line's timeout
@@ -66,7 +66,7 @@ async def readmit_running(slots: DriveSlots, drives: Collection[DriveId]) -> lis
 
 
 async def readmit_stopped(
-    state: StateFolder, drives: Collection[str], emit: Emit
+    state: StateDirectory, drives: Collection[str], emit: Emit
 ) -> list[Readmission]:
     """Verifies the drives of a stopped node that have these hexadecimal ids. Raises ConfigError.
 
@@ -75,7 +75,7 @@ async def readmit_stopped(
     record = state.read_record()
     if record is None:
         return []
-    founds = inspect_folders(list(dict.fromkeys(record.drives.values())))
+    founds = inspect_directories(list(dict.fromkeys(record.drives.values())))
     chosen = {drive: path for drive, path in record.drives.items() if drive.hex() in drives}
     if not any(found.format for found in founds):
         details = {found.path: found.detail or "is empty" for found in founds}
@@ -86,10 +86,12 @@ async def readmit_stopped(
             for drive, path in chosen.items()
         ]
     plan = plan_known_drives(
-        founds, code=None, owner=(record.cluster, record.node), last_places=record.drives
+        founds, code=None, owner=(record.cluster, record.node), last_paths=record.drives
     )
     slots = [slot for slot in plan.slots if slot.member.drive in chosen]
-    answering = call_for_folders(_probe, [s.path for s in slots if s.state is DriveState.ACTIVE])
+    answering = call_for_directories(
+        _probe, [s.path for s in slots if s.state is DriveState.ACTIVE]
+    )
     marks, results = FaultMarks(state.path), []
     for slot in slots:
         drive = slot.member.drive
@@ -122,7 +124,7 @@ def _probe(root: Path) -> None:
 def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[FaultMark | None, str]:
     """Opens a drive with a full index check and closes it. Returns its new mark and the problem found, or ""."""
     try:
-        folder = DriveFolder(
+        directory = DriveDirectory(
             slot.path, slot.member.drive, FileOps(), CHECKSUM_VFS, ballast_bytes=0, acknowledged=acknowledged,
             check_index=True,
         )  # fmt: skip
@@ -134,6 +136,6 @@ def _verify(slot: Slot, mark: FaultMark | None, acknowledged: int) -> tuple[Faul
             return mark, failed.reason
         mark = FaultMark(classify_failure(failed.reason), failed.reason, acknowledged)
         return mark, mark.explain()
-    folder.close()
-    folder.release()
-    return None, folder.rollback and FaultMark(FaultKind.ROLLBACK, folder.rollback).explain()
+    directory.close()
+    directory.release()
+    return None, directory.rollback and FaultMark(FaultKind.ROLLBACK, directory.rollback).explain()

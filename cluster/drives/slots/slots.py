@@ -22,9 +22,9 @@ from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import store_fault
 from cluster.drives.local.settings import DriveSettings
-from cluster.drives.running import PretendedFault, apply_pretended_fault
+from cluster.drives.running import InjectedDiskFault, inject_disk_fault
 from cluster.drives.slots.absent_drive import AbsentDrive
-from cluster.drives.slots.drive_list import drop_from_list, take_in_folder
+from cluster.drives.slots.drive_list import drop_from_list, format_added_drive
 from cluster.drives.slots.fault_marks import FaultKind, FaultMarks
 from cluster.drives.slots.keeper import DriveNotOpened, SlotKeeper, describe_absent
 from cluster.drives.slots.start_plan import Plan, Slot
@@ -140,13 +140,13 @@ class DriveSlots:
             return {}
         return {keeper.drive_id: keeper.mark.reason}
 
-    def pretend(self, drive: DriveId, fault: PretendedFault) -> None:
+    def pretend(self, drive: DriveId, fault: InjectedDiskFault) -> None:
         """Injects a fault into a drive, whether or not it is in service."""
         found = self.by_id[drive]
         if isinstance(found, LocalDrive):
             found.pretend(fault)
         else:
-            apply_pretended_fault(self.keepers[drive].brake, fault)
+            inject_disk_fault(self.keepers[drive].brake, fault)
 
     # -- adding and removing drives
 
@@ -160,7 +160,9 @@ class DriveSlots:
             roots = self.find_open_roots(without=replacing if faulty else None)
             if path in roots:
                 raise ConfigError(f"{path} is a drive that is open")
-            take_in = partial(take_in_folder, self.plan, path, drive_id, roots, self.files, faulty)
+            take_in = partial(
+                format_added_drive, self.plan, path, drive_id, roots, self.files, faulty
+            )
             with trio.CancelScope(shield=True):  # `plan` must match what the drives store
                 for former in faulty:
                     await self._stop(former)  # it must not reopen while its index is deleted

@@ -17,18 +17,18 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.drives.drive import DriveState
-from cluster.drives.local.directory_calls import call_for_folders
+from cluster.drives.local.directory_calls import call_for_directories
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import (
-    FolderContent,
+    DirectoryContent,
     Format,
-    FoundFolder,
+    FoundDirectory,
     NodeDrive,
     describe_unreadable,
-    inspect_folder,
+    inspect_directory,
     write_format,
 )
-from cluster.drives.local.shards.files import make_folders
+from cluster.drives.local.shards.files import make_directories
 
 Owner: TypeAlias = tuple[ClusterId, NodeId]
 NO_ANSWER = "does not answer (its disk may hang)"
@@ -53,8 +53,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     slots: tuple[Slot, ...]
     forming: bool
     # The configured directories. A missing drive may reappear in any of them.
-    folders: tuple[Path, ...]
-    left_out: tuple[FoundFolder, ...] = ()  # directories without a drive of this node
+    directories: tuple[Path, ...]
+    left_out: tuple[FoundDirectory, ...] = ()  # directories without a drive of this node
     revision: int = 0  # revision of the drive list; see Format
     copies: Mapping[Path, DriveId] = msgspec.field(
         default_factory=dict
@@ -75,61 +75,62 @@ class AssignedNames(msgspec.Struct, frozen=True, kw_only=True):
     drives: tuple[DriveId, ...]  # in the order of the directories
 
 
-def inspect_folders(paths: Sequence[Path]) -> list[FoundFolder]:
+def inspect_directories(paths: Sequence[Path]) -> list[FoundDirectory]:
     """Inspects directories without modifying them. One that is unreadable or hangs is reported as DAMAGED."""
 
-    def work(path: Path) -> FoundFolder:
+    def work(path: Path) -> FoundDirectory:
         try:
-            return inspect_folder(path)
+            return inspect_directory(path)
         except OSError as error:
             return describe_unreadable(path, error)
 
-    answers = call_for_folders(work, paths)
+    answers = call_for_directories(work, paths)
     return [
-        answers.get(path) or FoundFolder(path=path, content=FolderContent.DAMAGED, detail=NO_ANSWER)
+        answers.get(path)
+        or FoundDirectory(path=path, content=DirectoryContent.DAMAGED, detail=NO_ANSWER)
         for path in paths
     ]
 
 
 def plan_drives(
-    founds: Sequence[FoundFolder],
+    founds: Sequence[FoundDirectory],
     *,
     code: str | None,
     arrange: Callable[[int], tuple[str, Sequence[tuple[int, int]]]],
     new_id: Callable[[], bytes],
     owner: Owner | None = None,
-    last_places: Mapping[DriveId, Path] | None = None,
+    last_paths: Mapping[DriveId, Path] | None = None,
     names: AssignedNames | None = None,
 ) -> Plan:
     """Decides what to do with each directory.
 
     Args:
-        founds: The result of `inspect_folders` for the configured directories.
+        founds: The result of `inspect_directories` for the configured directories.
         code: The erasure code that the operator requested, if any.
         arrange: Given a number of new drives, returns their erasure code and the (set, position) of each.
         new_id: Returns 16 random bytes.
         owner: The cluster and node that the drives should belong to, according to the state directory.
-        last_places: The last known path of each drive, according to the state directory.
+        last_paths: The last known path of each drive, according to the state directory.
         names: The ids to give to new drives. If None, they are generated.
 
     Raises:
         ConfigError: The directories cannot be used. The message says what the operator can do.
     """
     if not any(found.format for found in founds):
-        refuse_used_folders(founds)
+        refuse_used_directories(founds)
         if names is not None:  # the layout assigns the real positions later
             return _plan_first_start(founds, names, [(0, index) for index in range(len(founds))])
         code, arranged = arrange(len(founds))
         return _plan_first_start(founds, _generate_ids(code, len(founds), new_id), arranged)
-    return plan_known_drives(founds, code=code, owner=owner, last_places=last_places)
+    return plan_known_drives(founds, code=code, owner=owner, last_paths=last_paths)
 
 
 def plan_known_drives(
-    founds: Sequence[FoundFolder],
+    founds: Sequence[FoundDirectory],
     *,
     code: str | None,
     owner: Owner | None,
-    last_places: Mapping[DriveId, Path] | None,
+    last_paths: Mapping[DriveId, Path] | None,
 ) -> Plan:
     """Does the work of `plan_drives` when at least one directory already holds a drive."""
     owner = find_owner(founds, owner)
@@ -144,12 +145,12 @@ def plan_known_drives(
         )
     faults = {m.drive: m.faulty for form in formats for m in form.members if m.faulty}
     members = [replace(m, faulty=faults.get(m.drive, "")) for m in reference.members]
-    known_paths = {m.drive: Path(m.path) for m in members} | dict(last_places or {})
+    known_paths = {m.drive: Path(m.path) for m in members} | dict(last_paths or {})
     copies = _find_copies(founds, known_paths)
     founds = [_reject_copy(found, copies) for found in founds]
     founds = [_reject_former_drive(found, members) for found in founds]
     forming = all(form.forming for form in formats)
-    assigned = _assign_folders(members, founds, known_paths)
+    assigned = _assign_directories(members, founds, known_paths)
     slots = tuple(
         _make_slot(member, found, founds, forming=forming)
         for member, found in zip(members, assigned, strict=True)
@@ -162,7 +163,7 @@ def plan_known_drives(
         code=reference.code,
         slots=slots,
         forming=forming,
-        folders=tuple(found.path for found in founds),
+        directories=tuple(found.path for found in founds),
         left_out=left_out,
         revision=reference.revision,
         copies=copies,
@@ -176,7 +177,7 @@ def _generate_ids(code: str, drives: int, new_id: Callable[[], bytes]) -> Assign
     )  # fmt: skip
 
 
-def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
+def find_owner(founds: Sequence[FoundDirectory], owner: Owner | None) -> Owner:
     """Returns `owner` if it has any of the drives or, if `owner` is None, the node that has the most.
 
     Raises ConfigError if `owner` has none of them, or if there is a tie.
@@ -200,7 +201,7 @@ def find_owner(founds: Sequence[FoundFolder], owner: Owner | None) -> Owner:
     )
 
 
-def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> str:
+def _explain_other_nodes(founds: Sequence[FoundDirectory], owner: Owner | None) -> str:
     """Returns advice for drives of the right cluster that belong to several nodes, or to a node other than `owner`."""
     paths: dict[NodeId, list[str]] = {}
     for found in founds:
@@ -219,19 +220,19 @@ def _explain_other_nodes(founds: Sequence[FoundFolder], owner: Owner | None) -> 
     )
 
 
-def _reject_foreign_drive(found: FoundFolder, owner: Owner) -> FoundFolder:
+def _reject_foreign_drive(found: FoundDirectory, owner: Owner) -> FoundDirectory:
     """Marks the directory as FOREIGN if it holds a drive of another node."""
     form = found.format
     if form is None or (form.cluster, form.node) == owner:
         return found
     whose = "another cluster" if form.cluster != owner[0] else "another node"
-    return FoundFolder(
-        path=found.path, content=FolderContent.FOREIGN, detail=f"holds a drive of {whose}"
+    return FoundDirectory(
+        path=found.path, content=DirectoryContent.FOREIGN, detail=f"holds a drive of {whose}"
     )
 
 
 def _find_copies(
-    founds: Sequence[FoundFolder], known_paths: Mapping[DriveId, Path]
+    founds: Sequence[FoundDirectory], known_paths: Mapping[DriveId, Path]
 ) -> dict[Path, DriveId]:
     """Finds directories that have the id of a drive that is still at its last known path.
 
@@ -246,37 +247,39 @@ def _find_copies(
     }
 
 
-def _reject_copy(found: FoundFolder, copies: Mapping[Path, DriveId]) -> FoundFolder:
+def _reject_copy(found: FoundDirectory, copies: Mapping[Path, DriveId]) -> FoundDirectory:
     if found.format is None or copies.get(found.path) != found.format.drive:
         return found
-    return FoundFolder(
-        path=found.path, content=FolderContent.FOREIGN, detail="holds a copy of another drive"
+    return FoundDirectory(
+        path=found.path, content=DirectoryContent.FOREIGN, detail="holds a copy of another drive"
     )
 
 
-def _reject_former_drive(found: FoundFolder, members: Sequence[NodeDrive]) -> FoundFolder:
+def _reject_former_drive(found: FoundDirectory, members: Sequence[NodeDrive]) -> FoundDirectory:
     """Marks the directory as FOREIGN if it holds a drive that was replaced or retired."""
     if found.format is None or found.format.drive in {member.drive for member in members}:
         return found
-    return FoundFolder(
+    return FoundDirectory(
         path=found.path,
-        content=FolderContent.FOREIGN,
+        content=DirectoryContent.FOREIGN,
         detail="holds a drive that has left this node",
     )
 
 
-def _explain_unused(found: FoundFolder) -> FoundFolder:
-    if found.content is not FolderContent.EMPTY:
+def _explain_unused(found: FoundDirectory) -> FoundDirectory:
+    if found.content is not DirectoryContent.EMPTY:
         return found
     return replace(found, detail="is empty and not a drive yet: add it with `storectl drive add`")
 
 
-def _assign_folders(
-    members: Sequence[NodeDrive], founds: Sequence[FoundFolder], known_paths: Mapping[DriveId, Path]
-) -> list[FoundFolder]:
+def _assign_directories(
+    members: Sequence[NodeDrive],
+    founds: Sequence[FoundDirectory],
+    known_paths: Mapping[DriveId, Path],
+) -> list[FoundDirectory]:
     """Assigns each drive the directory with its id, or else the one at its last known path, or else any spare one."""
     by_path = {found.path: found for found in founds}
-    assigned: dict[DriveId, FoundFolder] = {}
+    assigned: dict[DriveId, FoundDirectory] = {}
     for found in founds:
         if found.format is not None:
             assigned.setdefault(found.format.drive, found)
@@ -289,23 +292,23 @@ def _assign_folders(
     spare = [found for found in founds if found.path in left]
     for member in members:
         if member.drive not in assigned:
-            nowhere = FoundFolder(
+            nowhere = FoundDirectory(
                 path=known_paths[member.drive],
-                content=FolderContent.UNNAMED,
+                content=DirectoryContent.UNNAMED,
                 detail="was not named",
             )
             assigned[member.drive] = spare.pop(0) if spare else nowhere
     return [assigned[member.drive] for member in members]
 
 
-def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
+def refuse_used_directories(founds: Sequence[FoundDirectory]) -> None:
     """Raises ConfigError if any of the directories must not be formatted."""
     for found in founds:
-        if found.content is FolderContent.FOREIGN:
+        if found.content is DirectoryContent.FOREIGN:
             raise ConfigError(
                 f"{found.path} {found.detail}: storectl only formats empty directories. Empty it or choose another."
             )
-        if found.content is FolderContent.DAMAGED:
+        if found.content is DirectoryContent.DAMAGED:
             raise ConfigError(
                 f"{found.path}: no copy of format.json is readable ({found.detail}), and no other drive of its node was "
                 "named. Name all drives of the node."
@@ -313,7 +316,7 @@ def refuse_used_folders(founds: Sequence[FoundFolder]) -> None:
 
 
 def _plan_first_start(
-    founds: Sequence[FoundFolder], names: AssignedNames, positions: Sequence[tuple[int, int]]
+    founds: Sequence[FoundDirectory], names: AssignedNames, positions: Sequence[tuple[int, int]]
 ) -> Plan:
     if len(founds) != len(names.drives):
         raise ConfigError(
@@ -333,12 +336,12 @@ def _plan_first_start(
             for member, found in zip(members, founds, strict=True)
         ),
         forming=True,
-        folders=tuple(found.path for found in founds),
+        directories=tuple(found.path for found in founds),
     )
 
 
 def _make_slot(
-    member: NodeDrive, found: FoundFolder, founds: Sequence[FoundFolder], *, forming: bool
+    member: NodeDrive, found: FoundDirectory, founds: Sequence[FoundDirectory], *, forming: bool
 ) -> Slot:
     """Decides the state of a drive whose assigned directory is `found`."""
 
@@ -353,7 +356,7 @@ def _make_slot(
         return unusable(DriveState.WRONG, f"{listed} carry the same identity: remove the copy")
     if here:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE)
-    if forming and found.content in {FolderContent.EMPTY, FolderContent.ABSENT}:
+    if forming and found.content in {DirectoryContent.EMPTY, DirectoryContent.ABSENT}:
         return Slot(member=member, path=found.path, state=DriveState.ACTIVE, format_it=True)
     if found.detail == NO_ANSWER:
         return unusable(
@@ -361,22 +364,24 @@ def _make_slot(
         )
     if found.has_io_error:
         return unusable(DriveState.MISSING, f"{found.path} {found.detail}: mount the disk again")
-    if found.content in {FolderContent.FOREIGN, FolderContent.DAMAGED}:
+    if found.content in {DirectoryContent.FOREIGN, DirectoryContent.DAMAGED}:
         reason = f"{found.path} {found.detail}: put the drive back"
         return unusable(DriveState.WRONG, reason)
     if found.format is not None:
         reason = f"{found.path} holds another drive of this node, and this drive was not found: put it back"
         return unusable(DriveState.MISSING, reason)
-    if found.content is FolderContent.UNNAMED:
+    if found.content is DirectoryContent.UNNAMED:
         return unusable(DriveState.MISSING, f"{found.path} {found.detail}: add it to --drives")
-    what = "is empty" if found.content is FolderContent.EMPTY else found.detail
+    what = "is empty" if found.content is DirectoryContent.EMPTY else found.detail
     return unusable(DriveState.MISSING, f"{found.path} {what}: mount the drive")
 
 
 def find_drive(slot: Slot, plan: Plan) -> Slot:
     """Searches the node's directories for a drive and returns its updated slot. This blocks, and formats nothing."""
     owner = plan.cluster, plan.node
-    founds = [_reject_foreign_drive(found, owner) for found in inspect_folders(plan.folders)]
+    founds = [
+        _reject_foreign_drive(found, owner) for found in inspect_directories(plan.directories)
+    ]
     copies = _find_copies(founds, {slot.member.drive: slot.path}) | dict(plan.copies)
     founds = [_reject_copy(found, copies) for found in founds]
     here = [f for f in founds if f.format is not None and f.format.drive == slot.member.drive]
@@ -402,7 +407,7 @@ def format_drives(plan: Plan, files: FileOps) -> None:
         write_format(slot.path, form, files)
     for slot in plan.slots:
         if plan.forming and slot.state is DriveState.ACTIVE:
-            make_folders(slot.path, files)
+            make_directories(slot.path, files)
 
 
 def mark_formed(plan: Plan, files: FileOps) -> None:
@@ -410,10 +415,12 @@ def mark_formed(plan: Plan, files: FileOps) -> None:
 
     def work(path: Path) -> None:
         try:
-            form = inspect_folder(path).format
+            form = inspect_directory(path).format
         except OSError:
             return  # the drive has failed since the node started, and the others suffice
         if form is not None and form.forming:
             write_format(path, replace(form, forming=False), files)
 
-    call_for_folders(work, [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE])
+    call_for_directories(
+        work, [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
+    )

@@ -65,8 +65,11 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
 
     async def catch_up(name: str) -> None:
         with suppress(NotFoundError, PreconditionError):  # a client has changed it meanwhile
-            record, stamp = await read_bucket(table, name)
-            fence, unchanged = epochs.get(record.bucket_id, 0), HeadIs(stamp=stamp)
+            record, version_ballot = await read_bucket(table, name)
+            fence, unchanged = (
+                epochs.get(record.bucket_id, 0),
+                HeadIs(version_ballot=version_ballot),
+            )
             if record.bucket_id in dead:
                 await table.commit(record_ref(table, name), DeleteVersion(), expect=(unchanged,))
             elif fence > record.epoch + record.deleting:  # a deletion fences the next epoch

@@ -56,7 +56,7 @@ class Mover:
             if version.body is None:
                 is_moved = await self._commit_part(version, *copies.popitem(), begun)
             else:
-                context.clock.advance_past(version.stamp)
+                context.clock.advance_past(version.version_ballot)
                 intro = context.clock.tick()
                 copies = {old: replace(copy, intro=intro) for old, copy in copies.items()}
                 parts = tuple(copies.get(part.data_id, part) for part in parts)
@@ -85,7 +85,12 @@ class Mover:
         return copies
 
     async def _commit_part(self, version: Version, old: DataId, copy: Part, begun: Layout) -> bool:
-        move = MovePart(stamp=version.stamp, old=old, copy=copy, until_ms=self._until_ms([copy]))
+        move = MovePart(
+            version_ballot=version.version_ballot,
+            old=old,
+            copy=copy,
+            until_ms=self._until_ms([copy]),
+        )
 
         def revise() -> MovePart | None:
             layout = self._context.layout()
@@ -102,7 +107,10 @@ class Mover:
         assert version.body is not None
         new, bodies = make_part_list(parts)
         move = MoveListedParts(
-            stamp=version.stamp, old=version.body, new=new, until_ms=self._until_ms(copies)
+            version_ballot=version.version_ballot,
+            old=version.body,
+            new=new,
+            until_ms=self._until_ms(copies),
         )
 
         def revise() -> None:
@@ -121,7 +129,7 @@ async def _copy(context: StoreContext, ref: RegisterRef, part: Part) -> Part:
     reader = PartsReader(context, ref, None, _cut(context, part))
     await reader.load_first()
     async with aclosing(ObjectSource(part.size, reader)) as source:
-        seal = Seal(validator=part.validator, attributes=part.attributes)
+        seal = Seal(etag=part.etag, attributes=part.attributes)
         request = PutRequest(source=source, seal=lambda _: seal)
         copy, _ = await store_shards(
             context, ref, request, bytearray(), part.number, on_closing=lambda: None

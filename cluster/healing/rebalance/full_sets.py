@@ -37,10 +37,10 @@ def is_full(drives: Sequence[Drive]) -> bool:
     return any(drive.state in FULL for drive in drives)
 
 
-def is_roomy(usages: Sequence[DriveUsage], needed: int) -> bool:
+def has_space_for_moves(usages: Sequence[DriveUsage], needed: int) -> bool:
     """Returns whether at least `needed` drives have reported their usage, and all have space for moved bodies."""
     return len(usages) >= needed and all(
-        one.room >= one.total * _MIN_FREE_FRACTION for one in usages
+        one.available >= one.total * _MIN_FREE_FRACTION for one in usages
     )
 
 
@@ -88,7 +88,7 @@ class FullSets:
         for set_id in sorted(equally_safe_sets(layout, full) - {full}):
             drives, code = self._context.drives_of(set_id), layout.code_of(set_id)
             needed = durable_shards(code.k, code.n)
-            if not is_full(drives) and is_roomy(await _measure(drives), needed):
+            if not is_full(drives) and has_space_for_moves(await _measure(drives), needed):
                 return True
         return False
 

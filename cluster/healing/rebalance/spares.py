@@ -30,7 +30,7 @@ from cluster.topology.changes.positions import (
     PositionRef,
     begin_move,
     begin_replacement,
-    find_place,
+    find_position,
     position_at,
 )
 from cluster.topology.changes.refusals import WrongStepError
@@ -152,6 +152,6 @@ def _begin(
     old: DriveId,
     new: DriveRef,
 ) -> Layout:
-    if find_place(layout, old) != position_ref:
+    if find_position(layout, old) != position_ref:
         raise WrongStepError(f"{position_ref} has been assigned to another drive")
     return begin(layout, position_ref, new)

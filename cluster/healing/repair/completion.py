@@ -24,7 +24,7 @@ from cluster.healing.settings import HealingSettings
 from cluster.layout.document import Layout, Position
 from cluster.layout.quorum import fewest_shards
 from cluster.metadata.table import Table
-from cluster.register.anti_entropy import CheckPage, DebtPage, ListChecks, ListDebts
+from cluster.register.anti_entropy import CheckPage, ListChecks, ListMissingShards, MissingShardPage
 from cluster.topology.agreement import LayoutAgreement
 from cluster.topology.changes.positions import PositionRef, complete_data, position_at
 from cluster.topology.changes.refusals import WrongStepError
@@ -77,7 +77,7 @@ class Completion:
         """Advances each new drive. No record refers to the bodies in `unnamed`, so their shards are not required."""
         unreferenced = frozenset(unnamed)
         for drive in self._own().values():
-            drive.forgive(unreferenced)
+            drive.exclude_unreferenced(unreferenced)
         layout = self._agreement.current
         incomplete = incomplete_positions(layout, self._me)
         if not incomplete:
@@ -149,9 +149,11 @@ class Completion:
         copier = Copier(self._table, position_ref.set_id, self._settings)
         if (recovery := self._agreement.current.recovery) is not None:
             return await self._lacks_repairable_shard(copier, drive, unnamed, recovery.floor_ms)
-        request = ListDebts(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
+        request = ListMissingShards(after=_BEFORE_ALL, limit=len(unnamed) + 1, epoch=copier.epoch)
         page = await copier.ask(drive, request)
-        return not isinstance(page, DebtPage) or any(d.data_id not in unnamed for d in page.debts)
+        return not isinstance(page, MissingShardPage) or any(
+            d.data_id not in unnamed for d in page.repairs
+        )
 
     async def _lacks_repairable_shard(
         self, copier: Copier, drive: HostedDrive, unnamed: Collection[DataId], recovered_ms: int
@@ -174,15 +176,15 @@ class Completion:
         survey = Survey(table, layout, self._layout_drives, holders)
         after: DataId | None = _BEFORE_ALL
         while after is not None:
-            request = ListDebts(after=after, limit=self._settings.rows, epoch=copier.epoch)
+            request = ListMissingShards(after=after, limit=self._settings.rows, epoch=copier.epoch)
             page = await copier.ask(drive, request)
-            if not isinstance(page, DebtPage):
+            if not isinstance(page, MissingShardPage):
                 return True
-            for debt in page.debts:
-                if debt.data_id in unnamed:
+            for repair in page.repairs:
+                if repair.data_id in unnamed:
                     continue
-                is_newer = data_id_hlc(debt.data_id) > recovered_ms
-                if is_newer or not await survey.is_lost(debt, copier.set_id, absent):
+                is_newer = data_id_hlc(repair.data_id) > recovered_ms
+                if is_newer or not await survey.is_lost(repair, copier.set_id, absent):
                     return True
             after = page.next
         return False

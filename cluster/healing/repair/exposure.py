@@ -74,7 +74,7 @@ async def has_exposed_body(
     after: DataId | None = BEFORE_ALL
     while after is not None and not exposed:
         bodies, after, is_complete = await read_short_bodies(copier, remaining, k, after)
-        counted = [body for body in bodies if data_id_hlc(body.debt.data_id) not in ignored]
+        counted = [body for body in bodies if data_id_hlc(body.repair.data_id) not in ignored]
         failures = await for_each(counted, copier.settings.at_once, check)
         if not exposed and (failures or not is_complete):
             raise UnavailableError(f"the repair queues of set {copier.set_id} cannot be checked")
@@ -83,19 +83,19 @@ async def has_exposed_body(
 
 async def _count_needed_shards(copier: Copier, body: LackingBody) -> int:
     """Returns the body's k, or 0 if no readable record refers to it. Raises UnavailableError."""
-    debt, table = body.debt, copier.table
-    ref = healing_ref(debt.owner, copier.set_id if debt.home is None else debt.home)
+    repair, table = body.repair, copier.table
+    ref = healing_ref(repair.owner, copier.set_id if repair.home is None else repair.home)
     try:
         state = (await table.read(ref)).state
-        parts = await read_parts(table, ref, state, {debt.data_id})
+        parts = await read_parts(table, ref, state, {repair.data_id})
         parts += await read_open_parts(table, ref, state)
     except (StaleBucketError, CorruptError):  # the bucket is deleted, or the part list is lost
         return 0
-    return next((part.k for part in parts if part.data_id == debt.data_id), 0)
+    return next((part.k for part in parts if part.data_id == repair.data_id), 0)
 
 
 async def _count_shards(copier: Copier, drives: Sequence[Drive], body: LackingBody) -> int:
     """Counts the drives that may hold their shard of the body."""
-    request = FindLacking(data=[body.debt.data_id], epoch=copier.epoch)
+    request = FindLacking(data=[body.repair.data_id], epoch=copier.epoch)
     replies = await copier.ask_each([(drive, request) for drive in drives])
     return sum(not (isinstance(reply, Lacking) and reply.data) for reply in replies)

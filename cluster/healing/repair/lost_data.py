@@ -10,7 +10,7 @@ from cluster.healing.references import read_parts
 from cluster.healing.repair.shards import LackingBody, rank_bodies
 from cluster.healing.row_repair import Copier, for_each
 from cluster.healing.settings import healing_ref
-from cluster.register.anti_entropy import DebtPage, FindLacking, Lacking, ListDebts
+from cluster.register.anti_entropy import FindLacking, Lacking, ListMissingShards, MissingShardPage
 
 BEFORE_ALL = DataId(bytes(16))
 
@@ -35,13 +35,13 @@ async def find_lost_data(
 
     async def check(body: LackingBody) -> bool:
         ref = healing_ref(
-            body.debt.owner, body.debt.home if body.debt.home is not None else copier.set_id
+            body.repair.owner, body.repair.home if body.repair.home is not None else copier.set_id
         )
         state = (await copier.table.read(ref)).state
-        for part in await read_parts(copier.table, ref, state, {body.debt.data_id}):
-            is_lost = part.data_id == body.debt.data_id and body.good < part.k
+        for part in await read_parts(copier.table, ref, state, {body.repair.data_id}):
+            is_lost = part.data_id == body.repair.data_id and body.good < part.k
             if is_lost and len(lost) < limit:
-                lost.append(LostData(body.debt.owner, body.good, part.k))
+                lost.append(LostData(body.repair.owner, body.good, part.k))
         return True
 
     while after is not None and len(lost) < limit:
@@ -58,16 +58,18 @@ async def read_short_bodies(
         The bodies of which the drives hold fewer than k shards, the cursor for the next page (None after the last), and
             whether all drives in service responded.
     """
-    request = ListDebts(after=after, limit=copier.settings.rows, epoch=copier.epoch)
+    request = ListMissingShards(after=after, limit=copier.settings.rows, epoch=copier.epoch)
     asked = [(drive, request) for drive in drives if drive.state in ANSWERING]
-    pages = [page for page in await copier.ask_each(asked) if isinstance(page, DebtPage)]
+    pages = [page for page in await copier.ask_each(asked) if isinstance(page, MissingShardPage)]
     end = min((page.next for page in pages if page.next is not None), default=None)
-    debts = {d.data_id: d for page in pages for d in page.debts if end is None or d.data_id <= end}
-    question = FindLacking(data=list(debts), epoch=copier.epoch)
-    replies = await copier.ask_each([(drive, question) for drive in drives]) if debts else []
+    repairs = {
+        d.data_id: d for page in pages for d in page.repairs if end is None or d.data_id <= end
+    }
+    question = FindLacking(data=list(repairs), epoch=copier.epoch)
+    replies = await copier.ask_each([(drive, question) for drive in drives]) if repairs else []
     answers = {
         position: reply.data if isinstance(reply, Lacking) else None
         for position, reply in enumerate(replies)
     }
-    few = [body for body in rank_bodies(debts, answers, ()) if body.good < k]
+    few = [body for body in rank_bodies(repairs, answers, ()) if body.good < k]
     return few, end, len(pages) == len(asked)

@@ -17,7 +17,7 @@ from cluster.base.ids import RowKey
 from cluster.base.supervision import run_together
 from cluster.drives.drive import Blob, Drive, DriveError, DriveState, LocalShard, Stage
 from cluster.drives.local.file_threads import THREADS, FileThreads
-from cluster.drives.local.shards.files import room_for_pages
+from cluster.drives.local.shards.files import direct_io_buffer_size
 from cluster.drives.throttle import BackgroundSwitch, Throttle
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
@@ -111,7 +111,9 @@ class Rebuilder:
             return None
         if digests is None and not piece.is_whole:
             digests = await ChunkRead(context, owner, piece, lost).read_digests()
-        buffer = context.buffers.take_buffer(part.k * room_for_pages([part.block] * len(piece.run)))
+        buffer = context.buffers.take_buffer(
+            part.k * direct_io_buffer_size([part.block] * len(piece.run))
+        )
         work = partial(_read_and_code, piece, shards, buffer, lost, digests)
         with suppress(DriveError), trio.move_on_after(context.settings.stall_seconds):
             rebuilt = await self._threads.run(work)
@@ -146,7 +148,7 @@ def _read_and_code(
     The result does not refer to `buffer`, which the caller can therefore reuse at once.
     """
     lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
-    size, got = room_for_pages(lengths), dict[int, Sequence[memoryview]]()
+    size, got = direct_io_buffer_size(lengths), dict[int, Sequence[memoryview]]()
     for position, shard in shards.items():
         blocks = shard.read_uncached(piece.run.start, lengths, buffer[:size])
         if blocks is None:
@@ -163,7 +165,7 @@ async def _compute(
 ) -> _Rebuilt:
     read, is_small = ChunkRead(context, owner, piece, lost), piece.held_bytes <= SMALL_WORK
     if is_small:  # many small repairs already run concurrently
-        await read.read_in_turn()
+        await read.read_sequentially()
     plain, digests = await read.run(digests)
     code = partial(_code, piece.part, plain, lost)
     is_quick = is_small or max(lost) < piece.part.k
@@ -187,10 +189,12 @@ def _open_stages(
             block=part.block, codec=part.codec, home=None if part.set_id == home else home,
         )  # fmt: skip
         # The last half of a drive's reserve is kept for its index, and for shards that are needed.
-        is_crowded = drives[position].state is DriveState.CROWDED
-        is_owed = not is_crowded or _is_needed(context.layout(), part, position)
+        is_out_of_space = drives[position].state is DriveState.OUT_OF_SPACE
+        for_repair = not is_out_of_space or _is_needed(context.layout(), part, position)
         try:
-            stage = drives[position].open_stage(header, part.size // part.k + 1, is_owed=is_owed)
+            stage = drives[position].open_stage(
+                header, part.size // part.k + 1, for_repair=for_repair
+            )
         except DriveError:
             continue  # full, out of service, or already writing this shard
         lost.append(_LostShard(drives[position], header, stage))

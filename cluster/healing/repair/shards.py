@@ -30,12 +30,12 @@ from cluster.layout.document import ErasureSet, Layout
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.store import ObjectStore
 from cluster.register.anti_entropy import (
-    DebtPage,
-    DropDebts,
+    DropMissingShards,
     FindLacking,
     Lacking,
-    ListDebts,
-    ShardDebt,
+    ListMissingShards,
+    MissingShard,
+    MissingShardPage,
 )
 from cluster.register.records import Part
 from cluster.register.remote_bodies import BodyVerdict, first_check
@@ -61,7 +61,7 @@ class BeyondRepair(msgspec.Struct, frozen=True):
 class LackingBody(msgspec.Struct, frozen=True):
     """A body that lacks shards."""
 
-    debt: ShardDebt
+    repair: MissingShard
     lacking: Collection[int]  # positions whose drives lack their shard and can accept it
     good: int  # intact shards, as far as the drives know
 
@@ -77,30 +77,30 @@ class RepairCount:
 
 
 def rank_bodies(
-    debts: Mapping[DataId, ShardDebt],
+    repairs: Mapping[DataId, MissingShard],
     answers: Mapping[int, Collection[DataId] | None],
     takers: Collection[int],
 ) -> list[LackingBody]:
     """Returns the bodies of a page, those with the fewest intact shards first.
 
     Args:
-        debts: The repair queue entries.
+        repairs: The repair queue entries.
         answers: For each position, the bodies that its drive lacks, or None if the drive did not respond.
         takers: The positions whose drives can accept shards.
     """
     silent = sum(found is None for found in answers.values())
-    lacking: dict[DataId, list[int]] = {data_id: [] for data_id in debts}
+    lacking: dict[DataId, list[int]] = {data_id: [] for data_id in repairs}
     for position, found in sorted(answers.items()):
         for data_id in found or ():
             if data_id in lacking:
                 lacking[data_id].append(position)
     bodies = [
         LackingBody(
-            debt,
+            repair,
             [position for position in lacking[data_id] if position in takers],
             len(answers) - silent - len(lacking[data_id]),
         )
-        for data_id, debt in debts.items()
+        for data_id, repair in repairs.items()
     ]
     return sorted(bodies, key=lambda body: body.good)
 
@@ -187,10 +187,10 @@ class ShardRepair:
         while after is not None:
             await self._switch.wait_running()
             is_first = after == _BEFORE_ALL
-            debts, after = await self._read_page(copier, erasure_set, after)
-            if not debts:
+            repairs, after = await self._read_page(copier, erasure_set, after)
+            if not repairs:
                 continue
-            bodies = await self._find_bodies(copier, erasure_set, debts)
+            bodies = await self._find_bodies(copier, erasure_set, repairs)
             if is_first and after is None:
                 most = math.inf  # there is only one page, and it is already sorted
             await self._repair_bodies(copier, erasure_set, [b for b in bodies if b.good <= most])
@@ -199,9 +199,9 @@ class ShardRepair:
 
     async def _read_page(
         self, copier: Copier, erasure_set: ErasureSet, after: DataId
-    ) -> tuple[dict[DataId, ShardDebt], DataId | None]:
+    ) -> tuple[dict[DataId, MissingShard], DataId | None]:
         """Returns the next page of this node's repair queues, and the cursor for the page after it."""
-        request = ListDebts(after=after, limit=self._settings.rows, epoch=copier.epoch)
+        request = ListMissingShards(after=after, limit=self._settings.rows, epoch=copier.epoch)
         mine = [
             drive
             for position, drive in zip(
@@ -210,22 +210,22 @@ class ShardRepair:
             if position.node == self._me and drive.state in ANSWERING
         ]
         answers = await copier.ask_each([(drive, request) for drive in mine])
-        pages = [answer for answer in answers if isinstance(answer, DebtPage)]
+        pages = [answer for answer in answers if isinstance(answer, MissingShardPage)]
         ends = [page.next for page in pages if page.next is not None]
         end = min(ends, default=None)
-        debts = {
-            debt.data_id: debt
+        repairs = {
+            repair.data_id: repair
             for page in pages
-            for debt in page.debts
-            if end is None or debt.data_id <= end
+            for repair in page.repairs
+            if end is None or repair.data_id <= end
         }
-        return debts, end
+        return repairs, end
 
     async def _find_bodies(
-        self, copier: Copier, erasure_set: ErasureSet, debts: Mapping[DataId, ShardDebt]
+        self, copier: Copier, erasure_set: ErasureSet, repairs: Mapping[DataId, MissingShard]
     ) -> list[LackingBody]:
         drives: Sequence[Drive] = self._context.drives_of(erasure_set.set_id)
-        request = FindLacking(data=list(debts), epoch=copier.epoch)
+        request = FindLacking(data=list(repairs), epoch=copier.epoch)
         replies = await copier.ask_each([(drive, request) for drive in drives])
         answers = {
             position: reply.data if isinstance(reply, Lacking) else None
@@ -236,7 +236,7 @@ class ShardRepair:
             for position, drive in enumerate(drives)
             if drive.state in STAGING or (drive.state in FULL and not drive.cost)
         ]
-        return rank_bodies(debts, answers, takers)
+        return rank_bodies(repairs, answers, takers)
 
     # -- repairing
 
@@ -251,34 +251,34 @@ class ShardRepair:
             # only a few drives.
             return (
                 is_first
-                or body.debt.data_id in self._left
+                or body.repair.data_id in self._left
                 or self._runtime.rng.random() < _TAKEOVER_FRACTION
             )
 
         mine = [body for body in bodies if body.lacking and is_mine(body)]
         capacity = _LEFT_KEPT - len(self._lacking)
-        self._lacking.update(body.debt.data_id for body in bodies[: max(capacity, 0)])
+        self._lacking.update(body.repair.data_id for body in bodies[: max(capacity, 0)])
         parts: dict[DataId, Part] = {}
         gone: list[DataId] = []
-        by_owner: dict[tuple[RowKey, int], list[ShardDebt]] = {}
+        by_owner: dict[tuple[RowKey, int], list[MissingShard]] = {}
         for body in mine:
-            home = copier.set_id if body.debt.home is None else body.debt.home
-            by_owner.setdefault((body.debt.owner, home), []).append(body.debt)
+            home = copier.set_id if body.repair.home is None else body.repair.home
+            by_owner.setdefault((body.repair.owner, home), []).append(body.repair)
 
         async def find(owner: tuple[RowKey, int]) -> bool:
             await self._find_parts(*owner, by_owner[owner], parts, gone)
             return True
 
         async def repair(body: LackingBody) -> bool:
-            await self._repair(body, parts[body.debt.data_id], copier.set_id)
+            await self._repair(body, parts[body.repair.data_id], copier.set_id)
             return True
 
         await for_each(list(by_owner), self._settings.at_once, find)
-        known = [body for body in mine if body.debt.data_id in parts]
-        small = [body for body in known if parts[body.debt.data_id].size <= SMALL_WORK]
-        large = [body for body in known if parts[body.debt.data_id].size > SMALL_WORK]
+        known = [body for body in mine if body.repair.data_id in parts]
+        small = [body for body in known if parts[body.repair.data_id].size <= SMALL_WORK]
+        large = [body for body in known if parts[body.repair.data_id].size > SMALL_WORK]
         # Largest first, so that no large repair starts last and runs alone long after the others.
-        large.sort(key=lambda body: (body.good, -parts[body.debt.data_id].size))
+        large.sort(key=lambda body: (body.good, -parts[body.repair.data_id].size))
         # Concurrent small repairs share index reads and commits, so more of them run at a time.
         for some, at_once in (
             (small, self._settings.at_once),
@@ -286,7 +286,7 @@ class ShardRepair:
         ):
             await for_each(some, at_once, repair)
         if gone:
-            request = DropDebts(data=gone, epoch=copier.epoch)
+            request = DropMissingShards(data=gone, epoch=copier.epoch)
             drives = self._context.drives_of(copier.set_id)
             await copier.ask_each([(drive, request) for drive in drives])
             self.count.dropped += len(gone)
@@ -295,13 +295,13 @@ class ShardRepair:
         self,
         owner: RowKey,
         home: int,
-        debts: Sequence[ShardDebt],
+        repairs: Sequence[MissingShard],
         parts: dict[DataId, Part],
         gone: list[DataId],
     ) -> None:
         """Looks up the queued bodies of one key. Adds referenced ones to `parts`, and garbage to `gone`."""
         ref, table = healing_ref(owner, home), self._context.table
-        wanted = {debt.data_id for debt in debts}
+        wanted = {repair.data_id for repair in repairs}
         try:
             state = (await table.read(ref)).state
             found = {part.data_id: part for part in await read_parts(table, ref, state, wanted)}
@@ -324,15 +324,15 @@ class ShardRepair:
                 self._unnamed.add(data_id)
 
     async def _repair(self, body: LackingBody, part: Part, set_id: int) -> None:
-        debt, lost = body.debt, self.count.lost
-        home = set_id if debt.home is None else debt.home
+        repair, lost = body.repair, self.count.lost
+        home = set_id if repair.home is None else repair.home
         try:
-            done = await self._rebuilder.rebuild(debt.owner, home, part, body.lacking)
+            done = await self._rebuilder.rebuild(repair.owner, home, part, body.lacking)
         except ClusterError as error:
-            if debt.data_id not in lost and len(lost) < _LOST_KEPT:
-                lost[debt.data_id] = debt.owner
-                self._runtime.emit(BeyondRepair(debt.owner, str(error)))
+            if repair.data_id not in lost and len(lost) < _LOST_KEPT:
+                lost[repair.data_id] = repair.owner
+                self._runtime.emit(BeyondRepair(repair.owner, str(error)))
             return
-        lost.pop(debt.data_id, None)
+        lost.pop(repair.data_id, None)
         self.count.shards += len(done)
         self.count.bytes += len(done) * -(-part.size // part.k)

@@ -21,7 +21,14 @@ from cluster.layout.document import SYSTEM, Layout
 from cluster.layout.votes import voters_of
 from cluster.metadata.table import Table
 from cluster.objects.buckets.records import bucket_name, decode_bucket
-from cluster.register.anti_entropy import FindLacking, Lacking, ShardDebt, Sync, SyncPage, SyncRow
+from cluster.register.anti_entropy import (
+    FindLacking,
+    Lacking,
+    MissingShard,
+    Sync,
+    SyncPage,
+    SyncRow,
+)
 from cluster.register.keys import is_part, owner_row
 from cluster.register.records import BodyRef, Part, Version, decode_parts, decode_state
 
@@ -77,16 +84,16 @@ class Survey:
                 found.append(Undecodable(owner, version.version_id, left, needed))
         return found, following
 
-    async def is_lost(self, debt: ShardDebt, set_id: int, absent: Collection[int]) -> bool:
+    async def is_lost(self, repair: MissingShard, set_id: int, absent: Collection[int]) -> bool:
         """Returns whether a body is referenced but has too few shards. Unlike the other methods, this needs a quorum.
 
         The positions in `absent`, whose drives cannot be reached now, are assumed to have their shards.
         """
-        ref = healing_ref(debt.owner, set_id if debt.home is None else debt.home)
+        ref = healing_ref(repair.owner, set_id if repair.home is None else repair.home)
         state = (await self._table.read(ref)).state
-        parts = await read_parts(self._table, ref, state, {debt.data_id})
+        parts = await read_parts(self._table, ref, state, {repair.data_id})
         parts += await read_open_parts(self._table, ref, state)
-        part = next((part for part in parts if part.data_id == debt.data_id), None)
+        part = next((part for part in parts if part.data_id == repair.data_id), None)
         return (
             part is not None and (await self._count_shards([part], absent))[part.data_id] < part.k
         )

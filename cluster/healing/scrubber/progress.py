@@ -34,7 +34,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
     cursor: ScrubCursor = (OVER, b"")
     done: int = 0  # bytes
     total: int = 0
-    flaws: int = 0
+    corruptions: int = 0
     marks: list[tuple[ScrubCursor, int]] = []  # cursors that this scan has passed, and when
     before: list[tuple[ScrubCursor, int]] = []  # the marks of the last complete scan
     newest: DataId = _NO_DATA  # the last shard to scan, so that new writes cannot prolong it
@@ -44,7 +44,13 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
     ) -> None:
         """Begins a new scan. `ends` holds the oldest and the newest shard, or None if the drive has no shards."""
         self.is_urgent, self.request = request != self.request, request
-        self.begun_ms, self.cursor, self.done, self.total, self.flaws = now_ms, _START, 0, 0, 0
+        self.begun_ms, self.cursor, self.done, self.total, self.corruptions = (
+            now_ms,
+            _START,
+            0,
+            0,
+            0,
+        )
         self.marks, self.newest = [(_START, now_ms)], _NO_DATA if ends is None else ends[1]
         if ends is None:
             self.before = self.before or self.marks.copy()  # a new drive: there is nothing to check
@@ -98,7 +104,7 @@ class ScrubCheckpoint(msgspec.Struct, array_like=True, forbid_unknown_fields=Tru
         elif not is_over:
             end_ms = max(now_ms, self.begun_ms + int(_SHARE * period_ms))
         return ScrubStatus(
-            checked_ms=self._checked_ms(), begun_ms=self.begun_ms, share=share, end_ms=end_ms, flaws=self.flaws
+            checked_ms=self._checked_ms(), begun_ms=self.begun_ms, share=share, end_ms=end_ms, corruptions=self.corruptions
         )  # fmt: skip
 
     def _checked_ms(self) -> int | None:

@@ -123,7 +123,7 @@ class Scrubber:
         lacking = {d: row for d, row in page.lacking.items() if bucket_of(row) not in dead}
         if lacking:
             self._rows.add_lacking(lacking, position)
-        self._checkpoint.flaws += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
+        self._checkpoint.corruptions += len(page.bad_rows) + len(page.bad_bodies) + len(lacking)
         await self._pause(page.size, begun)
         is_last = page.next is None
         await self._reach(
@@ -139,7 +139,7 @@ class Scrubber:
         )
         # This must happen before any delay, during which a repair could rewrite the row.
         for row in (row for row, is_sound in found if not is_sound):
-            self._checkpoint.flaws += 1
+            self._checkpoint.corruptions += 1
             self._rows.withdraw(row, "the shard's row fails its checksum")
         if found:
             await self._registers.reference_checks.add_unreferenced(
@@ -165,7 +165,9 @@ class Scrubber:
                 begun = trio.current_time()
         except (ShardCorruptError, ShardMissingError):
             # It is in the repair queue now, unless it was collected meanwhile.
-            self._checkpoint.flaws += await self._rows.find(row.data_id, row.position) is not None
+            self._checkpoint.corruptions += (
+                await self._rows.find(row.data_id, row.position) is not None
+            )
 
     async def _read(self, work: Callable[[IndexCheck], _T]) -> _T:
         def run() -> _T:

@@ -15,7 +15,7 @@ from cluster.drives.slots.start_plan import AssignedNames
 from cluster.layout.document import Layout, decode_layout
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse
-from cluster.state.directory import ADMISSION_FILE, StateFolder
+from cluster.state.directory import ADMISSION_FILE, StateDirectory
 from cluster.state.secrets import write_private
 
 # Serves the admin socket while the first node waits for the others, so that the operator can make tokens.
@@ -48,7 +48,7 @@ class Admission(msgspec.Struct, frozen=True, array_like=True):
 _ADMISSION = msgspec.msgpack.Decoder(Admission)
 
 
-def read_admission(state: StateFolder) -> Admission | None:
+def read_admission(state: StateDirectory) -> Admission | None:
     """Reads the node's admission. None: its drives are formatted, or it never joined. Raises ConfigError."""
     path = state.path / ADMISSION_FILE
     try:
@@ -61,12 +61,12 @@ def read_admission(state: StateFolder) -> Admission | None:
         ) from error
 
 
-def forget_admission(state: StateFolder) -> None:
+def forget_admission(state: StateDirectory) -> None:
     """Removes the admission, once the drives are formatted."""
     (state.path / ADMISSION_FILE).unlink(missing_ok=True)
 
 
-def keep_admission(state: StateFolder, admission: Admission) -> Admission:
+def keep_admission(state: StateDirectory, admission: Admission) -> Admission:
     """Store it until the drives know everything. Returns it."""
     write_private(state.path / ADMISSION_FILE, msgspec.msgpack.encode(admission))
     return admission

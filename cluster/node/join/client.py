@@ -21,7 +21,7 @@ from cluster.node.join.messages import (
 from cluster.node.join.tokens import Token, TokenError, decode_token
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.dialling import split_address
-from cluster.transport.join_channel import MAX_REPLY_BYTES, open_joining
+from cluster.transport.join_channel import MAX_REPLY_BYTES, open_join_channel
 from cluster.transport.tls.identity import IdentityError, ValidityError
 
 AGAIN_SECONDS = 1.0
@@ -73,7 +73,7 @@ async def _ask(
 ) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
     now_ms = runtime.wall_ms()
-    async with open_joining(host, port, token.authority, now_ms) as (channel, _):
+    async with open_join_channel(host, port, token.authority, now_ms) as (channel, _):
         await channel.send(encode_join_message(replace(request, now_ms=now_ms)))
         return decode_reply(await channel.receive(MAX_REPLY_BYTES))
 

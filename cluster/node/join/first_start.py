@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import trio
 
-from cluster.access.keyring import sealing_key_made
+from cluster.access.keyring import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -44,7 +44,7 @@ from cluster.node.join.server import (
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
-from cluster.state.directory import KEY_BYTES, StateFolder
+from cluster.state.directory import KEY_BYTES, StateDirectory
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import open_peer_transport
 from cluster.transport.tls.identity import (
@@ -90,7 +90,7 @@ async def enter_cluster(
     config: Config,
     options: StartOptions,
     paths: Sequence[Path],
-    state: StateFolder,
+    state: StateDirectory,
     runtime: Runtime,
 ) -> Admission | None:
     """Forms or joins a cluster, or resumes that. None: this is a restart, or a store of one node. Raises ConfigError."""
@@ -141,7 +141,7 @@ async def bootstrap_cluster(
     config: Config,
     wanted: int,
     paths: Sequence[Path],
-    state: StateFolder,
+    state: StateDirectory,
     runtime: Runtime,
     bootstrap_admin: BootstrapAdmin,
 ) -> Admission:
@@ -199,11 +199,11 @@ async def bootstrap_cluster(
     return await runtime.offload(partial(keep_admission, state, admission))
 
 
-def _bootstrap_identity(state: StateFolder, runtime: Runtime) -> PeerIdentity:
+def _bootstrap_identity(state: StateDirectory, runtime: Runtime) -> PeerIdentity:
     """Makes the identity of a new cluster. It is the same at every try, because tokens name it."""
     if not state.has_key:
         state.write_key(runtime.rng.randbytes(KEY_BYTES))
-        runtime.emit(sealing_key_made(state))
+        runtime.emit(master_key_made(state))
     known = read_identity(state.path)
     if known is not None:
         return known
@@ -216,7 +216,7 @@ async def join_cluster(
     config: Config,
     join: JoinOptions,
     paths: Sequence[Path],
-    state: StateFolder,
+    state: StateDirectory,
     runtime: Runtime,
 ) -> Admission:
     """Joins the cluster of the seeds. Waits for seeds that do not answer. Raises ConfigError."""
@@ -239,7 +239,7 @@ def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
 
 
 def _store_membership(
-    state: StateFolder, accepted: JoinAccepted, drives: tuple[DriveId, ...]
+    state: StateDirectory, accepted: JoinAccepted, drives: tuple[DriveId, ...]
 ) -> Admission:
     write_identity(
         state.path, Authority(accepted.authority, accepted.authority_key), accepted.certificate

@@ -18,7 +18,7 @@ from cluster.node.join.peer_identity import PeerIdentity, read_authority, read_i
 from cluster.state.directory import (
     AUTHORITY_FILE,
     CERTIFICATE_KEY_FILE,
-    StateFolder,
+    StateDirectory,
     derive_members_secret,
 )
 from cluster.state.key_shares import on_all_drives
@@ -48,7 +48,7 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
 
 
 async def restore_node_key(
-    state: StateFolder, layout: Layout, me: NodeId, roots: Sequence[Path], runtime: Runtime
+    state: StateDirectory, layout: Layout, me: NodeId, roots: Sequence[Path], runtime: Runtime
 ) -> None:
     """Puts the key that peers expect of this node back into the state directory, if it is missing or wrong there.
 

@@ -27,7 +27,7 @@ from cluster.node.join.server import ClusterSecrets, JoiningNode, JoinServer
 from cluster.node.join.token_uses import use_token
 from cluster.node.recovery_advice import LAST_RESORT
 from cluster.state.config import Config
-from cluster.state.directory import StateFolder
+from cluster.state.directory import StateDirectory
 from cluster.topology.changes.members import add_node
 from cluster.transport.dialling import split_address
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
@@ -44,7 +44,7 @@ class PeerPort(NamedTuple):
 class ClusterMember:
     """This node as a member of the cluster."""
 
-    def __init__(self, port: PeerPort, config: Config, state: StateFolder, core: Core) -> None:
+    def __init__(self, port: PeerPort, config: Config, state: StateDirectory, core: Core) -> None:
         self.transport, self.identity = port
         self.join_server: JoinServer | None = (
             None  # None: the node has not come up, and can let nobody in
@@ -110,7 +110,7 @@ class ClusterMember:
 @asynccontextmanager
 async def open_peer_port(
     config: Config,
-    state: StateFolder,
+    state: StateDirectory,
     me: NodeId,
     book: AddressBook,
     runtime: Runtime,
@@ -138,7 +138,7 @@ async def open_peer_port(
 
 
 def _find_identity(
-    state: StateFolder, layout: Layout, me: NodeId, runtime: Runtime
+    state: StateDirectory, layout: Layout, me: NodeId, runtime: Runtime
 ) -> PeerIdentity:
     """Reads or makes the node's identity. Blocks. Raises ConfigError."""
     identity = read_identity(state.path)

@@ -11,7 +11,7 @@ from cluster.state.directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
     CERTIFICATE_KEY_FILE,
-    StateFolder,
+    StateDirectory,
 )
 from cluster.state.secrets import read_private, write_private
 from cluster.transport.tls.identity import (
@@ -68,7 +68,7 @@ def read_identity(state: Path) -> PeerIdentity | None:
 
 def read_authority(state: Path) -> Authority | None:
     """Reads the authority that signs the cluster's certificates. None: there is no file. Raises ConfigError."""
-    found = StateFolder(state).read_authority()
+    found = StateDirectory(state).read_authority()
     return None if found is None else Authority(*found)
 
 

@@ -15,7 +15,7 @@ from cluster.base.ids import NodeId
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import are_drives_unused
 from cluster.state.config import Config, expand_drives
-from cluster.state.directory import LAST_TOKEN_FILE, NodeRecord, StateFolder
+from cluster.state.directory import LAST_TOKEN_FILE, NodeRecord, StateDirectory
 from cluster.state.secrets import write_private
 
 
@@ -27,7 +27,7 @@ class NodeRejoins(msgspec.Struct, frozen=True):
 
 
 def prepare_rejoin(
-    config: Config, state: StateFolder, token: str, now_ms: int
+    config: Config, state: StateDirectory, token: str, now_ms: int
 ) -> NodeRejoins | None:
     """Sets the identity of a member aside if all its drives are empty and the token is new. Blocking.
 
@@ -56,7 +56,7 @@ def prepare_rejoin(
     return rejoins
 
 
-def _check_token(text: str, record: NodeRecord | None, state: StateFolder, now_ms: int) -> None:
+def _check_token(text: str, record: NodeRecord | None, state: StateDirectory, now_ms: int) -> None:
     """Checks what can be checked without the seed, before the identity is given up. Raises ConfigError."""
     try:
         token = decode_token(text)

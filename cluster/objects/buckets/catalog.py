@@ -52,7 +52,7 @@ _T = TypeVar("_T")
 class _KnownBucket:
     """A cached bucket, with the version ballot of the record from which it was decoded."""
 
-    stamp: Ballot
+    version_ballot: Ballot
     bucket: Bucket
     ref: RegisterRef
 
@@ -111,11 +111,11 @@ class Buckets:
             with contextlib.suppress(NotFoundError):
                 await self._find(name)
                 raise ExistsError(f"bucket {name} exists")
-        generation = await self._use_sets(with_space or sets)
-        if not generation:
+        placement_sets = await self._use_sets(with_space or sets)
+        if not placement_sets:
             raise UnavailableError(f"the erasure sets chosen for bucket {name} have been removed")
         record = BucketRecord(
-            BucketId(self._runtime.rng.randbytes(16)), 1, False, generation,
+            BucketId(self._runtime.rng.randbytes(16)), 1, False, placement_sets,
             self._runtime.wall_ms(), owner, attributes, versioning, quota,
             creator,
         )  # fmt: skip
@@ -143,19 +143,19 @@ class Buckets:
         known = self._known.get(name)
         if known is not None:
             live = (await self._records.read_shared(known.ref)).state.live
-            if live is not None and live.stamp == known.stamp:
+            if live is not None and live.version_ballot == known.version_ballot:
                 return known.bucket
         for _ in range(_MAX_TRIES):
             era = self._era
-            record, stamp = await self._find(name)
+            record, version_ballot = await self._find(name)
             if not record.deleting:
                 bucket = _bucket(name, record, era)
                 size = _BUCKET_BYTES + len(bucket.attributes)
                 self._known.put(
-                    name, _KnownBucket(stamp, bucket, record_ref(self._table, name)), size
+                    name, _KnownBucket(version_ballot, bucket, record_ref(self._table, name)), size
                 )
                 return bucket
-            if await self._deletions.finish(name, record, stamp):
+            if await self._deletions.finish(name, record, version_ballot):
                 raise BucketDeletedError(name)
         raise UnavailableError(f"bucket {name} is being deleted")
 
@@ -176,9 +176,9 @@ class Buckets:
     async def list(self) -> Sequence[Bucket]:
         """Lists all buckets, sorted by name."""
         buckets: list[Bucket] = []
-        for name, stamp in await recorded_names(self._table):
+        for name, version_ballot in await recorded_names(self._table):
             known = self._known.get(name)
-            if known is not None and known.stamp == stamp:
+            if known is not None and known.version_ballot == version_ballot:
                 buckets.append(known.bucket)
                 continue
             with contextlib.suppress(NotFoundError):
@@ -201,7 +201,7 @@ class Buckets:
         for _ in range(_MAX_TRIES):
             await self.renew(bucket)  # finishes a deletion that it meets
             era = self._era
-            record, stamp = await self._find(bucket.name)
+            record, version_ballot = await self._find(bucket.name)
             if record.bucket_id != bucket.bucket_id or record.deleting:
                 continue
             if record.versioning is not versioning:
@@ -209,11 +209,13 @@ class Buckets:
                     record, versioning=versioning, epoch=record.epoch + 1
                 )
                 try:
-                    await write_bucket(self._table, bucket.name, record, HeadIs(stamp=stamp))
+                    await write_bucket(
+                        self._table, bucket.name, record, HeadIs(version_ballot=version_ballot)
+                    )
                 except PreconditionError:
                     continue  # another request has changed the record
             fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
-            for set_id in record.generation:
+            for set_id in record.placement_sets:
                 await fence_set(self._table.members_of(set_id), fence, self._table.timer)
             return _bucket(bucket.name, record, era)
         raise UnavailableError(f"bucket {bucket.name} is being changed")
@@ -238,13 +240,15 @@ class Buckets:
         for _ in range(_MAX_TRIES):
             await self.renew(bucket)  # finishes a deletion that it meets
             era = self._era
-            record, stamp = await self._find(bucket.name)
+            record, version_ballot = await self._find(bucket.name)
             if record.bucket_id != bucket.bucket_id or record.deleting:
                 continue
             changed = change(record)
             if changed != record:
                 try:
-                    await write_bucket(self._table, bucket.name, changed, HeadIs(stamp=stamp))
+                    await write_bucket(
+                        self._table, bucket.name, changed, HeadIs(version_ballot=version_ballot)
+                    )
                 except PreconditionError:
                     continue  # another request has changed the record
             return _bucket(bucket.name, changed, era)
@@ -260,19 +264,21 @@ class Buckets:
             OutcomeUnknownError: The bucket may or may not have been deleted.
         """
         for _ in range(_MAX_TRIES):
-            record, stamp = await self._find(bucket.name)
+            record, version_ballot = await self._find(bucket.name)
             if record.bucket_id != bucket.bucket_id:
                 raise NotFoundError("bucket", bucket.name)
             if record.deleting:
-                if await self._deletions.finish(bucket.name, record, stamp):
+                if await self._deletions.finish(bucket.name, record, version_ballot):
                     raise BucketDeletedError(bucket.name)
                 continue  # that deletion found the bucket not empty
             record = msgspec.structs.replace(record, deleting=True)
             try:
-                stamp = await write_bucket(self._table, bucket.name, record, HeadIs(stamp=stamp))
+                version_ballot = await write_bucket(
+                    self._table, bucket.name, record, HeadIs(version_ballot=version_ballot)
+                )
             except PreconditionError:
                 continue  # another request is deleting or changing the bucket
-            is_gone = await self._deletions.finish(bucket.name, record, stamp)
+            is_gone = await self._deletions.finish(bucket.name, record, version_ballot)
             if is_gone is None:
                 raise OutcomeUnknownError(
                     f"the outcome of deleting bucket {bucket.name} is unknown"
@@ -293,7 +299,7 @@ class Buckets:
 def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
     """Builds a Bucket from its record, which must have been read or written after `era` began."""
     return Bucket(
-        name=name, bucket_id=record.bucket_id, epoch=pack_bucket_epoch(era, record.epoch), generation=record.generation,
+        name=name, bucket_id=record.bucket_id, epoch=pack_bucket_epoch(era, record.epoch), placement_sets=record.placement_sets,
         created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
         versioning=record.versioning, quota=record.quota, creator=record.creator,
     )  # fmt: skip

@@ -48,40 +48,42 @@ class Deletions:
         self._table = table
         self._running: dict[Ballot, _Running] = {}
 
-    async def finish(self, name: str, record: BucketRecord, stamp: Ballot) -> bool | None:
-        """Finishes the deletion that marked the bucket's record at the ballot `stamp`. Raises ClusterError.
+    async def finish(self, name: str, record: BucketRecord, version_ballot: Ballot) -> bool | None:
+        """Finishes the deletion that marked the bucket's record at the ballot `version_ballot`. Raises ClusterError.
 
         Returns:
             True if the bucket was removed, False if it was not empty, and None if the deletion ended so long ago that
                 the op ring no longer shows its outcome.
         """
-        while (running := self._running.get(stamp)) is not None:
+        while (running := self._running.get(version_ballot)) is not None:
             await running.ended.wait()
             if running.error is not None:
                 raise UnavailableError(f"bucket {name} is being deleted") from running.error
             if running.has_result:
                 return running.is_gone
-        running = self._running[stamp] = _Running()
+        running = self._running[version_ballot] = _Running()
         try:
-            running.is_gone = await self._remove_if_empty(name, record, stamp)
+            running.is_gone = await self._remove_if_empty(name, record, version_ballot)
             running.has_result = True
         except ClusterError as error:
             running.error = error
             raise
         finally:
-            del self._running[stamp]
+            del self._running[version_ballot]
             running.ended.set()
         return running.is_gone
 
-    async def _remove_if_empty(self, name: str, record: BucketRecord, stamp: Ballot) -> bool | None:
+    async def _remove_if_empty(
+        self, name: str, record: BucketRecord, version_ballot: Ballot
+    ) -> bool | None:
         try:
             if await self._is_empty(record):
-                await self._remove(name, record, stamp)
+                await self._remove(name, record, version_ballot)
                 return True
             again = msgspec.structs.replace(record, deleting=False, epoch=record.epoch + 1)
-            await write_bucket(self._table, name, again, HeadIs(stamp=stamp))
+            await write_bucket(self._table, name, again, HeadIs(version_ballot=version_ballot))
         except (PreconditionError, StaleBucketError):  # another node has finished it
-            return await self._read_result(name, stamp)
+            return await self._read_result(name, version_ballot)
         return False
 
     async def _is_empty(self, record: BucketRecord) -> bool:
@@ -89,35 +91,38 @@ class Deletions:
         fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1)
         fenced = {
             set_id: await fence_set(table.members_of(set_id), fence, table.timer)
-            for set_id in record.generation
+            for set_id in record.placement_sets
         }
         # A read quorum of fenced drives intersects the accept quorum of every write at the old epoch.
         return await _is_empty(table.with_members(fenced), record)
 
-    async def _remove(self, name: str, record: BucketRecord, stamp: Ballot) -> None:
+    async def _remove(self, name: str, record: BucketRecord, version_ballot: Ballot) -> None:
         table, ref = self._table, record_ref(self._table, name)
         await table.commit(
-            ref, DeleteVersion(), expect=(HeadIs(stamp=stamp),), op_id=_removal_of(stamp)
+            ref,
+            DeleteVersion(),
+            expect=(HeadIs(version_ballot=version_ballot),),
+            op_id=_removal_of(version_ballot),
         )
         dead = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1, dead=True)
-        for set_id in record.generation:
+        for set_id in record.placement_sets:
             with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
                 await fence_set(table.members_of(set_id), dead, table.timer)
 
-    async def _read_result(self, name: str, stamp: Ballot) -> bool | None:
+    async def _read_result(self, name: str, version_ballot: Ballot) -> bool | None:
         """Reads the outcome of a deletion from the register's op ring.
 
         If the ring still contains the write that began the deletion, it would also contain the removal.
         """
         ring = (await self._table.read(record_ref(self._table, name))).state.ring
-        if any(applied.op_id == _removal_of(stamp) for applied in ring):
+        if any(applied.op_id == _removal_of(version_ballot) for applied in ring):
             return True
-        return False if any(applied.ballot == stamp for applied in ring) else None
+        return False if any(applied.ballot == version_ballot for applied in ring) else None
 
 
-def _removal_of(stamp: Ballot) -> OpId:
-    """Returns the id of the operation that removes the record written at `stamp`. It is the same on every node."""
-    return OpId(stamp.pack())
+def _removal_of(version_ballot: Ballot) -> OpId:
+    """Returns the id of the operation that removes the record written at `version_ballot`. It is the same on every node."""
+    return OpId(version_ballot.pack())
 
 
 async def _is_empty(table: Table, record: BucketRecord) -> bool:
@@ -127,7 +132,7 @@ async def _is_empty(table: Table, record: BucketRecord) -> bool:
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=RowKey(high), bucket_epoch=ANY_EPOCH)
-        found, cursor = await Scanner(table).scan(record.generation, span, 100, only_live=False)
+        found, cursor = await Scanner(table).scan(record.placement_sets, span, 100, only_live=False)
         if any(decode_outline(item.encoded) for item in found):
             return False
     return True

@@ -24,7 +24,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     bucket_id: BucketId
     epoch: int
     deleting: bool
-    generation: tuple[int, ...]
+    placement_sets: tuple[int, ...]
     created_ms: int
     owner: str
     attributes: bytes
@@ -57,7 +57,7 @@ async def read_bucket(table: Table, name: str) -> tuple[BucketRecord, Ballot]:
     found = await table.read_document(_PREFIX + name.encode())
     if found is None:
         raise NotFoundError("bucket", name)
-    return decode_bucket(found[0]), found[1].stamp
+    return decode_bucket(found[0]), found[1].version_ballot
 
 
 async def write_bucket(
@@ -67,8 +67,8 @@ async def write_bucket(
     done = await table.write_document(
         _PREFIX + name.encode(), msgspec.msgpack.encode(record), expect=(expect,)
     )
-    assert done.stamp is not None
-    return done.stamp
+    assert done.version_ballot is not None
+    return done.version_ballot
 
 
 async def recorded_buckets(table: Table) -> set[BucketId]:
@@ -98,7 +98,9 @@ async def recorded_names(table: Table) -> list[tuple[str, Ballot | None]]:
         for item in found:
             state = item.state
             live = state.live if state is not None else None
-            names.append((item.row[len(low) :].decode(), live.stamp if live is not None else None))
+            names.append(
+                (item.row[len(low) :].decode(), live.version_ballot if live is not None else None)
+            )
     return names
 
 
@@ -115,7 +117,7 @@ async def begin_era(table: Table) -> int:
     """
     found = await table.read_document(_ERA)
     era = 1 + (int(found[0]) if found is not None else 0)
-    expect = HeadIs(stamp=found[1].stamp if found is not None else None)
+    expect = HeadIs(version_ballot=found[1].version_ballot if found is not None else None)
     with suppress(PreconditionError):
         await table.write_document(_ERA, b"%d" % era, expect=(expect,))
     return era

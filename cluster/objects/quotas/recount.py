@@ -11,7 +11,7 @@ import trio
 
 from cluster.base.errors import NotFoundError
 from cluster.metadata.table import RegisterRef
-from cluster.objects.model import Bucket, Objects, UploadInfo, VersionPlace
+from cluster.objects.model import Bucket, Objects, UploadInfo, VersionPosition
 from cluster.objects.quotas.enforcement import EXCHANGE_SECONDS, Quotas
 from cluster.objects.quotas.ledger import BucketCount, Ledger
 from cluster.objects.quotas.usage import NO_USAGE, Usage, counted_bytes, upload_usage, version_usage
@@ -44,7 +44,7 @@ async def recount(
 
 async def _count_versions(objects: Objects, bucket: Bucket) -> Usage:
     found = NO_USAGE
-    start: VersionPlace | None = VersionPlace(b"")
+    start: VersionPosition | None = VersionPosition(b"")
     while start is not None:
         began = trio.current_time()
         page = await objects.list_versions(

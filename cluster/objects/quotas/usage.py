@@ -80,8 +80,10 @@ def usage_change(key: bytes, mutation: Mutation, base: KeyState) -> Usage:
             change = Usage(added_bytes)
         case DeleteVersion(version_id=version_id):
             change -= version_usage(key, find_version(base, version_id))
-        case SetAttributes(stamp=stamp, attributes=attributes):
-            for old in (version for version in base.versions if version.stamp == stamp):
+        case SetAttributes(version_ballot=version_ballot, attributes=attributes):
+            for old in (
+                version for version in base.versions if version.version_ballot == version_ballot
+            ):
                 change = Usage(counted_bytes(key, old.size, attributes), 1) - version_usage(
                     key, old
                 )

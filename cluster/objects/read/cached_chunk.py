@@ -45,7 +45,7 @@ async def read_cached_chunk(
             return CachedChunk(job.buffer, job.digests)
         context.buffers.recycle(job.buffer)
         return None
-    times.try_double()
+    times.try_hedge()
     # The buffer is not recycled, because the thread may still write into it, even if it has not started yet.
     if job.has_begun:
         times.note_stalled(drives[job.position].drive_id, trio.current_time())

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
+from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import DriveError, ShardMissingError
-from cluster.drives.nearness import order_by_distance
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import DIGEST_BYTES, ShardHeader, digest_root
@@ -122,7 +122,7 @@ class ChunkRead:
         ranked.sort(key=itemgetter(0, 1))
         return [p for _, _, p in ranked]
 
-    async def read_in_turn(self) -> None:
+    async def read_sequentially(self) -> None:
         """Reads the first k shards sequentially, before `run` is called. This is slower, but spawns no tasks."""
         with trio.move_on_after(self._context.settings.stall_seconds):
             for _ in range(self._piece.part.k):
@@ -244,9 +244,9 @@ class ChunkRead:
     def _hedge(self) -> None:
         """Starts a hedged read if the budget allows it, on another node if possible."""
         if self._open and self._left:
-            if self._times.try_double():
+            if self._times.try_hedge():
                 self._start_blocks(self._prefer_other_node(self._left, self._open))
-        elif self._lacks_digests and self._left_digests and self._times.try_double():
+        elif self._lacks_digests and self._left_digests and self._times.try_hedge():
             self._start_digests(self._prefer_other_node(self._left_digests, self._open_digests))
 
     def _prefer_other_node(self, choices: list[int], asked: set[int]) -> int:

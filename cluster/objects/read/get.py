@@ -18,7 +18,7 @@ from cluster.base.errors import (
 )
 from cluster.erasure.geometry import Geometry
 from cluster.metadata.table import RegisterRef
-from cluster.objects.buffers import BufferPool, ClientPace
+from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Reader
 from cluster.objects.read.buffer_slices import BufferSlices
@@ -134,7 +134,7 @@ class StoredObject:
             # The bucket may still exist. The caller finds out when it retries the lookup.
             raise SupersededError("the bucket was fenced while the version was read") from None
         for version in state.versions:
-            if version.stamp == self.version.stamp:
+            if version.version_ballot == self.version.version_ballot:
                 return version
         raise SupersededError("the version was replaced or deleted while it was read")
 
@@ -189,7 +189,7 @@ class PartsReader:
         self._next: _Run | None = None  # being read
         self._given: list[memoryview] = []  # the buffers that the caller has
         self._unsent: list[memoryview] = []
-        self._window = ClientPace(
+        self._window = ClientWindow(
             pieces[0].shape.stripes_per_chunk, context.settings.client_seconds
         )
         self._offered_from = 0.0  # time from which other requests may take the memory

@@ -35,12 +35,12 @@ async def read_versions(
     """
     before: _Spills | None = None
     for _ in range(_MAX_TRIES):
-        own = versions_behind(state.versions, behind)
-        current = state.versions[0].stamp if state.versions else BALLOT_ZERO
+        own = versions_after(state.versions, behind)
+        current = state.versions[0].version_ballot if state.versions else BALLOT_ZERO
         if state.spilled is None:
             return current, own
         below = state.spilled.below
-        recent = [version for version in own if version.stamp >= below]
+        recent = [version for version in own if version.version_ballot >= below]
         if len(recent) >= count:
             return current, recent
         position = _stamp_behind(state.versions, behind)
@@ -68,7 +68,7 @@ async def _read_spills(
             # While a spill register is being filled or emptied, the key's record holds its versions.
             if spill_oldest(row.row) < below and (state := row.state) is not None:
                 rows.append(row)
-                versions += versions_behind(state.versions, position)
+                versions += versions_after(state.versions, position)
         if following is None:
             return _Spills(rows, versions, has_more=False)
         cursor = following
@@ -76,21 +76,27 @@ async def _read_spills(
 
 
 def _merge(own: Sequence[Version], spills: _Spills) -> Sequence[Version]:
-    merged = sorted((*own, *spills.versions), key=lambda version: version.stamp, reverse=True)
+    merged = sorted(
+        (*own, *spills.versions), key=lambda version: version.version_ballot, reverse=True
+    )
     if spills.has_more:  # the null version may be older than some that were not read
-        oldest = spills.versions[-1].stamp
-        merged = [version for version in merged if version.stamp >= oldest]
+        oldest = spills.versions[-1].version_ballot
+        merged = [version for version in merged if version.version_ballot >= oldest]
     return merged
 
 
-def versions_behind(versions: Sequence[Version], behind: bytes | None) -> Sequence[Version]:
-    """Returns the versions that follow the position `behind` in a listing. See VersionPlace."""
-    stamp = _stamp_behind(versions, behind)
-    return versions if stamp is None else [v for v in versions if v.stamp.pack() < stamp]
+def versions_after(versions: Sequence[Version], behind: bytes | None) -> Sequence[Version]:
+    """Returns the versions that follow the position `behind` in a listing. See VersionPosition."""
+    version_ballot = _stamp_behind(versions, behind)
+    return (
+        versions
+        if version_ballot is None
+        else [v for v in versions if v.version_ballot.pack() < version_ballot]
+    )
 
 
 def _stamp_behind(versions: Sequence[Version], behind: bytes | None) -> bytes | None:
     """Resolves `behind`, which may be NULL_VERSION, to a packed version ballot, or to None for the newest version."""
     if behind != NULL_VERSION:
         return behind
-    return next((v.stamp.pack() for v in versions if v.version_id is None), None)
+    return next((v.version_ballot.pack() for v in versions if v.version_id is None), None)

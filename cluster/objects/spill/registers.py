@@ -17,7 +17,7 @@ from cluster.register.mutations import (
     DeleteVersion,
     Precondition,
     SetAttributes,
-    check_place,
+    check_not_moved,
     check_preconditions,
     find_version,
 )
@@ -71,10 +71,10 @@ async def locate_version(
 
 
 async def _newest_spill(
-    table: Table, ref: RegisterRef, stamp: Ballot
+    table: Table, ref: RegisterRef, version_ballot: Ballot
 ) -> tuple[RegisterRef, KeyState] | None:
-    """Returns the newest non-empty spill register among those created for the version ballot `stamp` or older ones."""
-    start, stop = spills_from(ref.row, stamp)
+    """Returns the newest non-empty spill register among those created for the version ballot `version_ballot` or older ones."""
+    start, stop = spills_from(ref.row, version_ballot)
     span = Span(start=start, stop=stop, bucket_epoch=ref.bucket_epoch)
     found, _ = await Scanner(table).scan([ref.set_id], span, 1, only_live=False)
     state = found[0].state if found else None
@@ -100,7 +100,7 @@ async def change_version(
     for _ in range(_MAX_TRIES):
         state = await finish_move(table, ref)
         with suppress(MovedError):
-            if check_place(mutation, state) is None:
+            if check_not_moved(mutation, state) is None:
                 return await table.commit(ref, mutation, expect=expect)
             if not is_spilled(version_id, state):
                 if isinstance(mutation, SetAttributes):  # the null version no longer exists
@@ -135,7 +135,7 @@ def start_move(context: StoreContext, ref: RegisterRef, done: Committed) -> None
     """
     spilled = done.state.spilled
     if spilled is not None and spilled.move is not Move.NONE:
-        is_own, versions = spilled.changed == done.stamp, len(done.state.versions)
+        is_own, versions = spilled.changed == done.version_ballot, len(done.state.versions)
         if is_own or versions % MOST_VERSIONS == 0:
             context.nursery.start_soon(_try_to_finish, context.table, ref)
 
@@ -178,7 +178,7 @@ async def _move_out(
     bodies = await table.read_bodies(ref, KeyState(versions=leaving), {})
     if bodies is None:
         return None
-    spill = replace(ref, row=spill_row(ref.row, leaving[-1].stamp, spilled.changed))
+    spill = replace(ref, row=spill_row(ref.row, leaving[-1].version_ballot, spilled.changed))
     fill = FillSpill(versions=leaving, until_ms=reading.ballot.hlc + table.op_ttl_ms)
     if not (await table.commit(spill, fill, bodies=bodies)).state.ring:
         return None  # the fill arrived after `until_ms`

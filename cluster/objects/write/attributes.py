@@ -31,9 +31,11 @@ async def change_attributes(
         attributes = change(version.attributes)
         if attributes == version.attributes:
             return version
-        unchanged = AttributesAre(stamp=version.stamp, attributes=version.attributes)
-        is_current = (HeadIs(stamp=version.stamp),) if version_id is None else ()
-        mutation = SetAttributes(stamp=version.stamp, attributes=attributes)
+        unchanged = AttributesAre(
+            version_ballot=version.version_ballot, attributes=version.attributes
+        )
+        is_current = (HeadIs(version_ballot=version.version_ballot),) if version_id is None else ()
+        mutation = SetAttributes(version_ballot=version.version_ballot, attributes=attributes)
         expect = (unchanged, *is_current)
         write = partial(change_version, context.table, ref, version.version_id, mutation, expect)
         try:

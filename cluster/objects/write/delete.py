@@ -9,11 +9,11 @@ from cluster.objects.model import Bucket, Versioning
 from cluster.objects.spill.registers import change_version, locate_version, start_move
 from cluster.objects.write.put import committed_version
 from cluster.register.mutations import (
+    BelowVersionLimit,
     DeleteVersion,
     Precondition,
     Present,
     PutVersion,
-    RoomForVersion,
     find_version,
 )
 from cluster.register.proposer import Committed
@@ -51,11 +51,11 @@ async def _insert_marker(
     """Inserts a delete marker as the newest version. As in S3, the key need not exist."""
     named = bucket.names_versions
     marker = Version(
-        version_id=None, delete_marker=True, stamp=BALLOT_ZERO, op_hlc=0, size=0, validator="",
+        version_id=None, delete_marker=True, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag="",
         attributes=b"", mtime_ms=context.runtime.wall_ms(),
     )  # fmt: skip
     ref, mutation = context.key_ref(bucket, key), PutVersion(version=marker, named=named)
-    conditions = (*expect, RoomForVersion()) if named else expect
+    conditions = (*expect, BelowVersionLimit()) if named else expect
     write = partial(context.table.commit, ref, mutation, expect=conditions)
     try:
         done = await context.quotas.commit(bucket, key, mutation, write)

@@ -7,7 +7,7 @@ arrived.
 import msgspec
 import trio
 
-from cluster.objects.buffers import BufferPool, ClientPace, Lease
+from cluster.objects.buffers import BufferPool, ClientWindow, Lease
 from cluster.objects.model import Source
 
 _STRIPES_UNDER_PRESSURE = 4  # single stripes would cost each drive one RPC per 64 KiB
@@ -42,7 +42,7 @@ class Intake:
         """Pushes back the most recently returned bytes, so that `receive` returns them again."""
         self._rest[:0] = data
 
-    async def receive(self, stripe: int, parity: int, window: ClientPace) -> Received:
+    async def receive(self, stripe: int, parity: int, window: ClientWindow) -> Received:
         """Receives as many stripes of `stripe` bytes as the client sends within `window.seconds`.
 
         The lease includes `parity` extra bytes for each stripe.
@@ -68,7 +68,9 @@ class Intake:
         stripes = min(stripes, _STRIPES_UNDER_PRESSURE)
         return await pool.lease(stripes * stripe, stripes * parity)
 
-    async def _fill(self, buffer: memoryview, stripe: int, window: ClientPace, spent: float) -> int:
+    async def _fill(
+        self, buffer: memoryview, stripe: int, window: ClientWindow, spent: float
+    ) -> int:
         """Fills the buffer until the client's time limit, of which `spent` seconds are already used.
 
         Returns the number of bytes, rounded down to whole stripes unless the body has ended.

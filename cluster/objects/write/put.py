@@ -22,7 +22,12 @@ from cluster.objects.quotas.usage import Usage, counted_bytes, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.sharded_put import store_shards
 from cluster.register.keys import part_row
-from cluster.register.mutations import Precondition, PutVersion, RoomForVersion, check_preconditions
+from cluster.register.mutations import (
+    BelowVersionLimit,
+    Precondition,
+    PutVersion,
+    check_preconditions,
+)
 from cluster.register.proposer import Committed
 from cluster.register.records import INLINE_LIMIT, BodyId, BodyRef, Part, Version
 
@@ -64,7 +69,7 @@ async def put_body(
             context.table.commit,
             current_ref,
             mutation,
-            expect=(*request.expect, RoomForVersion()) if named else request.expect,
+            expect=(*request.expect, BelowVersionLimit()) if named else request.expect,
             bodies=bodies,
             early=promises,
             revise=partial(_revise, mutation, begun, context) if version.parts else None,
@@ -126,11 +131,11 @@ async def _receive(
     parts: tuple[Part, ...] = ()
     early: EarlyPrepare | None = None
     home = context.table.members_of(ref.set_id)
-    home.require_room()
+    home.require_free_space()
     # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline:
-        staged = _StagedBody(context, ref, bucket.generation)
+        staged = _StagedBody(context, ref, bucket.placement_sets)
         part, seal = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
@@ -143,8 +148,8 @@ async def _receive(
             bodies[body_id] = data
             body = BodyRef(id=body_id, size=size, digest=xxhash.xxh3_128_digest(data))
     version = Version(
-        version_id=None, delete_marker=False, stamp=BALLOT_ZERO, op_hlc=0, size=size,
-        validator=seal.validator, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
+        version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
+        etag=seal.etag, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
     return version, bodies, begun, early
@@ -223,11 +228,15 @@ class _StagedBody:
 
 def committed_version(done: Committed, template: Version, *, named: bool) -> Version:
     """Returns the version that a commit introduced, rebuilt from `template` if it was already replaced or deleted."""
-    assert done.stamp is not None
+    assert done.version_ballot is not None
     for version in done.state.versions:
-        if version.stamp == done.stamp:
+        if version.version_ballot == done.version_ballot:
             return version
-    return replace(template, stamp=done.stamp, version_id=done.stamp.pack() if named else None)
+    return replace(
+        template,
+        version_ballot=done.version_ballot,
+        version_id=done.version_ballot.pack() if named else None,
+    )
 
 
 async def require_preconditions(

@@ -20,7 +20,7 @@ from cluster.erasure.geometry import block_bytes
 from cluster.erasure.shard_format import ShardHeader, digest_root, stripe_digest
 from cluster.layout.document import Layout
 from cluster.metadata.table import RegisterRef
-from cluster.objects.buffers import ClientPace, Lease
+from cluster.objects.buffers import ClientWindow, Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Digest, PutRequest, Seal
 from cluster.objects.settings import SMALL_WORK
@@ -78,7 +78,7 @@ async def _store(
     client_seconds = context.settings.client_seconds
     intake = Intake(context.buffers, context.slow_uploads, request.source, head)
     stripe = target.k * layout.block
-    window = ClientPace(_first_stripes(request, stripe, layout), client_seconds)
+    window = ClientWindow(_first_stripes(request, stripe, layout), client_seconds)
     first = await intake.receive(stripe, target.code.m * layout.block, window)
     lease, filled = first.lease, first.filled
     try:
@@ -197,7 +197,7 @@ class _Body:
         self._on_closing()
         staged = await self._staging.close(digests, timeout)
         part = Part(
-            number=number, size=self._size, validator=seal.validator,
+            number=number, size=self._size, etag=seal.etag,
             attributes=seal.attributes, data_id=header.data_id, intro=BALLOT_ZERO,
             codec=header.codec, set_id=self._set_id, k=header.k, m=header.m,
             block=header.block, staged=staged, digest_root=digest_root(digests),
@@ -207,7 +207,7 @@ class _Body:
     async def _receive(self, send: "trio.MemorySendChannel[Received]", intake: Intake) -> None:
         """Receives each chunk while the chunk before it is stored."""
         parity = self._header.m * self._header.block
-        window = ClientPace(self._stripes_per_chunk, self._context.settings.client_seconds)
+        window = ClientWindow(self._stripes_per_chunk, self._context.settings.client_seconds)
         if self._context.buffers.is_short:
             window.start_small()
         async with send:

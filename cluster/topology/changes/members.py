@@ -97,7 +97,7 @@ def add_pool(
 
     Raises:
         LayoutRefusedError: Another change is in progress, or a drive or the name is already in use.
-        CrowdedNodeError: A set would have more than m drives on one machine, and `force` is false.
+        TooManyPositionsError: A set would have more than m drives on one machine, and `force` is false.
         ConfigError: The drives do not form whole sets.
     """
     refuse_in_flight(layout)

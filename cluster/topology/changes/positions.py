@@ -48,7 +48,7 @@ from cluster.topology.changes.refusals import (
     TooFewRemainError,
     WrongStepError,
 )
-from cluster.topology.formation import CrowdedNodeError
+from cluster.topology.formation import TooManyPositionsError
 
 
 class PositionRef(msgspec.Struct, frozen=True):
@@ -298,7 +298,7 @@ def placed_drives(layout: Layout) -> set[DriveId]:
     return {ref.drive for ref in refs}
 
 
-def find_place(layout: Layout, drive: DriveId) -> PositionRef | None:
+def find_position(layout: Layout, drive: DriveId) -> PositionRef | None:
     """Returns the position that a drive holds, or None."""
     for erasure_set in layout.sets:
         for number, position in enumerate(erasure_set.positions):
@@ -365,7 +365,7 @@ def refuse_used(layout: Layout, new: DriveRef) -> None:
         raise DriveInUseError(f"drive {new.drive.hex()} is already in the layout: use an empty one")
 
 
-def is_crowded(layout: Layout, target: PositionRef, node: NodeId) -> bool:
+def is_out_of_space(layout: Layout, target: PositionRef, node: NodeId) -> bool:
     """Returns whether the position would move to another machine, which then has more than m of the set's drives."""
     machines = layout.machines
     is_elsewhere = machines[node] != machines[position_at(layout, target).node]
@@ -382,12 +382,14 @@ def _count_on_machine(layout: Layout, target: PositionRef, node: NodeId) -> int:
 
 
 def _require_spread(layout: Layout, target: PositionRef, new: DriveRef, *, force: bool) -> None:
-    if not force and is_crowded(layout, target, new.node):
+    if not force and is_out_of_space(layout, target, new.node):
         suitable = [
-            name_of(layout, n.node) for n in layout.nodes if not is_crowded(layout, target, n.node)
+            name_of(layout, n.node)
+            for n in layout.nodes
+            if not is_out_of_space(layout, target, n.node)
         ]
         choices = f"use a drive of node {' or '.join(suitable[:3])}" if suitable else "add a node"
-        raise CrowdedNodeError(
+        raise TooManyPositionsError(
             f"set {target.set_id} would have {_count_on_machine(layout, target, new.node)} drives on the machine of "
             f"node {name_of(layout, new.node)}, and survives the loss of {layout.code_of(target.set_id).m}: "
             f"{choices}, or force it"

@@ -23,14 +23,14 @@ db.close()
 """
 
 
-def look(folder, sql=COUNT):
+def look(directory, sql=COUNT):
     """What `sqlite3 meta.db` does. A process of its own: two SQLites in one process would break each other's locks."""
-    command = [sys.executable, "-c", PROGRAM, folder / INDEX_FILE, sql]
+    command = [sys.executable, "-c", PROGRAM, directory / INDEX_FILE, sql]
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
 
 
-def read_all(folder):
-    index = Index(folder, writable=True)
+def read_all(directory):
+    index = Index(directory, writable=True)
     try:
         return {number: index.body(number) for number in BODIES}
     finally:
@@ -40,7 +40,7 @@ def read_all(folder):
 
 @pytest.fixture
 def stopped(tmp_path):
-    """The folder of an index that was closed."""
+    """The directory of an index that was closed."""
     index = Index(tmp_path, writable=True)
     index.apply(Batch(bodies=BODIES))
     index.close()
@@ -49,30 +49,30 @@ def stopped(tmp_path):
 
 @pytest.fixture
 def killed(tmp_path):
-    """The folder of an index whose process was killed before a checkpoint."""
-    running, folder = tmp_path / "running", tmp_path / "killed"
+    """The directory of an index whose process was killed before a checkpoint."""
+    running, directory = tmp_path / "running", tmp_path / "killed"
     running.mkdir()
     index = Index(running, writable=True)
     index.apply(Batch(bodies={1: BODIES[1]}))
     index.checkpoint()
     index.apply(Batch(bodies={n: body for n, body in BODIES.items() if n > 1}))
-    folder.mkdir()
+    directory.mkdir()
     for name in (INDEX_FILE, f"{INDEX_FILE}-wal"):
-        shutil.copy(running / name, folder)
-    (folder / f"{INDEX_FILE}-log").hardlink_to(folder / f"{INDEX_FILE}-wal")
+        shutil.copy(running / name, directory)
+    (directory / f"{INDEX_FILE}-log").hardlink_to(directory / f"{INDEX_FILE}-wal")
     index.close()
-    return folder
+    return directory
 
 
 @pytest.fixture(params=["stopped", "killed"])
-def folder(request):
+def directory(request):
     return request.getfixturevalue(request.param)
 
 
-def test_after_another_program_has_looked_every_row_is_there(folder):
+def test_after_another_program_has_looked_every_row_is_there(directory):
     for _ in range(2):
-        assert look(folder) == "[(99,)]"
-        assert read_all(folder) == BODIES
+        assert look(directory) == "[(99,)]"
+        assert read_all(directory) == BODIES
 
 
 def test_a_program_that_looks_while_the_drive_is_in_use_disturbs_nobody(tmp_path):
@@ -85,12 +85,12 @@ def test_a_program_that_looks_while_the_drive_is_in_use_disturbs_nobody(tmp_path
 
 
 @pytest.mark.parametrize("change", ["DELETE FROM body WHERE id % 2", "VACUUM"])
-def test_what_another_program_writes_never_mixes_with_what_was_there(folder, change):
+def test_what_another_program_writes_never_mixes_with_what_was_there(directory, change):
     """Either its change is there as a whole, or none of it, or the drive says that it is damaged."""
-    look(folder)
-    look(folder, change)
+    look(directory)
+    look(directory, change)
     try:
-        found = read_all(folder)
+        found = read_all(directory)
     except apsw.Error:
         return
     assert found in (BODIES, {n: None if n % 2 else body for n, body in BODIES.items()})

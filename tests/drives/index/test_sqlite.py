@@ -183,7 +183,7 @@ def some_batch(rng, rowids):
             for d, p in some(shards, lambda: 0)
         ],
         drop_shards=list(some(shards, lambda: 0)),
-        debt=some(shards, lambda: rng.choice(keys)),
+        repair=some(shards, lambda: rng.choice(keys)),
         heal=some(shards, lambda: rng.choice([None, (rng.choice(keys), "bad")])),
         hints=some(keys, lambda: rng.randrange(3)),
         garbage=some(data, lambda: rng.randrange(9)),
@@ -311,9 +311,9 @@ def heal_rows(index):
     return list(index._db.execute("SELECT data_id, position, owner, reason FROM heal"))
 
 
-def test_heal_debt_is_added_only_where_the_shard_is_missing(index):
+def test_missing_shards_is_added_only_where_the_shard_is_missing(index):
     shard = ShardRow(data_id=DATA, position=1, owner=OWNER, payload_bytes=5)
-    index.apply(Batch(shards=[shard], debt={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
+    index.apply(Batch(shards=[shard], repair={(DATA, 1): OWNER, (OTHER, 1): OWNER}))
     assert heal_rows(index) == [(OTHER, 1, OWNER, "not staged at commit")]
     # A shard whose content is bad is debt although it is here, until it is replaced.
     index.apply(Batch(heal={(DATA, 1): (OWNER, "bad")}))
@@ -416,17 +416,17 @@ def test_a_checkpoint_restarts_the_log_though_a_reader_held_it_up_at_first(index
 @pytest.fixture
 def disk(tmp_path):
     """A file system of its own, which can be frozen."""
-    image, folder = tmp_path / "image", tmp_path / "disk"
-    folder.mkdir()
+    image, directory = tmp_path / "image", tmp_path / "disk"
+    directory.mkdir()
     with image.open("wb") as file:
         file.truncate(64 << 20)
     try:
         subprocess.run(["mkfs.ext4", "-q", image], check=True, capture_output=True)
-        subprocess.run(["mount", "-o", "loop", image, folder], check=True, capture_output=True)
+        subprocess.run(["mount", "-o", "loop", image, directory], check=True, capture_output=True)
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("file systems cannot be mounted here")
-    yield folder
-    subprocess.run(["umount", "--lazy", folder], check=True)
+    yield directory
+    subprocess.run(["umount", "--lazy", directory], check=True)
 
 
 def test_a_disk_that_hangs_while_it_commits_stops_no_other_thread(disk):

@@ -5,7 +5,7 @@ from pathlib import Path
 from cluster.drives.local.ballast import ballast_bytes
 
 
-def test_folders_that_share_a_file_system_set_little_aside(tmp_path):
+def test_directories_that_share_a_file_system_set_little_aside(tmp_path):
     for name in ("a", "b"):
         (tmp_path / name).mkdir()
     shared = ballast_bytes([tmp_path / "a", tmp_path / "b"])

@@ -64,13 +64,13 @@ def files_of(bench):
     return {path.name for _, _, path in list_shards(bench.root)}
 
 
-async def test_a_folder_belongs_to_one_process(bench):
+async def test_a_directory_belongs_to_one_process(bench):
     async with bench.open():
         with pytest.raises(ConfigError, match="in use"):
             async with bench.open():
                 pass
     async with bench.open() as drive:
-        assert drive.folder.was_clean
+        assert drive.directory.was_clean
 
 
 async def test_a_damaged_index_takes_the_drive_out_and_never_votes_absent(bench):
@@ -79,7 +79,7 @@ async def test_a_damaged_index_takes_the_drive_out_and_never_votes_absent(bench)
     async with bench.open() as drive:
         for row in rows:
             await expect(drive, accept(ballot, live(ballot), row), Accepted)
-        drive.folder.checkpointer.checkpoint()
+        drive.directory.checkpointer.checkpoint()
     path = bench.root / INDEX_FILE
     for log in bench.root.glob(f"{INDEX_FILE}-*"):
         log.unlink()
@@ -125,7 +125,7 @@ async def test_what_the_process_lacks_is_not_the_drives_end(bench, number):
         assert drive.state is DriveState.ACTIVE
         await stage(drive, header(3), LARGE)
         await drive.read_blocks(header(2), 0, [BLOCK])
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 def test_errors_that_are_not_known_to_be_harmless_are_the_end():
@@ -145,14 +145,14 @@ async def test_a_few_unreadable_shards_are_debt_and_more_are_the_end(bench):
                 await drive.read_blocks(header(number), 0, [BLOCK])
         assert drive.state is DriveState.ACTIVE
         await drive._commits.drain()
-        assert (await drive.status()).heal_debt == 2
+        assert (await drive.status()).missing_shards == 2
         with pytest.raises(DriveError):
             await drive.read_blocks(header(3), 0, [BLOCK])
         assert drive.state is DriveState.FAULTY
 
 
 @pytest.mark.parametrize("loss", ["gone", "exchanged", "emptied"])
-async def test_a_folder_that_is_not_the_one_that_was_opened_is_missing(bench, loss):
+async def test_a_directory_that_is_not_the_one_that_was_opened_is_missing(bench, loss):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02)
     async with bench.open() as drive:
         match loss:
@@ -173,13 +173,13 @@ async def test_a_commit_that_hangs_takes_the_drive_out_and_lets_everybody_go(ben
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.05)
     ballot, gate = at(bench, 1), threading.Event()
     async with bench.open() as drive:
-        apply = drive.folder.writer.apply
+        apply = drive.directory.writer.apply
 
         def hanging(batch):
             gate.wait(120)
             apply(batch)
 
-        drive.folder.writer.apply = hanging
+        drive.directory.writer.apply = hanging
         waiting, shard = Answers(), []
         drive.submit(accept(ballot, live(ballot)), waiting)
 
@@ -198,12 +198,12 @@ async def test_a_commit_that_hangs_takes_the_drive_out_and_lets_everybody_go(ben
         assert len(waiting.replies) == 1
 
 
-async def test_a_folder_is_not_opened_again_while_an_old_commit_may_land(bench):
+async def test_a_directory_is_not_opened_again_while_an_old_commit_may_land(bench):
     """The late commit would replace new promises by old ones."""
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, hung_seconds=0.05)
     gate = threading.Event()
     async with bench.open() as drive:
-        drive.folder.writer.apply = lambda _: gate.wait(120)
+        drive.directory.writer.apply = lambda _: gate.wait(120)
         ballot = at(bench, 1)
         drive.submit(accept(ballot, live(ballot)), Answers())
         await drive.health.out_of_service.wait()
@@ -211,7 +211,7 @@ async def test_a_folder_is_not_opened_again_while_an_old_commit_may_land(bench):
         async with bench.open():
             pass
     gate.set()
-    await until(lambda: drive.folder._lock._fd < 0)
+    await until(lambda: drive.directory._lock._fd < 0)
     async with bench.open() as drive:
         assert drive.state is DriveState.ACTIVE
 
@@ -240,10 +240,10 @@ async def test_a_read_of_a_shard_that_is_being_collected_leaves_no_debt(bench):
             with pytest.raises(DriveError):
                 await drive.read_blocks(shard, 0, [len(block) for block in LARGE])
             await drive._commits.drain()
-            assert (await drive.status()).heal_debt == 0, "noted while it went"
+            assert (await drive.status()).missing_shards == 0, "noted while it went"
             gate.set()
         await until(lambda: not drive._rows._removing)
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 async def test_files_that_hang_take_the_drive_out_and_hold_nobody(bench):
@@ -283,7 +283,7 @@ async def test_a_drive_is_full_below_its_reserve_and_takes_shards_again_above(be
             drive.open_stage(header(), 0)
         assert await ask(drive, prepare(at(bench, 1))) is not None
         room["free"] = gib - gib // 8
-        await until(lambda: drive.state is DriveState.CROWDED)
+        await until(lambda: drive.state is DriveState.OUT_OF_SPACE)
         with pytest.raises(DriveFullError):
             drive.open_stage(header(), 0)
         ballot = at(bench, 2)
@@ -323,7 +323,7 @@ async def test_a_drive_that_small_objects_have_filled_has_room_again_when_they_a
     bench.tools.free_bytes = lambda _: (gib, reserve // 4)
     rows = [object_row(BUCKET, b"%d" % number) for number in range(150)]
     async with bench.open() as drive:
-        await until(lambda: drive.state is DriveState.CROWDED)
+        await until(lambda: drive.state is DriveState.OUT_OF_SPACE)
         ballot, later = at(bench, 1), at(bench, 2)
         for number, row in enumerate(rows):
             body = BodyId(number.to_bytes(16, "big"))
@@ -331,7 +331,7 @@ async def test_a_drive_that_small_objects_have_filled_has_room_again_when_they_a
             message = accept(ballot, state, row, bodies={body: bytes(4096)})
             await expect(drive, message, Accepted)
         await trio.sleep(0.2)
-        assert drive.state is DriveState.CROWDED
+        assert drive.state is DriveState.OUT_OF_SPACE
         for row in rows:
             await expect(drive, accept(later, tombstone(later), row, base=ballot), Accepted)
         await until(lambda: drive.state is DriveState.ACTIVE)
@@ -345,7 +345,7 @@ async def test_an_index_without_room_uses_the_ballast(bench):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         assert (bench.root / "ballast").stat().st_size == 1 << 20
-        apply, tries = drive.folder.writer.apply, []
+        apply, tries = drive.directory.writer.apply, []
 
         def full_once(batch):
             tries.append((bench.root / "ballast").exists())
@@ -353,7 +353,7 @@ async def test_an_index_without_room_uses_the_ballast(bench):
                 raise apsw.FullError("database or disk is full")
             apply(batch)
 
-        drive.folder.writer.apply = full_once
+        drive.directory.writer.apply = full_once
         await expect(drive, accept(ballot, live(ballot)), Accepted)
         assert tries == [True, False]
         assert drive.state not in OUT
@@ -363,13 +363,13 @@ async def test_too_many_waiting_operations_are_refused_at_once(bench):
     gate = threading.Event()
     async with bench.open() as drive:
         await ask(drive, prepare(at(bench, 1)))
-        apply = drive.folder.writer.apply
+        apply = drive.directory.writer.apply
 
         def slow(batch):
             gate.wait(120)
             apply(batch)
 
-        drive.folder.writer.apply = slow
+        drive.directory.writer.apply = slow
         answers = Answers()
         drive.submit(accept(at(bench, 2), live(at(bench, 2))), answers)
         await trio.sleep(0.02)
@@ -401,13 +401,13 @@ async def test_a_stage_that_comes_to_nothing_leaves_no_file_and_no_row(bench, ho
                     await writing.close(bytes(32))
                 bench.tools.failing = ""
             case _:
-                gate, apply = threading.Event(), drive.folder.writer.apply
+                gate, apply = threading.Event(), drive.directory.writer.apply
 
                 def slow(batch):
                     gate.wait(120)
                     apply(batch)
 
-                drive.folder.writer.apply = slow
+                drive.directory.writer.apply = slow
                 with trio.move_on_after(0.1) as scope:
                     await writing.close(bytes(32))
                 assert scope.cancelled_caught
@@ -460,7 +460,7 @@ async def test_a_shard_is_replaced_only_by_a_complete_one(bench):
         await drive.read_blocks(header(), 1, [8])  # what was good still is
         await stage(drive, header(), LARGE)
         assert len(await drive.read_blocks(header(), 0, [BLOCK, 8])) == 2
-        assert (await drive.status()).heal_debt == 0
+        assert (await drive.status()).missing_shards == 0
 
 
 async def test_an_unfinished_repair_goes_after_a_crash(bench):
@@ -496,7 +496,7 @@ async def test_after_a_crash_torn_files_go_and_whole_ones_get_their_rows_back(be
         bench.rot_shard(rotten)
         left.abort()
     async with bench.open() as drive:
-        assert not drive.folder.was_clean
+        assert not drive.directory.was_clean
         begun = drive.open_stage(header(5), 0)
         await begun.write(LARGE)
         await until(lambda: len(files_of(bench)) == 5)
@@ -505,7 +505,7 @@ async def test_after_a_crash_torn_files_go_and_whole_ones_get_their_rows_back(be
                 while (found := await drive._rows.find(shard.data_id, 0)) is None:  # noqa: ASYNC110 - rows tell nobody
                     await trio.sleep(0.01)
             assert (found.owner, found.payload_bytes) == (shard.owner, sum(map(len, LARGE)))
-        assert (await drive.status()).heal_debt == 1  # its first block is bad
+        assert (await drive.status()).missing_shards == 1  # its first block is bad
         request = ListChecks(after=DataId(bytes(16)), limit=10, epoch=1)
         page = await expect(drive, request, CheckPage)
         homes = {check.data_id: check.home for check in page.checks}
@@ -529,11 +529,11 @@ async def test_looking_for_files_without_rows_goes_on_after_a_stop(bench):
         pass  # stopped before it has looked
     bench.settings = quick
     async with bench.open() as drive:
-        assert drive.folder.was_clean
+        assert drive.directory.was_clean
         with trio.fail_after(60):
             while await drive._rows.find(header().data_id, 0) is None:  # noqa: ASYNC110 - rows tell nobody
                 await trio.sleep(0.01)
-        await until(lambda: drive.folder.writer.value(RECONCILED) == b"256")
+        await until(lambda: drive.directory.writer.value(RECONCILED) == b"256")
 
 
 async def discard(drive, count):
@@ -676,7 +676,7 @@ async def test_a_closed_upload_takes_its_part_rows_and_their_data_with_it(
 async def test_errors_of_a_drives_own_tasks_do_not_leave_the_drive(bench):
     bench.settings = attrs.evolve(bench.settings, guard_seconds=0.02, checkpoint_bytes=0)
     async with bench.open() as drive:
-        drive.folder.checkpointer.checkpoint = _raise(apsw.IOError("disk I/O error"))
+        drive.directory.checkpointer.checkpoint = _raise(apsw.IOError("disk I/O error"))
         await expect(drive, accept(at(bench, 1), live(at(bench, 1))), Accepted)
         await until(lambda: drive.state is DriveState.FAULTY)
 
@@ -688,7 +688,7 @@ def _raise(error):
     return broken
 
 
-async def test_a_copy_of_the_folder_is_a_drive_like_the_first(bench, tmp_path):
+async def test_a_copy_of_the_directory_is_a_drive_like_the_first(bench, tmp_path):
     ballot = at(bench, 1)
     async with bench.open() as drive:
         await expect(drive, accept(ballot, live(ballot)), Accepted)
@@ -696,5 +696,5 @@ async def test_a_copy_of_the_folder_is_a_drive_like_the_first(bench, tmp_path):
     shutil.rmtree(bench.root)
     bench.root = tmp_path / "copy"
     async with bench.open() as drive:
-        assert drive.folder.was_clean
+        assert drive.directory.was_clean
         assert (await expect(drive, query(), Value)).register.ballot == ballot

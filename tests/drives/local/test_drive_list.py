@@ -8,17 +8,17 @@ import pytest
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId
 from cluster.drives.index.sqlite import CHECKSUM_VFS
-from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.directory import DriveDirectory
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_folder, store_fault
+from cluster.drives.local.format import inspect_directory, store_fault
 from cluster.drives.slots.drive_list import (
-    check_new_folder,
+    check_new_directory,
     drop_from_list,
+    format_added_drive,
     store_list,
-    take_in_folder,
 )
 from cluster.drives.slots.start_plan import format_drives
-from tests.drives.folders import FILES, form, plan_for
+from tests.drives.directories import FILES, form, plan_for
 
 NEW = DriveId(b"n" * 16)
 
@@ -43,7 +43,7 @@ def empty(tmp_path):
 
 def test_a_new_drive_is_known_to_the_next_start_and_an_old_one_forgotten(formed, ids, empty):
     before = plan_for(formed, ids)
-    plan = take_in_folder(before, empty, NEW, formed, FILES)
+    plan = format_added_drive(before, empty, NEW, formed, FILES)
     assert drives_of(plan_for([*formed, empty], ids)) == [*drives_of(before), NEW]
     plan = drop_from_list(plan, drives_of(before)[2], [*formed[:2], *formed[3:], empty], FILES)
     again = plan_for([*formed, empty], ids)
@@ -51,9 +51,9 @@ def test_a_new_drive_is_known_to_the_next_start_and_an_old_one_forgotten(formed,
     assert states(again) == ["active"] * 6
     (left,) = again.left_out
     assert (left.path, left.detail) == (formed[2], "holds a drive that has left this node")
-    assert inspect_folder(formed[2]).format is not None  # and nobody has touched it
+    assert inspect_directory(formed[2]).format is not None  # and nobody has touched it
     with pytest.raises(ConfigError, match="has left this node"):
-        check_new_folder(plan, formed[2])
+        check_new_directory(plan, formed[2])
 
 
 def test_an_interruption_leaves_the_old_list_or_the_new_one(formed, ids, tmp_path):
@@ -72,13 +72,13 @@ def test_an_interruption_leaves_the_old_list_or_the_new_one(formed, ids, tmp_pat
         path.mkdir()
         before = plan_for(formed, ids)
         with contextlib.suppress(PowerCutError):
-            take_in_folder(before, path, drive, formed[:2], Cut(after))
+            format_added_drive(before, path, drive, formed[:2], Cut(after))
         again = plan_for([*formed, path], ids)
         format_drives(again, FILES)
         store_list(again, formed, FILES)
         assert states(again) == ["active"] * len(again.slots)
         if drive in drives_of(again):
-            opened = DriveFolder(path, drive, FILES, CHECKSUM_VFS, ballast_bytes=0)
+            opened = DriveDirectory(path, drive, FILES, CHECKSUM_VFS, ballast_bytes=0)
             opened.close()
             opened.release()
             assert (path / "shards" / "ff").is_dir()
@@ -92,15 +92,15 @@ def test_a_drive_that_was_away_gets_the_list_and_keeps_its_faults(formed, ids, e
     plan = plan_for(formed, ids)
     failed = drives_of(plan)[5]
     store_fault([formed[0]], failed, "fsync failed", FILES)
-    plan = take_in_folder(plan, empty, NEW, formed[1:3], FILES)
+    plan = format_added_drive(plan, empty, NEW, formed[1:3], FILES)
     assert store_list(plan, formed[:1], FILES)
-    form = inspect_folder(formed[0]).format
+    form = inspect_directory(formed[0]).format
     assert [member.drive for member in form.members] == drives_of(plan)
     assert [member.faulty for member in form.members if member.drive == failed] == ["fsync failed"]
     assert not store_list(plan, [empty.with_name("gone")], FILES)
 
 
-def test_a_folder_with_a_use_is_refused_with_its_reason(formed, ids, empty, tmp_path):
+def test_a_directory_with_a_use_is_refused_with_its_reason(formed, ids, empty, tmp_path):
     plan = plan_for(formed, ids)
     (tmp_path / "letters").mkdir()
     (tmp_path / "letters" / "dear").touch()
@@ -117,8 +117,8 @@ def test_a_folder_with_a_use_is_refused_with_its_reason(formed, ids, empty, tmp_
     }
     for path, reason in cases.items():
         with pytest.raises(ConfigError, match=reason):
-            take_in_folder(plan, path, NEW, formed, FILES)
-    check_new_folder(plan, empty)
+            format_added_drive(plan, path, NEW, formed, FILES)
+    check_new_directory(plan, empty)
     shutil.rmtree(formed[4])
     formed[4].mkdir()
-    check_new_folder(plan, formed[4])  # an empty disk in a drive's place
+    check_new_directory(plan, formed[4])  # an empty disk in a drive's place

@@ -6,7 +6,7 @@ from cluster.drives.drive import UNLIMITED, DriveState
 from cluster.drives.local.free_space import FreeSpace
 
 GIB = 1 << 30
-ACTIVE, READONLY, CROWDED = DriveState.ACTIVE, DriveState.READONLY, DriveState.CROWDED
+ACTIVE, READONLY, OUT_OF_SPACE = DriveState.ACTIVE, DriveState.READONLY, DriveState.OUT_OF_SPACE
 
 
 def room(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
@@ -17,15 +17,15 @@ def room(free, *, spare=0, total=100 * GIB, min_free_bytes=2 * GIB):
 
 def test_a_shard_that_the_drive_owes_may_take_more_of_the_reserve_than_records_do():
     assert not room(2 * GIB).reserve(1)
-    crowded = room(GIB - 1)
-    assert crowded.decide_state(ACTIVE) is CROWDED
-    assert not crowded.reserve(GIB // 2, is_owed=True)
-    assert crowded.reserve(GIB // 2 - 1, is_owed=True)
+    out_of_space = room(GIB - 1)
+    assert out_of_space.decide_state(ACTIVE) is OUT_OF_SPACE
+    assert not out_of_space.reserve(GIB // 2, for_repair=True)
+    assert out_of_space.reserve(GIB // 2 - 1, for_repair=True)
 
 
 def test_owed_shards_leave_room_for_their_commits():
     space = room(GIB // 2 + (1 << 20))
-    assert sum(space.reserve(1000, is_owed=True) for _ in range(1000)) == 16
+    assert sum(space.reserve(1000, for_repair=True) for _ in range(1000)) == 16
 
 
 @pytest.mark.parametrize(
@@ -34,15 +34,15 @@ def test_owed_shards_leave_room_for_their_commits():
         (ACTIVE, 2048, ACTIVE),
         (ACTIVE, 2047, READONLY),
         (ACTIVE, 1024, READONLY),
-        (ACTIVE, 1023, CROWDED),
-        (ACTIVE, 0, CROWDED),
+        (ACTIVE, 1023, OUT_OF_SPACE),
+        (ACTIVE, 0, OUT_OF_SPACE),
         (READONLY, 1024, READONLY),
-        (READONLY, 1023, CROWDED),
+        (READONLY, 1023, OUT_OF_SPACE),
         (READONLY, 3072, READONLY),
         (READONLY, 3073, ACTIVE),
-        (CROWDED, 2047, CROWDED),
-        (CROWDED, 2048, READONLY),
-        (CROWDED, 3073, ACTIVE),
+        (OUT_OF_SPACE, 2047, OUT_OF_SPACE),
+        (OUT_OF_SPACE, 2048, READONLY),
+        (OUT_OF_SPACE, 3073, ACTIVE),
     ],
 )
 def test_the_state_follows_the_free_space_and_is_left_later_than_it_is_entered(
@@ -70,9 +70,9 @@ def test_a_small_file_system_has_a_small_reserve():
 
 def test_what_is_free_in_the_index_is_room_for_rows_and_for_nothing_else():
     made = room(2 * GIB - 1, spare=GIB)
-    assert made.decide_state(CROWDED) is READONLY
+    assert made.decide_state(OUT_OF_SPACE) is READONLY
     made = room(2 * GIB - 1, spare=2 * GIB)
-    assert made.decide_state(CROWDED) is ACTIVE
+    assert made.decide_state(OUT_OF_SPACE) is ACTIVE
     assert not made.reserve(16 * 1024 + 1)  # would be a file
     assert made.reserve(16 * 1024)
 
@@ -100,8 +100,8 @@ def test_a_drive_without_inodes_is_full(before, inodes, after, is_short):
 def test_repairs_leave_the_last_inodes():
     space = room(50 * GIB)
     space.update(100 * GIB, 50 * GIB, 0, (2000, 49))
-    assert not space.reserve(1 << 20, is_owed=True)
-    assert space.reserve(1000, is_owed=True)  # a row of the index
+    assert not space.reserve(1 << 20, for_repair=True)
+    assert space.reserve(1000, for_repair=True)  # a row of the index
 
 
 @pytest.mark.parametrize("before", [ACTIVE, READONLY])
@@ -109,4 +109,4 @@ def test_a_file_system_that_reports_no_size_takes_everything(before):
     space = room(0, total=0)
     assert (space.decide_state(before), space.is_short) == (ACTIVE, False)
     assert space.reserve(5 * GIB)
-    assert space.usage.room == UNLIMITED
+    assert space.usage.available == UNLIMITED

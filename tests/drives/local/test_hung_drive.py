@@ -108,14 +108,14 @@ async def test_a_read_of_the_index_that_hangs_takes_the_drive_out_and_lets_every
             assert drive.state is DriveState.HUNG
             gate.set()
             with pytest.raises(DriveError):  # nor does a later one wait
-                await drive._rows.count_debt(())
+                await drive._rows.count_missing_shards(())
 
 
-async def test_a_folder_whose_look_hangs_is_noticed_though_the_guard_hangs(bench, gate):
+async def test_a_directory_whose_look_hangs_is_noticed_though_the_guard_hangs(bench, gate):
     bench.settings = attrs.evolve(bench.settings, **QUICK)
     with trio.fail_after(60):
         async with bench.open() as drive:
-            hang(drive.folder.guard, "check", gate)
+            hang(drive.directory.guard, "check", gate)
             await until(lambda: drive.state is DriveState.HUNG)
 
 
@@ -129,7 +129,7 @@ async def test_a_stop_does_not_wait_for_a_write_that_hangs_and_is_not_clean(benc
     gate.set()
     await drive.wait_closed()
     async with bench.open() as drive:
-        assert not drive.folder.was_clean
+        assert not drive.directory.was_clean
         # The thread may have finished the file by now; without a row it is no shard.
         assert await drive.stat_shard(header().data_id, 0) is None
 
@@ -155,7 +155,7 @@ async def test_a_cancelled_write_goes_at_once_and_its_file_when_the_thread_is_th
         assert drive.state is DriveState.ACTIVE
         await stage(drive, header(2), LARGE)
     async with bench.open() as drive:
-        assert drive.folder.was_clean
+        assert drive.directory.was_clean
         assert len(files()) == 1
 
 
@@ -231,7 +231,7 @@ async def test_an_opening_that_hangs_can_be_cancelled_and_keeps_nothing(bench, g
     gate.set()
     with trio.fail_after(60):
         while True:
-            with suppress(ConfigError):  # until the abandoned thread has unlocked the folder
+            with suppress(ConfigError):  # until the abandoned thread has unlocked the directory
                 async with bench.open() as drive:
                     assert drive.state is DriveState.ACTIVE
                     return

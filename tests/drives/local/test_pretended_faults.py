@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import FULL, DriveFullError, DriveState
-from cluster.drives.running import PretendedFault
+from cluster.drives.running import InjectedDiskFault
 from tests.contracts.benches import BLOCK, LocalBench, header, stage
 
 LARGE = [bytes(BLOCK), b"the rest"]
@@ -17,7 +17,7 @@ def bench(tmp_path):
 
 async def test_a_hanging_drive_answers_when_that_is_over(bench):
     async with bench.open() as drive:
-        drive.pretend(PretendedFault.HANG)
+        drive.pretend(InjectedDiskFault.HANG)
         written = trio.Event()
 
         async def write():
@@ -28,7 +28,7 @@ async def test_a_hanging_drive_answers_when_that_is_over(bench):
             nursery.start_soon(write)
             await trio.sleep(0.3)
             assert not written.is_set()
-            drive.pretend(PretendedFault.NONE)
+            drive.pretend(InjectedDiskFault.NONE)
             with trio.fail_after(60):
                 await written.wait()
         await drive.read_blocks(header(), 0, [BLOCK])
@@ -37,7 +37,7 @@ async def test_a_hanging_drive_answers_when_that_is_over(bench):
 async def test_a_slow_drive_takes_longer(bench):
     async with bench.open() as drive:
         await stage(drive, header(), LARGE)
-        drive.pretend(PretendedFault.SLOW)
+        drive.pretend(InjectedDiskFault.SLOW)
         begun = trio.current_time()
         await drive.read_blocks(header(), 0, [BLOCK])
         assert trio.current_time() - begun >= 0.2
@@ -46,18 +46,18 @@ async def test_a_slow_drive_takes_longer(bench):
 async def test_a_full_drive_refuses_data_and_has_room_again(bench):
     async with bench.open() as drive:
         drive._space._min_free_bytes = 1 << 20
-        drive.pretend(PretendedFault.FULL)
+        drive.pretend(InjectedDiskFault.FULL)
         await drive.tasks.measure()
         assert drive.state in FULL
         with pytest.raises(DriveFullError):
             drive.open_stage(header(), 100)
-        drive.pretend(PretendedFault.NONE)
+        drive.pretend(InjectedDiskFault.NONE)
         await drive.tasks.measure()
         assert drive.state is DriveState.ACTIVE
 
 
 async def test_a_drive_that_hangs_at_the_end_can_be_opened_again(bench):
     async with bench.open() as drive:
-        drive.pretend(PretendedFault.HANG)
+        drive.pretend(InjectedDiskFault.HANG)
     async with bench.open() as drive:
         await stage(drive, header(), LARGE)

@@ -12,7 +12,7 @@ from cluster.base.ids import BucketId, DriveId
 from cluster.drives.drive import DriveState
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.running import PretendedFault
+from cluster.drives.running import InjectedDiskFault
 from cluster.drives.slots.fault_marks import FaultKind, FaultMarks
 from cluster.drives.slots.keeper import DriveHeldOut
 from cluster.drives.slots.readmission import readmit_running
@@ -38,7 +38,7 @@ async def commit(drive, number=1):
 async def fail_writes(slots, index):
     """Give a drive an I/O error, and more at each opening until the fault is ended. Returns its id."""
     drive = slots.drives[index]
-    slots.pretend(drive.drive_id, PretendedFault.ERRORS)
+    slots.pretend(drive.drive_id, InjectedDiskFault.ERRORS)
     assert not await commit(drive, 99)
     await until_true(lambda: slots.keepers[drive.drive_id].fault is not None)
     return drive.drive_id
@@ -52,12 +52,12 @@ async def test_drives_that_all_hang_return_when_their_calls_do(machine):
     machine.settings = attrs.evolve(SETTINGS, hung_seconds=1.0)
     async with machine.open() as slots:
         for drive in slots.by_id:
-            slots.pretend(drive, PretendedFault.HANG)
+            slots.pretend(drive, InjectedDiskFault.HANG)
         await until(slots, "hung", "hung", "hung")
         await until_true(lambda: all("returns by itself" in one.reason for one in slots.drives))
         slots.is_needed = lambda _: True  # on a busy machine they may time out once more
         for drive in slots.by_id:
-            slots.pretend(drive, PretendedFault.NONE)
+            slots.pretend(drive, InjectedDiskFault.NONE)
         await until(slots, *ALL_ACTIVE)
         assert all([await commit(drive) for drive in slots.drives])
 
@@ -90,7 +90,7 @@ async def test_drives_return_when_their_errors_have_passed_also_after_a_restart(
         first, *others = [await fail_writes(slots, index) for index in range(3)]
         assert "storectl drive readmit" in slots.drives[0].reason
         assert await outcomes(slots, first) == ["refused"]
-        slots.pretend(first, PretendedFault.NONE)
+        slots.pretend(first, InjectedDiskFault.NONE)
         await until(slots, "active", "faulty", "faulty")
     assert FaultMarks(machine.root).get(others[0]).kind is FaultKind.IO_ERROR
     async with machine.open() as slots:
@@ -101,7 +101,7 @@ async def test_drives_return_when_their_errors_have_passed_also_after_a_restart(
 async def test_a_drive_that_flaps_is_held_out_unless_it_is_needed_or_readmitted(machine):
     async def flap():
         drive = await fail_writes(slots, 0)
-        slots.pretend(drive, PretendedFault.NONE)
+        slots.pretend(drive, InjectedDiskFault.NONE)
         return drive
 
     async with machine.open() as slots:
@@ -126,10 +126,10 @@ async def test_a_drive_that_flaps_is_held_out_unless_it_is_needed_or_readmitted(
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machine, restarts):
     def lose_commits():
-        for file in machine.folder(1).glob(f"{INDEX_FILE}*"):
+        for file in machine.directory(1).glob(f"{INDEX_FILE}*"):
             file.unlink()
         for file in (machine.root / "old").glob(f"{INDEX_FILE}*"):
-            shutil.copy(file, machine.folder(1))
+            shutil.copy(file, machine.directory(1))
 
     async def check(slots):
         await until_true(lambda: slots.find_damaged() == [drive])
@@ -139,7 +139,7 @@ async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machin
 
     async with machine.open():
         pass
-    shutil.copytree(machine.folder(1), machine.root / "old")
+    shutil.copytree(machine.directory(1), machine.root / "old")
     async with machine.open() as slots:
         opened = slots.drives[1]
         assert await commit(opened)
@@ -147,7 +147,7 @@ async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machin
         await opened.wait_closed()
         if not restarts:
             lose_commits()
-            slots.pretend(drive, PretendedFault.NONE)
+            slots.pretend(drive, InjectedDiskFault.NONE)
             await check(slots)
     if restarts:
         lose_commits()
@@ -159,9 +159,9 @@ async def test_a_drive_that_lost_acknowledged_commits_is_never_readmitted(machin
 async def test_damage_that_an_error_left_in_the_index_is_found_before_the_drive_votes(machine):
     async with machine.open():
         pass
-    for log in machine.folder(0).glob(f"{INDEX_FILE}-*"):
+    for log in machine.directory(0).glob(f"{INDEX_FILE}-*"):
         log.unlink()  # all pages are in the database file now
-    index = machine.folder(0) / INDEX_FILE
+    index = machine.directory(0) / INDEX_FILE
     intact = index.read_bytes()
     async with machine.open() as slots:
         opened, drive = slots.drives[0], await fail_writes(slots, 0)
@@ -169,7 +169,7 @@ async def test_damage_that_an_error_left_in_the_index_is_found_before_the_drive_
         with index.open("r+b") as file:
             file.seek(2 * PAGE_BYTES + 100)  # a table that opening a drive does not read
             file.write(b"torn")
-        slots.pretend(drive, PretendedFault.NONE)
+        slots.pretend(drive, InjectedDiskFault.NONE)
         await until_true(lambda: slots.keepers[drive].fault is FaultKind.CORRUPTION)
         assert await outcomes(slots, drive) == ["refused"]
         index.write_bytes(intact)  # it was the cable
@@ -182,8 +182,8 @@ async def test_a_faulty_drive_is_replaced_in_its_own_directory_and_by_nothing_el
         opened, old = slots.drives[2], await fail_writes(slots, 2)
         await opened.wait_closed()
         with pytest.raises(ConfigError, match="of this node already"):
-            await slots.add(machine.folder(2), new)
-        await slots.add(machine.folder(2), new, replacing=old)
+            await slots.add(machine.directory(2), new)
+        await slots.add(machine.directory(2), new, replacing=old)
         await until(slots, "active", "active", "faulty", "active")
         await slots.remove(old)
     async with machine.open() as slots:

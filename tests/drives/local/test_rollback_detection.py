@@ -97,7 +97,7 @@ async def test_a_forced_recovery_only_forgives_the_rollbacks_that_it_knew_of(
         remembered = CommitWatermark(drive.watermark.incarnation, drive.watermark.durable + 100)
     async with bench.open() as drive:
         drive.check_rollback(remembered)
-        assert bool(drive.folder.rollback) is not was_rolled_back
+        assert bool(drive.directory.rollback) is not was_rolled_back
 
 
 @between_two_nodes()

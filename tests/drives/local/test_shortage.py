@@ -48,7 +48,7 @@ def no_files_left():
     ],
 )  # fmt: skip
 def test_shortages_and_bugs_pass(error):
-    assert classify_error(error) is ErrorClass.PASSING
+    assert classify_error(error) is ErrorClass.TRANSIENT
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ async def test_a_drive_without_files_left_fails_requests_and_stays(tmp_path):
             with pytest.raises(DriveError):
                 await drive.read_blocks(header(1), 0, [BLOCK])
             for work in (
-                drive.tasks.guard_folder,
+                drive.tasks.guard_directory,
                 drive.tasks._checkpoint,
                 drive.tasks.measure,
             ):
@@ -111,7 +111,7 @@ async def test_a_commit_that_fails_without_the_drives_fault_costs_it_a_new_start
         def fail(_):
             raise error
 
-        drive.folder.writer.apply = fail
+        drive.directory.writer.apply = fail
         with pytest.raises(DriveError):
             await stage(drive, header(1), LARGE)
         assert drive.state is DriveState.MISSING

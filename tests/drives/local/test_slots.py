@@ -17,7 +17,7 @@ from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.format import inspect_folder
+from cluster.drives.local.format import inspect_directory
 from cluster.drives.local.health import DriveTakenOut
 from cluster.drives.local.settings import DriveSettings
 from cluster.drives.slots.keeper import DriveNotOpened, DriveReturned
@@ -34,20 +34,20 @@ SETTINGS = DriveSettings(
 
 @attrs.define
 class Machine:
-    """Three folders of one node. Each `open` is a new start."""
+    """Three directories of one node. Each `open` is a new start."""
 
     root: Path
     runtime: ThreadRuntime = attrs.field(factory=ThreadRuntime)
     files: FileOps = attrs.field(factory=FileOps)
     settings: DriveSettings = SETTINGS
 
-    def folder(self, index: int) -> Path:
+    def directory(self, index: int) -> Path:
         return self.root / f"d{index}"
 
     def open(self):
         rng = random.Random(1)
         plan = plan_drives(
-            [inspect_folder(self.folder(index)) for index in range(3)],
+            [inspect_directory(self.directory(index)) for index in range(3)],
             code=None,
             arrange=lambda count: ("2+1", [(0, index) for index in range(count)]),
             new_id=lambda: rng.randbytes(16),
@@ -83,15 +83,15 @@ async def test_a_drive_that_is_away_comes_back_with_its_seat(machine):
     async with machine.open() as slots:
         first = slots.drives
         await until(slots, "active", "active", "active")
-        machine.folder(1).rename(machine.root / "away")
+        machine.directory(1).rename(machine.root / "away")
         await until(slots, "active", "missing", "active")
         assert "mount the drive" in (await slots.drives[1].status()).reason
         assert [d.drive_id for d in slots.drives] == [d.drive_id for d in first]
-        machine.folder(1).mkdir()
+        machine.directory(1).mkdir()
         await trio.sleep(0.1)
-        assert not any(machine.folder(1).iterdir()), "an empty folder is an unmounted drive"
-        machine.folder(1).rmdir()
-        (machine.root / "away").rename(machine.folder(1))
+        assert not any(machine.directory(1).iterdir()), "an empty directory is an unmounted drive"
+        machine.directory(1).rmdir()
+        (machine.root / "away").rename(machine.directory(1))
         await until(slots, "active", "active", "active")
         assert machine.count(DriveTakenOut) == machine.count(DriveReturned) == 1
     assert all(isinstance(drive, LocalDrive) for drive in first)
@@ -100,15 +100,17 @@ async def test_a_drive_that_is_away_comes_back_with_its_seat(machine):
 async def test_a_drive_that_was_away_at_the_start_comes_in_at_another_place(machine):
     async with machine.open():
         pass
-    machine.folder(0).rename(machine.root / "away")
+    machine.directory(0).rename(machine.root / "away")
     async with machine.open() as slots:
         await until(slots, "missing", "active", "active")
         assert machine.count(DriveNotOpened) == 1
-        shutil.copytree(machine.folder(1), machine.folder(0))  # a clone of another drive is not it
+        shutil.copytree(
+            machine.directory(1), machine.directory(0)
+        )  # a clone of another drive is not it
         await trio.sleep(0.1)
         await until(slots, "missing", "active", "active")
-        shutil.rmtree(machine.folder(0))
-        (machine.root / "away").rename(machine.folder(0))
+        shutil.rmtree(machine.directory(0))
+        (machine.root / "away").rename(machine.directory(0))
         await until(slots, "active", "active", "active")
 
 
@@ -119,7 +121,7 @@ async def test_a_drive_without_room_for_its_index_comes_back_when_there_is_some(
     apply, is_full = Index.apply, True
 
     def out_of_room(self, batch):
-        if is_full and Path(self._db.filename).parent == machine.folder(1):
+        if is_full and Path(self._db.filename).parent == machine.directory(1):
             raise apsw.FullError("database or disk is full")
         apply(self, batch)
 
@@ -149,7 +151,7 @@ async def test_a_drive_of_another_version_is_shown_and_the_others_start(machine)
         pass
 
     def set_version(version):
-        db = apsw.Connection(str(machine.folder(1) / INDEX_FILE), vfs=CHECKSUM_VFS)
+        db = apsw.Connection(str(machine.directory(1) / INDEX_FILE), vfs=CHECKSUM_VFS)
         db.execute(f"PRAGMA user_version={version}")
         db.close()
 
@@ -157,7 +159,7 @@ async def test_a_drive_of_another_version_is_shown_and_the_others_start(machine)
     async with machine.open() as slots:
         await until(slots, "active", "wrong", "active")
         reason = (await slots.drives[1].status()).reason
-        assert str(machine.folder(1)) in reason
+        assert str(machine.directory(1)) in reason
         assert "version 99" in reason
         set_version(1)
         await until(slots, "active", "active", "active")
@@ -175,9 +177,9 @@ async def test_a_drive_of_another_process_is_an_error_of_the_start_only(machine)
 async def test_an_index_that_cannot_be_opened_is_the_end_of_the_drive(machine):
     async with machine.open():
         pass
-    for log in machine.folder(1).glob("meta.db-*"):
+    for log in machine.directory(1).glob("meta.db-*"):
         log.unlink()
-    (machine.folder(1) / "meta.db").write_bytes(b"no database" * 1000)
+    (machine.directory(1) / "meta.db").write_bytes(b"no database" * 1000)
     async with machine.open() as slots:
         await until(slots, "active", "faulty", "active")
         assert "the index is damaged" in (await slots.drives[1].status()).reason
@@ -189,7 +191,7 @@ async def test_a_node_starts_without_a_drive_whose_opening_hangs_and_takes_it_in
 
     class Hanging(FileOps):
         def sync_directory(self, path):
-            if path == machine.folder(1):
+            if path == machine.directory(1):
                 gate.wait(120)
             super().sync_directory(path)
 
@@ -214,19 +216,19 @@ async def test_drives_come_and_go_while_the_others_serve(machine):
         await until(slots, "active", "active", "active")
         others, (old, *_) = slots.drives[1:], slots.by_id
         new = DriveId(b"n" * 16)
-        machine.folder(3).mkdir()
-        await slots.add(machine.folder(3), new)
+        machine.directory(3).mkdir()
+        await slots.add(machine.directory(3), new)
         assert isinstance(slots.by_id[new], LocalDrive)
         with pytest.raises(ConfigError, match="is open"):
-            await slots.add(machine.folder(3), new)
+            await slots.add(machine.directory(3), new)
         await slots.remove(old)
         assert old not in slots.by_id
         assert slots.drives[:2] == others
-        DriveLock(machine.folder(0)).release()  # it is closed
+        DriveLock(machine.directory(0)).release()  # it is closed
         await trio.sleep(0.1)
         await until(slots, "active", "active", "active")
-    machine.folder(0).rename(machine.root / "pulled")
-    machine.folder(3).rename(machine.folder(0))
+    machine.directory(0).rename(machine.root / "pulled")
+    machine.directory(3).rename(machine.directory(0))
     async with machine.open() as slots:
         await until(slots, "active", "active", "active")
         assert new in slots.by_id
@@ -235,12 +237,12 @@ async def test_drives_come_and_go_while_the_others_serve(machine):
 
 async def test_a_dead_drive_can_be_let_go(machine):
     async with machine.open() as slots:
-        shutil.rmtree(machine.folder(1))
-        machine.folder(1).mkdir()
+        shutil.rmtree(machine.directory(1))
+        machine.directory(1).mkdir()
         assert (await slots.drives[1].status()).state is DriveState.MISSING  # at once
         await until(slots, "active", "missing", "active")
         dead, new = slots.drives[1].drive_id, DriveId(b"n" * 16)
-        await slots.add(machine.folder(1), new)
+        await slots.add(machine.directory(1), new)
         await slots.remove(dead)
         await until(slots, "active", "active", "active")
     async with machine.open() as slots:
@@ -250,25 +252,25 @@ async def test_a_dead_drive_can_be_let_go(machine):
 
 @pytest.mark.parametrize("lost", ["shards", "shards/3a", "shards/ff"])
 async def test_lost_directories_for_shards_are_made_anew(machine, lost):
-    kept, directory = machine.folder(0) / "shards/00/kept", machine.folder(0) / lost
+    kept, directory = machine.directory(0) / "shards/00/kept", machine.directory(0) / lost
     async with machine.open() as slots:
         shutil.rmtree(directory)
         with trio.fail_after(60):
             while not machine.count(DriveReturned):  # noqa: ASYNC110 - drives tell nobody
                 await trio.sleep(0.01)
-        assert len(list(machine.folder(0).glob("shards/*"))) == 256
+        assert len(list(machine.directory(0).glob("shards/*"))) == 256
         kept.touch()
     shutil.rmtree(directory)
     async with machine.open() as slots:
         await until(slots, "active", "active", "active")
-    assert len(list(machine.folder(0).glob("shards/*"))) == 256
+    assert len(list(machine.directory(0).glob("shards/*"))) == 256
     assert kept.exists() == (lost != "shards")
 
 
 @pytest.mark.parametrize("while_open", [False, True])
 async def test_a_drive_whose_index_was_deleted_does_not_vote_with_an_empty_one(machine, while_open):
     def delete_index():
-        for file in machine.folder(1).glob(f"{INDEX_FILE}*"):
+        for file in machine.directory(1).glob(f"{INDEX_FILE}*"):
             file.unlink()
 
     async with machine.open() as slots:
@@ -285,12 +287,12 @@ async def test_a_drive_whose_index_was_deleted_does_not_vote_with_an_empty_one(m
 async def test_a_snapshot_that_is_put_back_while_the_node_is_stopped_does_not_vote(machine):
     async with machine.open():
         pass
-    shutil.copytree(machine.folder(1), machine.root / "snapshot")
+    shutil.copytree(machine.directory(1), machine.root / "snapshot")
     async with machine.open() as slots:
         fence = Fence(bucket=BucketId(b"b" * 16), bucket_epoch=2)
         assert not isinstance(await ask(slots.drives[1], fence), Failed)
-    shutil.rmtree(machine.folder(1))
-    (machine.root / "snapshot").rename(machine.folder(1))
+    shutil.rmtree(machine.directory(1))
+    (machine.root / "snapshot").rename(machine.directory(1))
     async with machine.open() as slots:
         await until(slots, "active", "faulty", "active")
         assert "commits were lost" in slots.drives[1].reason

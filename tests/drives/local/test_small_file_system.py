@@ -14,13 +14,13 @@ import pytest
 from cluster.base.ids import DriveId
 from cluster.drives.index.rows import Batch
 from cluster.drives.index.sqlite import CHECKSUM_VFS, Index
-from cluster.drives.local.directory import DriveFolder
+from cluster.drives.local.directory import DriveDirectory
 from cluster.drives.local.file_ops import FileOps
 from tests.programs import in_mount_namespace
 
 
 def open_drive(root):
-    return DriveFolder(root, DriveId(bytes(16)), FileOps(), CHECKSUM_VFS, ballast_bytes=8 << 20)
+    return DriveDirectory(root, DriveId(bytes(16)), FileOps(), CHECKSUM_VFS, ballast_bytes=8 << 20)
 
 
 def fill(root, *, leave):

@@ -1,4 +1,4 @@
-"""A start formats, opens or leaves alone each folder: a table of the cases."""
+"""A start formats, opens or leaves alone each directory: a table of the cases."""
 
 import contextlib
 import errno
@@ -14,20 +14,20 @@ from cluster.drives.drive import DriveState
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.format import (
     COPIES,
-    FolderContent,
-    inspect_folder,
+    DirectoryContent,
+    inspect_directory,
     store_fault,
     write_format,
 )
 from cluster.drives.slots.start_plan import find_drive, format_drives, mark_formed
-from tests.drives.folders import FILES, form, plan_for
+from tests.drives.directories import FILES, form, plan_for
 
 
 def states(plan):
     return [slot.state.value for slot in plan.slots]
 
 
-def test_six_empty_folders_become_one_set(formed, ids):
+def test_six_empty_directories_become_one_set(formed, ids):
     plan = plan_for(formed, ids)
     assert plan.code == "4+2"
     assert states(plan) == ["active"] * 6
@@ -35,7 +35,7 @@ def test_six_empty_folders_become_one_set(formed, ids):
     assert [slot.member.position for slot in plan.slots] == list(range(6))
 
 
-def test_a_folder_that_is_gone_or_emptied_is_missing_and_untouched(formed, ids, tmp_path):
+def test_a_directory_that_is_gone_or_emptied_is_missing_and_untouched(formed, ids, tmp_path):
     formed[1].rename(tmp_path / "away")
     for path in sorted(formed[2].rglob("*"), reverse=True):
         path.rmdir() if path.is_dir() else path.unlink()
@@ -46,7 +46,7 @@ def test_a_folder_that_is_gone_or_emptied_is_missing_and_untouched(formed, ids, 
     assert not any(formed[2].iterdir())
 
 
-def test_a_folder_with_foreign_content_is_never_formatted(tmp_path, ids):
+def test_a_directory_with_foreign_content_is_never_formatted(tmp_path, ids):
     (tmp_path / "a").mkdir()
     (tmp_path / "a" / "letter").touch()
     with pytest.raises(ConfigError, match="only formats empty directories"):
@@ -78,13 +78,13 @@ def test_a_copy_is_left_out_and_the_drive_that_stayed_in_its_place_serves(formed
 
 def test_which_one_is_the_copy_is_known_from_where_the_drives_were_last(formed, ids, tmp_path):
     moved = [path.rename(tmp_path / f"new{n}") for n, path in enumerate(formed)]
-    last = {inspect_folder(path).format.drive: path for path in moved}
+    last = {inspect_directory(path).format.drive: path for path in moved}
     shutil.rmtree(moved[0])
     shutil.copytree(moved[1], moved[0])
     plan = plan_for(moved, ids)
     assert states(plan)[:2] == ["missing", "wrong"]
     assert "remove the copy" in plan.slots[1].reason
-    assert states(plan_for(moved, ids, last_places=last)) == ["wrong"] + ["active"] * 5
+    assert states(plan_for(moved, ids, last_paths=last)) == ["wrong"] + ["active"] * 5
 
 
 def test_a_drive_that_goes_is_not_replaced_by_its_copy(formed, ids, tmp_path):
@@ -98,10 +98,10 @@ def test_a_drive_that_goes_is_not_replaced_by_its_copy(formed, ids, tmp_path):
     assert find_drive(plan.slots[1], plan) == plan.slots[1]
 
 
-def test_folders_of_another_cluster_or_node_are_left_out(formed, ids, tmp_path):
+def test_directories_of_another_cluster_or_node_are_left_out(formed, ids, tmp_path):
     others = [tmp_path / "other1", tmp_path / "other2"]
     form(others, ids)
-    node = replace(inspect_folder(formed[5]).format, node=NodeId(7))
+    node = replace(inspect_directory(formed[5]).format, node=NodeId(7))
     write_format(formed[5], node, FILES)
     plan = plan_for([others[0], *formed[1:]], ids)
     assert states(plan) == ["wrong", "active", "active", "active", "active", "wrong"]
@@ -111,9 +111,9 @@ def test_folders_of_another_cluster_or_node_are_left_out(formed, ids, tmp_path):
 
 
 def test_drives_of_several_nodes_of_one_cluster_are_called_that(formed, ids):
-    own = inspect_folder(formed[0]).format
+    own = inspect_directory(formed[0]).format
     for path in formed[3:]:
-        write_format(path, replace(inspect_folder(path).format, node=own.node ^ 1), FILES)
+        write_format(path, replace(inspect_directory(path).format, node=own.node ^ 1), FILES)
     with pytest.raises(ConfigError, match=r"several nodes of one cluster.*its own drives"):
         plan_for(formed, ids)
     with pytest.raises(ConfigError, match=f"belongs to node {own.node}, and these drives do not"):
@@ -133,7 +133,7 @@ def test_which_cluster_is_the_nodes_own_is_a_matter_of_numbers_or_of_memory(form
         plan_for(formed, ids, owner=mine)
 
 
-def test_more_folders_than_drives_are_left_out(formed, ids, tmp_path):
+def test_more_directories_than_drives_are_left_out(formed, ids, tmp_path):
     (tmp_path / "letters").mkdir()
     (tmp_path / "letters" / "dear").touch()
     shutil.copytree(formed[2], tmp_path / "copy")
@@ -145,7 +145,9 @@ def test_more_folders_than_drives_are_left_out(formed, ids, tmp_path):
     assert "add it with `storectl drive add`" in left.detail
 
 
-def test_an_empty_folder_among_drives_that_were_all_moved_is_a_missing_drive(formed, ids, tmp_path):
+def test_an_empty_directory_among_drives_that_were_all_moved_is_a_missing_drive(
+    formed, ids, tmp_path
+):
     moved = [path.rename(tmp_path / f"new{n}") for n, path in enumerate(formed)]
     shutil.rmtree(moved[3])
     plan = plan_for(moved, ids)
@@ -160,7 +162,7 @@ def test_a_drive_that_was_not_named_is_not_taken_in(formed, ids):
     assert find_drive(plan.slots[5], plan) == plan.slots[5]
 
 
-def test_a_folder_that_cannot_be_read_keeps_no_other_from_serving(formed, ids):
+def test_a_directory_that_cannot_be_read_keeps_no_other_from_serving(formed, ids):
     shutil.rmtree(formed[4])
     formed[4].symlink_to(formed[4])
     plan = plan_for(formed, ids)
@@ -198,7 +200,7 @@ def test_a_first_start_that_was_cut_off_anywhere_is_finished(tmp_path, ids):
 
 
 def test_a_fault_is_remembered_by_the_others(formed, ids):
-    failed = inspect_folder(formed[3]).format.drive
+    failed = inspect_directory(formed[3]).format.drive
     store_fault([path for path in formed if path != formed[3]], failed, "fsync failed", FILES)
     plan = plan_for(formed, ids)
     assert plan.slots[3].state is DriveState.FAULTY
@@ -206,14 +208,14 @@ def test_a_fault_is_remembered_by_the_others(formed, ids):
 
 
 def test_faults_that_different_drives_remember_count_together(formed, ids):
-    first, second = (inspect_folder(formed[n]).format.drive for n in (2, 3))
+    first, second = (inspect_directory(formed[n]).format.drive for n in (2, 3))
     store_fault([formed[0]], first, "fsync failed", FILES)
     store_fault([formed[1], formed[4]], second, "hung", FILES)
     assert states(plan_for(formed, ids)) == ["active"] * 2 + ["faulty"] * 2 + ["active"] * 2
 
 
-def test_without_a_good_copy_the_folder_is_damaged_and_left_alone(formed, ids):
+def test_without_a_good_copy_the_directory_is_damaged_and_left_alone(formed, ids):
     for name in COPIES:
         (formed[0] / name).write_bytes(b"junk")
-    assert inspect_folder(formed[0]).content is FolderContent.DAMAGED
+    assert inspect_directory(formed[0]).content is DirectoryContent.DAMAGED
     assert states(plan_for(formed, ids))[0] == "wrong"

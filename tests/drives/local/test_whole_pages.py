@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.whole_pages import DISK_PAGE, ROOM_BYTES, WholePages
+from cluster.drives.local.shards.direct_io import DIRECT_WRITE_BYTES, DISK_PAGE, WholePages
 
 SIZES = [
     [[5]],
     [[DISK_PAGE]],
     [[128, 65536, 4, 65536, 4], [65536, 4], [40]],
-    [[ROOM_BYTES - 1], [1], [1]],
-    [[3 * ROOM_BYTES + 7], [], [DISK_PAGE - 7]],
+    [[DIRECT_WRITE_BYTES - 1], [1], [1]],
+    [[3 * DIRECT_WRITE_BYTES + 7], [], [DISK_PAGE - 7]],
 ]
 
 

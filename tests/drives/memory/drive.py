@@ -36,7 +36,7 @@ from cluster.drives.index.group_commit import (
 )
 from cluster.drives.index.group_read import Deliver, GroupRead, Read, Result
 from cluster.drives.index.rows import Batch, ShardRow
-from cluster.drives.rows.layout_copy import LayoutCopy, state_by_vote, take_place
+from cluster.drives.rows.layout_copy import LayoutCopy, adopt_position, state_by_vote
 from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.registers import Registers
 from cluster.drives.rows.shards import BEING_WRITTEN, ShardKey, ShardRows
@@ -61,7 +61,7 @@ class Faults:
     read_seconds: float = 0.001
     hung: bool = False  # accepts all requests, answers none
     full: bool = False
-    crowded: bool = False  # full, with hardly any space for records
+    out_of_space: bool = False  # full, with hardly any space for records
     fsync_fails: bool = False
     fsync_lies: bool = False  # for shard files; for the index, the commit number would show it
     reads_fail: bool = False
@@ -137,8 +137,8 @@ class MemoryDrive:
         """What the drive can do now."""
         if self._state is not DriveState.ACTIVE:
             return self._state
-        if self.faults.crowded:
-            return DriveState.CROWDED
+        if self.faults.out_of_space:
+            return DriveState.OUT_OF_SPACE
         return DriveState.READONLY if self.faults.full else DriveState.ACTIVE
 
     # -- the disk
@@ -238,7 +238,7 @@ class MemoryDrive:
 
     def _apply_layout(self, layout: bytes) -> None:
         """Take the place and the vote that a new layout gives the drive."""
-        take_place(self._acceptor, layout, self.drive_id)
+        adopt_position(self._acceptor, layout, self.drive_id)
         voting = self._acceptor.voting
         self._state, self.reason = state_by_vote(self._state, self.reason, voting=voting)
 
@@ -264,7 +264,7 @@ class MemoryDrive:
         """See HostedDrive."""
         return self._commits.watermark
 
-    def forgive(self, bodies: Collection[DataId]) -> None:
+    def exclude_unreferenced(self, bodies: Collection[DataId]) -> None:
         """See HostedDrive."""
         self._forgiven = bodies
 
@@ -296,7 +296,7 @@ class MemoryDrive:
 
     # -- shards
 
-    def open_stage(self, header: ShardHeader, size_hint: int, *, is_owed: bool = False) -> Stage:
+    def open_stage(self, header: ShardHeader, size_hint: int, *, for_repair: bool = False) -> Stage:
         """See Drive."""
         self.check_writable()
         if (header.data_id, header.position) in self.writing:
@@ -305,7 +305,7 @@ class MemoryDrive:
 
     def check_writable(self) -> None:
         """Raise DriveFullError or DriveError if the drive takes no shards now."""
-        if self.faults.full or self.faults.crowded:
+        if self.faults.full or self.faults.out_of_space:
             raise DriveFullError("full")
         if self._state not in STAGING:
             raise DriveError(self.reason)
@@ -394,7 +394,7 @@ class MemoryDrive:
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
         """See Drive."""
-        self._rows.add_debt(header, reason)
+        self._rows.queue_repair(header, reason)
 
     async def collect(self) -> None:
         """Remove superseded shards whose grace is over, and search all bodies for unreferenced ones."""
@@ -410,8 +410,8 @@ class MemoryDrive:
         """See Drive."""
         return DriveStatus(
             drive=self.drive_id, path="memory", set_id=self._set_id, position=self._position, state=self.state,
-            reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, room=1 << 39),
-            heal_debt=self.disk.index.count_debt(self._forgiven),
+            reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, available=1 << 39),
+            missing_shards=self.disk.index.count_missing_shards(self._forgiven),
             holds_hints=bool(self.disk.index.hints_after(AFTER_SYSTEM, None, 1)),
         )  # fmt: skip
 

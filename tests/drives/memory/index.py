@@ -90,7 +90,7 @@ class MemoryIndex:
             self.shards[shard.data_id, shard.position] = shard
         for key in batch.drop_shards:
             self.shards.pop(key, None)
-        for key, owner in batch.debt.items():
+        for key, owner in batch.repair.items():
             if key not in self.shards:
                 self.heal.setdefault(key, (owner, "not staged at commit"))
         for key, why in batch.heal.items():
@@ -260,7 +260,9 @@ class MemoryIndex:
         due = sorted((due_ms, data_id) for data_id, due_ms in self.garbage.items())
         return [(data_id, due_ms) for due_ms, data_id in due[:limit] if due_ms <= now_ms]
 
-    def debts_after(self, after: DataId, limit: int) -> list[tuple[DataId, RowKey, bytes | None]]:
+    def missing_shards_after(
+        self, after: DataId, limit: int
+    ) -> list[tuple[DataId, RowKey, bytes | None]]:
         """See IndexReads."""
         found = sorted((data_id, owner) for (data_id, _), (owner, _) in self.heal.items())
         checks = {
@@ -278,7 +280,7 @@ class MemoryIndex:
         sound = {data_id for data_id, _ in self.shards} - {data_id for data_id, _ in self.heal}
         return [data_id for data_id in data if data_id not in sound]
 
-    def count_debt(self, without: Collection[DataId]) -> int:
+    def count_missing_shards(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
         return sum(data_id not in without for data_id, _ in self.heal)
 

@@ -222,6 +222,6 @@ async def test_what_a_shard_owed_is_owed_again_when_it_is_taken_back(autojump_cl
         with trio.move_on_after(0.3):
             await writing.close(b"")
         await trio.sleep(5)
-        assert (await drive.status()).heal_debt == 1
+        assert (await drive.status()).missing_shards == 1
         assert not drive.disk.holds(shard.data_id, shard.position)
         assert (shard.data_id, shard.position) not in drive.disk.shards

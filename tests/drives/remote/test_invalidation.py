@@ -6,7 +6,7 @@ import msgspec
 import pytest
 import trio
 
-from cluster.access.directory import tell_peers
+from cluster.access.directory import notify_peers
 from cluster.base.wire import Header, WireError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import RefusedError
@@ -43,7 +43,7 @@ async def note(told, names):
 async def test_a_peer_that_is_told_forgets(pair):
     told = []
     pair.server.invalidate = partial(note, told)
-    await tell_peers(lambda: [pair.node])([b"access/user/ann"])
+    await notify_peers(lambda: [pair.node])([b"access/user/ann"])
     assert told == [b"access/user/ann"]
 
 
@@ -54,10 +54,10 @@ async def test_a_peer_that_refuses_or_is_away_is_no_error(pair):
     pair.peer.members.discard(HERE)
     with pytest.raises(RefusedError):
         await pair.node.invalidate_documents([b"n"])
-    await tell_peers(lambda: [pair.node])([b"n"])
+    await notify_peers(lambda: [pair.node])([b"n"])
     pair.network.crash(THERE)
     await trio.sleep(5)
     began = trio.current_time()
-    await tell_peers(lambda: [pair.node])([b"n"])
+    await notify_peers(lambda: [pair.node])([b"n"])
     assert trio.current_time() == began
     assert told == []

@@ -24,10 +24,9 @@ from cluster.register import messages
 from cluster.register.anti_entropy import (
     BucketFence,
     CheckPage,
-    DebtPage,
-    DropDebts,
     DropFences,
     DropHints,
+    DropMissingShards,
     DropUnneeded,
     FindLacking,
     GetBallots,
@@ -35,19 +34,20 @@ from cluster.register.anti_entropy import (
     Install,
     Lacking,
     ListChecks,
-    ListDebts,
     ListHints,
     ListMissing,
+    ListMissingShards,
     ListRows,
     MissingRow,
     MissingRows,
+    MissingShard,
+    MissingShardPage,
     Purge,
     RaiseFloor,
     RowAt,
     RowChanged,
     RowKind,
     RowPage,
-    ShardDebt,
     Sync,
     SyncPage,
     SyncRow,
@@ -97,17 +97,17 @@ ROW = RowKey(b"b" * 16 + b"okey")
 BALLOT = Ballot(MAX_HLC, MAX_LOGICAL, MAX_PROPOSER)
 LOW = Ballot(5, 0, 7)
 PART = Part(
-    number=1, size=9, validator="etag", attributes=b"a", data_id=DataId(b"d" * 16), intro=LOW, codec="c/8",
+    number=1, size=9, etag="etag", attributes=b"a", data_id=DataId(b"d" * 16), intro=LOW, codec="c/8",
     set_id=0, k=4, m=2, block=65536, staged=63, digest_root=b"r" * 16,
 )  # fmt: skip
 VERSION = Version(
-    version_id=None, delete_marker=False, stamp=LOW, op_hlc=5, size=9, validator="etag", attributes=b"",
+    version_id=None, delete_marker=False, version_ballot=LOW, op_hlc=5, size=9, etag="etag", attributes=b"",
     mtime_ms=1, body=BodyRef(id=BodyId(b"i" * 16), size=1, digest=b"x" * 16), parts=(PART,),
 )  # fmt: skip
 STATE = KeyState(
     versions=(VERSION,),
     uploads=(Upload(upload_id=UploadId(b"u" * 16), created=LOW, attributes=b"", mtime_ms=1),),
-    done=(DoneUpload(upload_id=UploadId(b"u" * 16), stamp=LOW, validator="v"),),
+    done=(DoneUpload(upload_id=UploadId(b"u" * 16), version_ballot=LOW, etag="v"),),
     ring=(Applied(op_id=OpId(b"o" * 16), ballot=LOW, removed=(DataId(b"e" * 16),)),),
 )
 REGISTER = Register(ballot=BALLOT, state=STATE, chosen=True)
@@ -143,9 +143,9 @@ REQUESTS = [
     ListRows(kind=RowKind.TOMBSTONE, start=ROW, stop=None, before_ms=99, limit=10, epoch=1),
     DropUnneeded(rows=[RowAt(ROW, BALLOT)], epoch=1),
     DropFences(buckets=[BucketId(b"b" * 16)], era=3, epoch=1),
-    ListDebts(after=DataId(bytes(16)), limit=10, epoch=1),
+    ListMissingShards(after=DataId(bytes(16)), limit=10, epoch=1),
     FindLacking(data=[DataId(b"d" * 16)], epoch=1),
-    DropDebts(data=[DataId(b"d" * 16)], epoch=1),
+    DropMissingShards(data=[DataId(b"d" * 16)], epoch=1),
     ListChecks(after=DataId(bytes(16)), limit=10, epoch=1),
 ]  # fmt: skip
 REPLIES = [
@@ -169,7 +169,7 @@ REPLIES = [
     RowChanged(),
     RowPage([RowAt(ROW, BALLOT)], ROW),
     RowPage([], None),
-    DebtPage([ShardDebt(DataId(b"d" * 16), ROW, None), ShardDebt(DataId(b"e" * 16), ROW, 3)], None),
+    MissingShardPage([MissingShard(DataId(b"d" * 16), ROW, None), MissingShard(DataId(b"e" * 16), ROW, 3)], None),
     Lacking([DataId(b"d" * 16)]),
     CheckPage([CHECK], DataId(b"d" * 16)),
     Done(),
@@ -216,7 +216,7 @@ def damaged_ballots():
     ):
         yield Prepare(row=ROW, ballot=bad, epoch=1, bucket_epoch=1)
         yield Learn(row=ROW, ballot=bad)
-        version = msgspec.structs.replace(VERSION, stamp=bad)
+        version = msgspec.structs.replace(VERSION, version_ballot=bad)
         part = msgspec.structs.replace(VERSION, parts=(msgspec.structs.replace(PART, intro=bad),))
         for state in (KeyState(versions=(version,)), KeyState(versions=(part,))):
             yield Accept(

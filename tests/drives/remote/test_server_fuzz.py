@@ -115,7 +115,7 @@ async def fuzz(bench, seed):
                 if number % 20 == 0:
                     await trio.sleep(0.01)
         assert server._active_calls == 0
-        assert (await drive.status()).heal_debt >= 0
+        assert (await drive.status()).missing_shards >= 0
         # Some calls were sound enough to reach the drive.
         assert heard >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
         nursery.cancel_scope.cancel()
@@ -128,6 +128,6 @@ async def test_no_call_brings_a_node_with_a_memory_drive_down():
 
 async def test_no_call_brings_a_node_with_a_real_drive_down(tmp_path):
     for seed in range(3):
-        folder = tmp_path / str(seed)
-        folder.mkdir()
-        await fuzz(LocalBench(folder), seed)
+        directory = tmp_path / str(seed)
+        directory.mkdir()
+        await fuzz(LocalBench(directory), seed)

@@ -206,8 +206,8 @@ def encryption():
     )
     rule = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
     client.put_bucket_encryption(Bucket=BUCKET, ServerSideEncryptionConfiguration={"Rules": [rule]})
-    with tempfile.TemporaryDirectory() as folder:
-        sent, back = Path(folder, "sent"), Path(folder, "back")
+    with tempfile.TemporaryDirectory() as directory:
+        sent, back = Path(directory, "sent"), Path(directory, "back")
         sent.write_bytes(body * 4)  # boto3 sends parts from 8 MiB
         client.upload_file(str(sent), BUCKET, "parts")
         client.download_file(BUCKET, "parts", str(back))

@@ -14,16 +14,16 @@ import attrs
 import trio
 from msgspec.structs import replace
 
-from s3.gateway import Failure, Gateway, GatewaySettings
 from s3.operations import OBJECT, S3_OPERATIONS, SERVICE
 from s3.policies.language import EVERYTHING, grants_of
 from s3.protocol.messages import Headers, RequestHead
 from s3.request import Context, Credential, Identity
+from s3.service import Failure, S3Service, S3ServiceSettings
 from s3.signatures import sigv4
 from tests.s3.browsers import test_forms
 from tests.s3.client import Client, Raw, etag, md5_header
 from tests.s3.encryption.test_master_keys import NamedKeys
-from tests.s3.test_gateway import ACCESS, DATE, NOW, SECRET, FixedHealth, OneKey
+from tests.s3.test_service import ACCESS, DATE, NOW, SECRET, FixedHealth, OneKey
 
 CONTENT = b"content"
 EVERYBODY = "http://acs.amazonaws.com/groups/global/AllUsers"
@@ -165,10 +165,10 @@ class Store:
             region="",
             now=lambda: NOW,
             offload=trio.to_thread.run_sync,
-            data_keys=NamedKeys(),
+            key_encryption_keys=NamedKeys(),
         )
-        self.gateway = Gateway(
-            context, settings=GatewaySettings(base_domains=("s3.test",), **settings), credentials=self.keys,
+        self.gateway = S3Service(
+            context, settings=S3ServiceSettings(base_domains=("s3.test",), **settings), credentials=self.keys,
             health=FixedHealth(), rng=random.Random(1), emit=self.events.append,
         )  # fmt: skip
 

@@ -5,8 +5,8 @@ import re
 import attrs
 import pytest
 
+from s3.http.rate_limits import RateLimit, RateLimits
 from s3.operations import OBJECT, S3_OPERATIONS
-from s3.rate_limits import RateLimit, RateLimits
 from tests.s3.authorization.samples import (
     CONTENT,
     EVERYBODY,

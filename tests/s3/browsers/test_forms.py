@@ -14,7 +14,7 @@ from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv2 import sign
 from tests.s3.client import Client
-from tests.s3.test_gateway import ACCESS, NOW, SECRET, Untouchable, gateway
+from tests.s3.test_service import ACCESS, NOW, SECRET, Untouchable, gateway
 
 BOUNDARY = "----WebKitFormBoundaryaBc"
 ANOTHER = f'--{BOUNDARY}\r\nContent-Disposition: form-data; name="x"\r\n\r\nignored\r\n'.encode()

@@ -33,7 +33,7 @@ SENT, OTHER = sent(), sent(b"o" * 32)
 
 @pytest.fixture
 async def client() -> Client:
-    client = Client(data_keys=Keys(), scheme="https")
+    client = Client(key_encryption_keys=Keys(), scheme="https")
     await client("PUT", "/bkt")
     return client
 
@@ -114,7 +114,7 @@ async def test_keys_that_are_not_right_are_refused(client, headers, code):
 
 
 async def test_keys_are_not_taken_in_the_clear():
-    client = Client(data_keys=Keys())
+    client = Client(key_encryption_keys=Keys())
     await client("PUT", "/bkt")
     error = await client.refused("PUT", "/bkt/k", body=b"x", headers=SENT)
     assert (error.code, "secure connection" in str(error)) == ("InvalidRequest", True)

@@ -22,7 +22,7 @@ CRC64, SHA256 = CHECK_VALUES["CRC64NVME"], CHECK_VALUES["SHA256"]
 @pytest.fixture
 async def client(monkeypatch) -> Client:
     monkeypatch.setattr(complete_upload, "MIN_PART_BYTES", 1)
-    client = Client(data_keys=NamedKeys(), scheme="https")
+    client = Client(key_encryption_keys=NamedKeys(), scheme="https")
     await client("PUT", "/bkt")
     return client
 
@@ -130,12 +130,12 @@ async def test_equal_content_under_two_keys_cannot_be_recognised(client):
     await client("PUT", "/other")
     for path in ("/bkt/a", "/bkt/b", "/other/a"):
         await client("PUT", path, body=NINE, headers=AES)
-    assert len({state.head.validator for state in client.objects.rows.values()}) == 3
+    assert len({state.head.etag for state in client.objects.rows.values()}) == 3
 
 
 async def test_an_object_whose_key_is_lost_can_be_listed_and_deleted(client):
     await client("PUT", "/bkt/k", body=NINE, headers=AES)
-    client.data_keys.keys = {b"": bytes(32)}
+    client.key_encryption_keys.keys = {b"": bytes(32)}
     (opaque,) = (await client("GET", "/bkt")).texts("Contents/ETag")
     assert opaque != etag(NINE)
     assert (await client("DELETE", "/bkt/k", headers={"If-Match": opaque})).status == 204

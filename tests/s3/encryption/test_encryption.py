@@ -49,7 +49,7 @@ class Keys:
 
 @pytest.fixture
 async def client() -> Client:
-    client = Client(data_keys=Keys())
+    client = Client(key_encryption_keys=Keys())
     await client("PUT", "/bkt")
     return client
 
@@ -57,7 +57,7 @@ async def client() -> Client:
 def stored(client, key="k"):
     """What the store has of an object."""
     (state,) = [s for (_, name), s in client.objects.rows.items() if name == key.encode()]
-    return client.objects.bodies[state.head.stamp]
+    return client.objects.bodies[state.head.version_ballot]
 
 
 @pytest.mark.parametrize("size", [0, 1, SEGMENT - 1, SEGMENT, SEGMENT + 1, 5 * SEGMENT + 7])
@@ -166,7 +166,7 @@ async def test_an_object_is_encrypted_where_it_lies_by_a_copy_onto_itself(client
 
 async def test_older_data_keys_open_older_objects(client):
     await client("PUT", "/bkt/old", body=b"old", headers=AES)
-    keys = client.context.data_keys
+    keys = client.context.key_encryption_keys
     keys.keys[b"2"], keys.newest = bytes(32), b"2"
     await client("PUT", "/bkt/new", body=b"new", headers=AES)
     for name in (b"old", b"new"):
@@ -184,10 +184,10 @@ async def test_what_cannot_be_encrypted_is_refused(client):
 
 async def test_damage_is_an_error_and_never_other_bytes(client):
     await client("PUT", "/bkt/k", body=BIG, headers=AES)
-    (stamp,) = client.objects.bodies
-    damaged = bytearray(client.objects.bodies[stamp])
+    (version_ballot,) = client.objects.bodies
+    damaged = bytearray(client.objects.bodies[version_ballot])
     damaged[SEGMENT + 100] ^= 1
-    client.objects.bodies[stamp] = bytes(damaged)
+    client.objects.bodies[version_ballot] = bytes(damaged)
     span = {"Range": f"bytes=0-{SEGMENT - 1}"}
     assert (await client("GET", "/bkt/k", headers=span)).body == BIG[:SEGMENT]
     with pytest.raises(CorruptError, match="damaged"):

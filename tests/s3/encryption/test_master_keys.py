@@ -44,7 +44,7 @@ class NamedKeys(Keys):
 
 @pytest.fixture
 async def client() -> Client:
-    client = Client(data_keys=NamedKeys())
+    client = Client(key_encryption_keys=NamedKeys())
     await client("PUT", "/bkt")
     return client
 
@@ -78,7 +78,7 @@ async def test_keys_that_cannot_be_used_are_named(client):
         error = await client.refused("PUT", "/bkt/k", body=b"x", headers={**KMS, KEY_ID: key_id})
         assert (error.code, error.status) == (code, 400)
     await client("PUT", "/bkt/k", body=b"x", headers=NAMED)
-    client.data_keys.names["shop"] = False
+    client.key_encryption_keys.names["shop"] = False
     assert (await client.refused("GET", "/bkt/k")).code == "KMS.DisabledException"
     assert (await client("HEAD", "/bkt/k")).status == 200
 
@@ -93,8 +93,11 @@ async def test_the_encryption_context_is_bound_to_the_object(client):
     ((row, state),) = client.objects.rows.items()
     meta = decode(state.head.attributes)
     assert meta.encryption.context == b'{"a":"1","b":"2"}'
-    for change in ({"context": b'{"a":"1"}'}, {"master": "aws/s3", "data_key": b"aws/s3"}):
-        await client.data_keys.current("aws/s3")
+    for change in (
+        {"context": b'{"a":"1"}'},
+        {"master": "aws/s3", "key_encryption_key": b"aws/s3"},
+    ):
+        await client.key_encryption_keys.current("aws/s3")
         other = replace(meta, encryption=replace(meta.encryption, **change))
         version = replace(state.head, attributes=encode(other))
         client.objects.rows[row] = replace(state, versions=(version,))

@@ -23,7 +23,7 @@ from s3.protocol.messages import Response
 BODY = bytes(range(256)) * 40_000  # 10 MB
 
 
-def make_files(folder, name="localhost", days=90):
+def make_files(directory, name="localhost", days=90):
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     now = dt.datetime.fromtimestamp(time.time(), dt.UTC)
@@ -34,12 +34,12 @@ def make_files(folder, name="localhost", days=90):
         .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
         .sign(key, hashes.SHA256())
     )  # fmt: skip
-    (folder / "key.pem").write_bytes(
+    (directory / "key.pem").write_bytes(
         key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
     )  # fmt: skip
-    (folder / "cert.pem").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
+    (directory / "cert.pem").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
     return certificate
 
 
@@ -66,7 +66,7 @@ class World:
     server: HttpServer
     certificate: Certificate
     port: int
-    folder: object
+    directory: object
     events: list
     streams: list = attrs.field(factory=list)
 
@@ -75,7 +75,7 @@ class World:
         if plain:
             self.streams.append(await trio.open_tcp_stream("127.0.0.1", self.port))
             return self.streams[-1]
-        context = ssl.create_default_context(cafile=str(self.folder / "cert.pem"))
+        context = ssl.create_default_context(cafile=str(self.directory / "cert.pem"))
         stream = await trio.open_ssl_over_tcp_stream(
             "localhost", self.port, ssl_context=context, https_compatible=True
         )
@@ -84,17 +84,19 @@ class World:
 
 
 @contextlib.asynccontextmanager
-async def serving(folder, **settings):
-    make_files(folder)
+async def serving(directory, **settings):
+    make_files(directory)
     events = []
-    certificate = Certificate(folder / "cert.pem", folder / "key.pem", events.append, time.time)
+    certificate = Certificate(
+        directory / "cert.pem", directory / "key.pem", events.append, time.time
+    )
     server = HttpServer(
         Echo(), ServerSettings(**settings), emit=events.append, certificate=certificate
     )
     listeners = await open_listeners("127.0.0.1", 0)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.serve, listeners)
-        world = World(server, certificate, bound_port(listeners), folder, events)
+        world = World(server, certificate, bound_port(listeners), directory, events)
         yield world
         server.stop()
     for stream in world.streams:

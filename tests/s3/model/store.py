@@ -15,15 +15,15 @@ from botocore.parsers import create_parser
 from botocore.serialize import create_serializer
 from botocore.utils import percent_encode_sequence
 
-from s3.gateway import Gateway, GatewaySettings
 from s3.policies.language import EVERYTHING
 from s3.protocol.messages import Headers, RequestHead
 from s3.request import Context, Credential, Identity
+from s3.service import S3Service, S3ServiceSettings
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 from tests.s3.client import Raw
 from tests.s3.encryption.test_master_keys import NamedKeys
 from tests.s3.fake_objects import START_MS, FakeObjects
-from tests.s3.test_gateway import ACCESS, SECRET, FixedHealth, OneKey
+from tests.s3.test_service import ACCESS, SECRET, FixedHealth, OneKey
 
 MODEL = botocore.session.get_session().get_service_model("s3")
 NOW = START_MS // 1000 + 500
@@ -83,7 +83,7 @@ class Store:
         )
         return Outcome(response.status, headers, body, self.copy().objects, parsed)
 
-    def _gateway(self) -> Gateway:
+    def _gateway(self) -> S3Service:
         keys = NamedKeys()
         keys.keys = {name.encode(): name.encode().ljust(32) for name in keys.names}
         context = Context(
@@ -91,13 +91,13 @@ class Store:
             region="",
             now=lambda: NOW,
             offload=trio.to_thread.run_sync,
-            data_keys=keys,
+            key_encryption_keys=keys,
         )
         credential = Credential(
             identity=Identity(access_key=ACCESS, owner="root", grants=EVERYTHING), secret=SECRET
         )
-        return Gateway(
-            context, settings=GatewaySettings(), credentials=OneKey(credential), health=FixedHealth(),
+        return S3Service(
+            context, settings=S3ServiceSettings(), credentials=OneKey(credential), health=FixedHealth(),
             rng=random.Random(1), emit=lambda _event: None,
         )  # fmt: skip
 

@@ -1,4 +1,4 @@
-"""Operations over the real store on six folders: what an Objects in memory cannot show."""
+"""Operations over the real store on six directories: what an Objects in memory cannot show."""
 
 import base64
 import zlib

@@ -38,7 +38,7 @@ def check_shard(root: Path, cluster: ClusterId, row: ShardRow, files: FileOps) -
     """
     path = shard_path(root, row.data_id, row.position)
     try:
-        fd = files.open_past_cache(path)
+        fd = files.open_direct(path)
     except FileNotFoundError as error:
         raise ShardMissingError(path.name) from error
     try:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cluster.base.ids import ClusterId, DataId
 from cluster.drives.drive import Blob, ShardCorruptError, ShardMissingError
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.local.shards.whole_pages import DISK_PAGE, WholePages
+from cluster.drives.local.shards.direct_io import DISK_PAGE, WholePages
 from cluster.erasure.shard_format import (
     CRC_BYTES,
     DIGEST_BYTES,
@@ -40,7 +40,7 @@ from cluster.erasure.shard_format import (
 )
 
 FANOUT = 256
-_FOLDER_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
+_DIRECTORY_NAMES = tuple(f"{number:02x}" for number in range(FANOUT))
 REPAIR_SUFFIX = ".repair"  # marks the unfinished replacement of a corrupt file
 _BLOCKS_AT_A_TIME = 16  # blocks per read when verifying a whole file
 
@@ -50,21 +50,21 @@ def shard_path(root: Path, data_id: DataId, position: int) -> Path:
     return root / f"shards/{data_id[4]:02x}/{data_id.hex()}.{position}"
 
 
-def find_missing_folders(root: Path) -> list[Path]:
+def find_missing_directories(root: Path) -> list[Path]:
     """Returns the shard directories that a drive lacks, parents first. Raises OSError."""
     shards = root / "shards"
     try:
         present, missing = {entry.name for entry in shards.iterdir()}, []
     except FileNotFoundError:
         present, missing = set(), [shards]
-    return missing + [shards / name for name in _FOLDER_NAMES if name not in present]
+    return missing + [shards / name for name in _DIRECTORY_NAMES if name not in present]
 
 
-def make_folders(root: Path, files: FileOps) -> None:
+def make_directories(root: Path, files: FileOps) -> None:
     """Durably creates any missing shard directories. Raises OSError."""
-    if missing := find_missing_folders(root):
-        for folder in missing:
-            folder.mkdir()
+    if missing := find_missing_directories(root):
+        for directory in missing:
+            directory.mkdir()
         files.sync_directory(root / "shards")
         files.sync_directory(root)
 
@@ -190,12 +190,12 @@ def fill_blocks(
     _check_blocks(path, header, first, buffers, got)
 
 
-def room_for_pages(lengths: Sequence[int]) -> int:
+def direct_io_buffer_size(lengths: Sequence[int]) -> int:
     """Returns the buffer size that direct I/O needs for blocks of these lengths, at any file offset."""
     return ((sum(lengths) + CRC_BYTES * len(lengths)) // DISK_PAGE + 2) * DISK_PAGE
 
 
-def read_past_cache(
+def read_direct(
     root: Path,
     header: ShardHeader,
     first: int,
@@ -206,7 +206,7 @@ def read_past_cache(
     """Implements LocalShard.read_uncached. Raises ShardCorruptError or OSError."""
     path = shard_path(root, header.data_id, header.position)
     page, before = divmod(block_offset(first, header.block), DISK_PAGE)
-    fd = files.open_past_cache(path)
+    fd = files.open_direct(path)
     try:
         got = files.read(fd, [buffer], page * DISK_PAGE)
     finally:
@@ -259,31 +259,31 @@ def _open(path: Path, files: FileOps) -> int:
 
 
 def list_shards(root: Path) -> Iterator[tuple[DataId, int, Path]]:
-    """Yields every shard file of a drive, as `list_folder` does."""
+    """Yields every shard file of a drive, as `list_directory` does."""
     for number in range(FANOUT):
-        yield from list_folder(root, number)
+        yield from list_directory(root, number)
 
 
-def list_folder(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
+def list_directory(root: Path, number: int) -> Iterator[tuple[DataId, int, Path]]:
     """Yields (data id, position, path) for each shard file in one fan-out directory.
 
     Unfinished repairs, whose paths end in REPAIR_SUFFIX, are included. Other files are ignored.
     """
-    folder = root / "shards" / f"{number:02x}"
-    with os.scandir(folder) as entries:
+    directory = root / "shards" / f"{number:02x}"
+    with os.scandir(directory) as entries:
         for entry in entries:
             name, _, position = entry.name.removesuffix(REPAIR_SUFFIX).partition(".")
             try:
-                yield DataId(bytes.fromhex(name)), int(position), folder / entry.name
+                yield DataId(bytes.fromhex(name)), int(position), directory / entry.name
             except ValueError:
                 continue
 
 
-def skip_empty_folders(root: Path, first: int) -> int:
+def skip_empty_directories(root: Path, first: int) -> int:
     """Returns the first fan-out directory from `first` on that has a shard or is missing, or FANOUT if none does."""
     for number in range(first, FANOUT):
         try:
-            if next(list_folder(root, number), None) is not None:
+            if next(list_directory(root, number), None) is not None:
                 return number
         except FileNotFoundError:
             return number

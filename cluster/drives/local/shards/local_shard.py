@@ -7,7 +7,7 @@ from typing import TypeVar
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import DriveError
 from cluster.drives.local.file_ops import CachedFileOps, FileOps
-from cluster.drives.local.shards.files import fill_blocks, read_footer, read_past_cache
+from cluster.drives.local.shards.files import fill_blocks, read_direct, read_footer
 from cluster.drives.running import RunningCalls
 from cluster.erasure.shard_format import ShardHeader
 
@@ -49,7 +49,7 @@ class LocalShardFile:
     ) -> Sequence[memoryview] | None:
         """See LocalShard."""
         return self._try(
-            lambda: read_past_cache(self._root, self._header, first, lengths, buffer, self._files)
+            lambda: read_direct(self._root, self._header, first, lengths, buffer, self._files)
         )
 
     def _try(self, read: Callable[[], _T]) -> _T | None:

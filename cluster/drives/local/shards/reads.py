@@ -107,7 +107,7 @@ class ShardReads:
         return row, data
 
     def _report_corrupt(self, header: ShardHeader | ShardRow, reason: str) -> ShardCorruptError:
-        self._rows.add_debt(header, reason)
+        self._rows.queue_repair(header, reason)
         return ShardCorruptError(reason)
 
     async def _read_file(
@@ -120,10 +120,10 @@ class ShardReads:
             # Without a row, the shard was just collected or is still being written, so it needs no repair.
             if not await self._rows.find(header.data_id, header.position):
                 raise ShardMissingError(str(error)) from error
-            self._rows.add_debt(header, str(error))
+            self._rows.queue_repair(header, str(error))
             raise
         except OSError as error:
-            if classify_error(error) is ErrorClass.PASSING:
+            if classify_error(error) is ErrorClass.TRANSIENT:
                 raise DriveError(str(error)) from error
             self._bad_shards.add((header.data_id, header.position))
             if len(self._bad_shards) >= self._bad_shards_allowed:

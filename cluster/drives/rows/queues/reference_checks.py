@@ -215,7 +215,7 @@ class ReferenceChecks:
         elif verdict is BodyVerdict.COLLECT:
             batch.garbage[data_id] = self._clock.due_in(self._grace_ms)
         elif verdict in {BodyVerdict.KEEP, BodyVerdict.OPEN}:
-            batch.debt[data_id, self._acceptor.position] = RowKey(check.owner)
+            batch.repair[data_id, self._acceptor.position] = RowKey(check.owner)
         rest = _decoder.decode(due.row)
         if verdict is BodyVerdict.KEEP:  # any later check outranks it
             zero = BALLOT_ZERO.pack()

@@ -12,13 +12,13 @@ from cluster.drives.index.rows import CheckKind, IndexReads
 from cluster.register.acceptor import Acceptor
 from cluster.register.anti_entropy import (
     CheckPage,
-    DebtPage,
-    DropDebts,
+    DropMissingShards,
     FindLacking,
     Lacking,
     ListChecks,
-    ListDebts,
-    ShardDebt,
+    ListMissingShards,
+    MissingShard,
+    MissingShardPage,
 )
 from cluster.register.messages import Done, Failed, Reply, ReplyTo
 from cluster.register.remote_bodies import ReferenceCheck
@@ -26,7 +26,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 _decoder = msgspec.msgpack.Decoder(ReferenceCheck)
 
 
-class ShardDebts:
+class RepairQueue:
     """The handler of healing's requests about the repair queue and the drive's own reference checks."""
 
     def __init__(
@@ -38,18 +38,20 @@ class ShardDebts:
     ) -> None:
         self._acceptor, self._commits, self._reads = acceptor, commits, reads
         self._reply_when_durable = reply_when_durable
-        self._no_debt = KnownEmpty(commits)
+        self._nothing_missing = KnownEmpty(commits)
 
     def handle(
-        self, request: ListDebts | FindLacking | DropDebts | ListChecks, reply: ReplyTo
+        self,
+        request: ListMissingShards | FindLacking | DropMissingShards | ListChecks,
+        reply: ReplyTo,
     ) -> None:
         """Handles one request."""
         refusal = self._acceptor.check_epoch(request.epoch)
         if refusal is not None:
             reply(refusal)
-        elif isinstance(request, ListDebts) and not any(request.after):
+        elif isinstance(request, ListMissingShards) and not any(request.after):
             self._list_from_start(request, reply)
-        elif isinstance(request, DropDebts):
+        elif isinstance(request, DropMissingShards):
             for data_id in request.data:
                 self._commits.batch.heal[data_id, self._acceptor.position] = None
             self._commits.schedule()
@@ -59,20 +61,20 @@ class ShardDebts:
                 partial(_answer, request), lambda found, error: reply(found or Failed(error))
             )
 
-    def _list_from_start(self, request: ListDebts, reply: ReplyTo) -> None:
-        if self._no_debt.is_known:
-            reply(DebtPage([], None))
+    def _list_from_start(self, request: ListMissingShards, reply: ReplyTo) -> None:
+        if self._nothing_missing.is_known:
+            reply(MissingShardPage([], None))
             return
-        end_read = self._no_debt.begin_read()
+        end_read = self._nothing_missing.begin_read()
 
         def on_read(found: Reply | None, error: str) -> None:
-            end_read(isinstance(found, DebtPage) and not found.debts)
+            end_read(isinstance(found, MissingShardPage) and not found.repairs)
             reply(found or Failed(error))
 
         self._reads.submit(partial(_answer, request), on_read)
 
 
-def _answer(request: ListDebts | FindLacking | ListChecks, index: IndexReads) -> Reply:
+def _answer(request: ListMissingShards | FindLacking | ListChecks, index: IndexReads) -> Reply:
     if isinstance(request, FindLacking):
         return Lacking(index.lacking(request.data))
     if isinstance(request, ListChecks):
@@ -80,9 +82,9 @@ def _answer(request: ListDebts | FindLacking | ListChecks, index: IndexReads) ->
         checks = [_decoder.decode(check) for check in packed]
         is_full = len(checks) == request.limit
         return CheckPage(checks, DataId(checks[-1].data_id) if is_full else None)
-    found = index.debts_after(request.after, request.limit)
-    debts = [
-        ShardDebt(data_id, owner, None if check is None else _decoder.decode(check).home)
+    found = index.missing_shards_after(request.after, request.limit)
+    repairs = [
+        MissingShard(data_id, owner, None if check is None else _decoder.decode(check).home)
         for data_id, owner, check in found
     ]
-    return DebtPage(debts, found[-1][0] if len(found) == request.limit else None)
+    return MissingShardPage(repairs, found[-1][0] if len(found) == request.limit else None)

@@ -13,13 +13,13 @@ async def test_the_status_leaves_out_what_nobody_misses(kind, tmp_path):
 
         async def owes(shards):
             with trio.fail_after(60):
-                while (await drive.status()).heal_debt != shards:  # noqa: ASYNC110 - a drive tells nobody
+                while (await drive.status()).missing_shards != shards:  # noqa: ASYNC110 - a drive tells nobody
                     await trio.sleep(0.01)
 
         for number in (1, 2):
             drive.report_bad_shard(header(number), "it was withdrawn")
         await owes(2)
-        drive.forgive({header(1).data_id})
+        drive.exclude_unreferenced({header(1).data_id})
         await owes(1)
-        drive.forgive(())
+        drive.exclude_unreferenced(())
         await owes(2)

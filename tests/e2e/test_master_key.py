@@ -1,4 +1,4 @@
-"""The sealing key is lost: a backup brings it back, and without one there are new secrets. Keys are rotated."""
+"""The master key is lost: a backup brings it back, and without one there are new secrets. Keys are rotated."""
 
 import json
 import os
@@ -63,14 +63,14 @@ def forget_key(node: NodeProcess) -> None:
         (node.drive(number) / "key-share").unlink()
 
 
-def test_a_lost_state_folder_heals_from_the_drives(node, tmp_path):
+def test_a_lost_state_directory_heals_from_the_drives(node, tmp_path):
     keys = root(node)
     node.stop()
     node.state.rename(tmp_path / "lost")
     node.state.mkdir()
     (node.drive(3) / "key-share").unlink()
     node.start()
-    node.wait_logged("SealingKeyRecovered")
+    node.wait_logged("MasterKeyRecovered")
     assert root(node) == keys
     assert ask(node, keys, "GET", "/kept/key") == (200, BODY)
 
@@ -84,7 +84,7 @@ def test_a_new_drive_gets_its_share_of_the_key_without_a_restart(node):
         time.sleep(0.1)
 
 
-def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
+def test_without_the_master_key_users_get_new_secrets_and_objects_stay(node):
     node.wait_logged("back this up")
     ann = json.loads(done(node, "key", "create", "ann", "--json"))
     old_root = root(node)
@@ -95,7 +95,7 @@ def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
     assert ask(node, old_root, "GET", "/kept/key")[0] == 503
     assert node.storectl("cluster", "status").returncode == exits.FAILED
     status = node.status()
-    assert status["reason"] == "waiting for the sealing key"
+    assert status["reason"] == "waiting for the master key"
     for remedy in ("cluster restore", "replace-key"):
         assert any(remedy in warning for warning in status["warnings"])
         node.wait_logged(remedy)
@@ -114,7 +114,7 @@ def test_without_the_sealing_key_users_get_new_secrets_and_objects_stay(node):
     assert ask(node, new_ann, "GET", "/kept/key") == (200, BODY)
 
 
-def test_a_backup_of_the_sealing_key_brings_everything_back(node, tmp_path):
+def test_a_backup_of_the_master_key_brings_everything_back(node, tmp_path):
     passphrase, backup = tmp_path / "passphrase", tmp_path / "key.backup"
     passphrase.write_text("correct horse battery\n")
     passphrase.chmod(0o600)

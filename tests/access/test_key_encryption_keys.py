@@ -1,21 +1,21 @@
-"""The cluster's data keys: all nodes find them, and only who has the sealing key."""
+"""The cluster's data keys: all nodes find them, and only who has the master key."""
 
 import pytest
 import trio
 
-from cluster.access.data_keys import DataKeys
+from cluster.access.key_encryption_keys import KeyEncryptionKeys
 from cluster.base.errors import ConfigError, DisabledError, ExistsError, NotFoundError, SealedError
 from cluster.state.secrets import Vault
 from tests.access.world import over_drives
 
 
-def data_keys(node, vault=None) -> DataKeys:
-    return DataKeys(node.table, vault or node.vault, node.runtime)
+def key_encryption_keys(node, vault=None) -> KeyEncryptionKeys:
+    return KeyEncryptionKeys(node.table, vault or node.vault, node.runtime)
 
 
 @over_drives()
 async def test_nodes_find_each_others_keys(world, make):
-    one, two = data_keys(make()), data_keys(make())
+    one, two = key_encryption_keys(make()), key_encryption_keys(make())
     name, key = await one.current()
     assert len(key) == 32
     assert await two.find(name) == key
@@ -24,7 +24,7 @@ async def test_nodes_find_each_others_keys(world, make):
 
 @over_drives()
 async def test_nodes_that_make_the_key_at_once_agree_on_one_secret(world, make):
-    nodes = [data_keys(make()) for _ in range(4)]
+    nodes = [key_encryption_keys(make()) for _ in range(4)]
     made = []
 
     async def use(keys):
@@ -33,7 +33,7 @@ async def test_nodes_that_make_the_key_at_once_agree_on_one_secret(world, make):
     async with trio.open_nursery() as nursery:
         for keys in nodes:
             nursery.start_soon(use, keys)
-    later = data_keys(make())
+    later = key_encryption_keys(make())
     assert len(made) == 4
     for name, key in made:
         assert await later.find(name) == key
@@ -41,21 +41,21 @@ async def test_nodes_that_make_the_key_at_once_agree_on_one_secret(world, make):
 
 
 @over_drives()
-async def test_another_sealing_key_opens_none_and_gets_new_ones(world, make):
+async def test_another_master_key_opens_none_and_gets_new_ones(world, make):
     node = make()
-    name, _ = await data_keys(node).current()
+    name, _ = await key_encryption_keys(node).current()
     another = Vault()
     another.open(b"z" * 32)
-    keys = data_keys(node, another)
+    keys = key_encryption_keys(node, another)
     with pytest.raises(SealedError, match="lost"):
         await keys.find(name)
     assert (await keys.current())[0] != name
-    assert (await data_keys(make()).current())[0] == name  # its owner came back: a backup
+    assert (await key_encryption_keys(make()).current())[0] == name  # its owner came back: a backup
 
 
 @over_drives()
 async def test_named_keys_are_made_rotated_and_disabled_by_operators(world, make):
-    one, two = data_keys(make()), data_keys(make())
+    one, two = key_encryption_keys(make()), key_encryption_keys(make())
     with pytest.raises(NotFoundError, match="shop"):
         await two.current("shop")
     await one.create("shop")
@@ -87,6 +87,6 @@ async def test_named_keys_are_made_rotated_and_disabled_by_operators(world, make
 @over_drives()
 async def test_the_key_that_s3_calls_its_own_is_made_at_its_first_use(world, make):
     node = make()
-    name, _ = await data_keys(node).current("aws/s3")
-    assert (await data_keys(node).current("aws/s3"))[0] == name
-    assert [key.name for key in await data_keys(node).list()] == ["aws/s3"]
+    name, _ = await key_encryption_keys(node).current("aws/s3")
+    assert (await key_encryption_keys(node).current("aws/s3"))[0] == name
+    assert [key.name for key in await key_encryption_keys(node).list()] == ["aws/s3"]

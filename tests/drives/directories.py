@@ -1,16 +1,21 @@
-"""Plans and formats the folders of a node as a start does."""
+"""Plans and formats the directories of a node as a start does."""
 
 from cluster.drives.local.file_ops import FileOps
-from cluster.drives.slots.start_plan import format_drives, inspect_folders, mark_formed, plan_drives
+from cluster.drives.slots.start_plan import (
+    format_drives,
+    inspect_directories,
+    mark_formed,
+    plan_drives,
+)
 from cluster.topology.formation import assign_positions
 
 FILES = FileOps()
 
 
 def plan_for(paths, ids, code=None, **remembered):
-    """The plan of a start with these folders."""
+    """The plan of a start with these directories."""
     return plan_drives(
-        inspect_folders(paths),
+        inspect_directories(paths),
         code=code,
         arrange=lambda n: assign_positions(code, n),
         new_id=ids,
@@ -19,7 +24,7 @@ def plan_for(paths, ids, code=None, **remembered):
 
 
 def form(paths, ids):
-    """Form a store on these folders, as a first start does."""
+    """Form a store on these directories, as a first start does."""
     plan = plan_for(paths, ids)
     format_drives(plan, FILES)
     mark_formed(plan, FILES)

@@ -1,4 +1,4 @@
-"""What a start makes of folders: drives that are not mounted, another cluster's, copies; and when it forms a store."""
+"""What a start makes of directories: drives that are not mounted, another cluster's, copies; and when it forms a store."""
 
 import json
 import shutil
@@ -23,7 +23,7 @@ def refused(node: NodeProcess) -> str:
 
 
 def unmount(node: NodeProcess) -> None:
-    """Leave an empty folder where each drive was."""
+    """Leave an empty directory where each drive was."""
     for number in range(1, node.drives + 1):
         node.drive(number).rename(node.root / f"unmounted{number}")
         node.drive(number).mkdir()
@@ -98,7 +98,7 @@ def test_a_new_store_is_formed_on_purpose_and_the_former_one_stays_whole(tmp_pat
         client.close()
 
 
-def test_a_folder_too_many_is_shown_and_left_alone(tmp_path):
+def test_a_directory_too_many_is_shown_and_left_alone(tmp_path):
     with running_node(tmp_path, drives=1) as node:
         node.stop()
         (tmp_path / "letters").mkdir()
@@ -111,7 +111,7 @@ def test_a_folder_too_many_is_shown_and_left_alone(tmp_path):
 
 
 @pytest.mark.parametrize("what", ["of another cluster", "a copy"])
-def test_one_wrong_folder_is_left_alone_and_the_others_serve(tmp_path, what):
+def test_one_wrong_directory_is_left_alone_and_the_others_serve(tmp_path, what):
     with running_node(tmp_path) as node:
         ask(node, "PUT", "/kept")
         ask(node, "PUT", "/kept/key", b"x" * 100_000)

@@ -12,7 +12,7 @@ from cluster.drives.drive import Blob
 from cluster.drives.local.file_ops import FileOps
 
 DISK_PAGE = 4096  # a multiple of every common sector size
-ROOM_BYTES = 512 * 1024  # bytes per write
+DIRECT_WRITE_BYTES = 512 * 1024  # bytes per write
 _MAX_FREE_BUFFERS = 8
 
 _free: list[memoryview] = []  # aligned buffers for reuse, shared by all threads
@@ -32,16 +32,16 @@ class WholePages:
         try:
             aligned = _free.pop()
         except IndexError:
-            aligned = memoryview(mmap.mmap(-1, ROOM_BYTES))  # page-aligned
+            aligned = memoryview(mmap.mmap(-1, DIRECT_WRITE_BYTES))  # page-aligned
         filled = len(self._rest)
         aligned[:filled] = self._rest
         for buffer in buffers:
             left = memoryview(buffer)
             while left:
-                piece = left[: ROOM_BYTES - filled]
+                piece = left[: DIRECT_WRITE_BYTES - filled]
                 aligned[filled : filled + len(piece)] = piece
                 filled, left = filled + len(piece), left[len(piece) :]
-                if filled == ROOM_BYTES:
+                if filled == DIRECT_WRITE_BYTES:
                     self._write(aligned)
                     filled = 0
         whole = filled // DISK_PAGE * DISK_PAGE

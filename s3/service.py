@@ -18,13 +18,14 @@ from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
 from s3.authorization.access import RequestAccess
 from s3.authorization.facts import RequestFacts
-from s3.authorization.held_bodies import ReauthorizedBody
+from s3.authorization.reauthorization import ReauthorizedBody
 from s3.browsers.cross_origin import CorsHandler
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
 from s3.encryption.customer_keys import require_https
 from s3.errors import S3Error
 from s3.http.health import HEALTH_PREFIX, Health, answer_health
+from s3.http.rate_limits import RateLimits
 from s3.operations import S3_OPERATIONS, S3Operation
 from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import (
@@ -49,7 +50,6 @@ from s3.protocol.router import (
 )
 from s3.protocol.unsupported import refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
-from s3.rate_limits import RateLimits
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import with_headers_of_query
@@ -82,7 +82,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @attrs.frozen(kw_only=True)
-class GatewaySettings:
+class S3ServiceSettings:
     """The operator's settings for S3."""
 
     region: str = ""  # for which requests must be signed; if empty, any region is accepted
@@ -91,7 +91,7 @@ class GatewaySettings:
     limits: RateLimits = attrs.field(factory=RateLimits)
 
 
-class Gateway:
+class S3Service:
     """The Handler that implements the S3 API. It answers every request, even after an unexpected exception.
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
@@ -102,7 +102,7 @@ class Gateway:
         self,
         context: Context,
         *,
-        settings: GatewaySettings,
+        settings: S3ServiceSettings,
         credentials: Credentials,
         health: Health,
         rng: Random,
@@ -121,7 +121,7 @@ class Gateway:
         self._router = S3Router(self._operations.values())
         self._not_in_version_2 = self._router.subresources - sigv2.SIGNED_PARAMETERS
 
-    def configure(self, settings: GatewaySettings) -> None:
+    def configure(self, settings: S3ServiceSettings) -> None:
         """Replaces the settings for the requests that follow."""
         self._settings = settings
 

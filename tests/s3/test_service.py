@@ -20,12 +20,12 @@ from cluster.base.errors import (
     SupersededError,
 )
 from cluster.base.listening import bound_port, open_listeners
-from s3.gateway import Answered, Failure, Gateway, GatewaySettings
 from s3.http.server import HttpServer
 from s3.operations import BUCKET, OBJECT, S3_OPERATIONS, S3Operation
 from s3.policies.language import EVERYTHING, Grants, grants_of
 from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Credential, Identity
+from s3.service import Answered, Failure, S3Service, S3ServiceSettings
 from s3.signatures.sigv2 import SIGNED_PARAMETERS, sign
 from s3.signatures.sigv4 import EMPTY_SHA256, sign_request
 from tests.s3.fake_objects import FakeObjects
@@ -88,9 +88,9 @@ def all_run(handler):
 
 def gateway(objects, events, operations=(), grants=EVERYTHING, health=None, **settings):
     identity = Identity(access_key=ACCESS, owner="root", grants=grants)
-    return Gateway(
+    return S3Service(
         Context(objects=objects, region="us-east-1", now=lambda: NOW, offload=trio.to_thread.run_sync),
-        settings=GatewaySettings(base_domains=("s3.test",), **settings),
+        settings=S3ServiceSettings(base_domains=("s3.test",), **settings),
         credentials=OneKey(Credential(identity=identity, secret=SECRET)),
         health=health or FixedHealth(), rng=random.Random(1), emit=events.append, operations=operations,
     )  # fmt: skip

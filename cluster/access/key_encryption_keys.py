@@ -29,7 +29,7 @@ from cluster.state.secrets import KeyPair, Vault, unseal
 PLAIN = ""  # the key used when the client does not specify one
 AUTOMATIC = frozenset({PLAIN, "aws/s3"})  # "aws/s3" is the alias of S3's default KMS key
 KIND = "encryption key"  # for NotFoundError
-DATA_KEYS_DOCUMENT = b"data-keys"
+KEY_ENCRYPTION_KEYS_DOCUMENT = b"key-encryption-keys"
 _MAX_KEYS = 1000
 _FRESH_SECONDS = 1.0  # so that all nodes refuse a disabled key within 2 s
 
@@ -41,7 +41,7 @@ class _Secret(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     sealed: bytes
 
 
-class DataKey(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class KeyEncryptionKey(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A named key-encryption key with all of its secrets."""
 
     name: str
@@ -50,16 +50,16 @@ class DataKey(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     secrets: tuple[_Secret, ...]  # oldest first
 
 
-_Keys: TypeAlias = dict[str, DataKey]
-_decoder = msgspec.msgpack.Decoder(tuple[DataKey, ...])
+_Keys: TypeAlias = dict[str, KeyEncryptionKey]
+_decoder = msgspec.msgpack.Decoder(tuple[KeyEncryptionKey, ...])
 
 
-class DataKeys:
+class KeyEncryptionKeys:
     """Looks up, creates and modifies key-encryption keys. Decrypted secrets are cached."""
 
     def __init__(self, table: Table, vault: Vault, runtime: Runtime) -> None:
-        self._document: Document[tuple[DataKey, ...]] = Document(
-            table, DATA_KEYS_DOCUMENT, _decoder, ()
+        self._document: Document[tuple[KeyEncryptionKey, ...]] = Document(
+            table, KEY_ENCRYPTION_KEYS_DOCUMENT, _decoder, ()
         )
         self._vault, self._runtime = vault, runtime
         self._keys: _Keys = {}
@@ -122,7 +122,7 @@ class DataKeys:
         """Returns `count` random bytes for use as a key."""
         return self._runtime.rng.randbytes(count)
 
-    async def _find_key(self, name: str) -> DataKey | None:
+    async def _find_key(self, name: str) -> KeyEncryptionKey | None:
         """Returns an enabled key, or None for an automatic key that has not been created yet."""
         is_known = name == PLAIN and name in self._keys  # the default key cannot be disabled
         if not is_known and trio.current_time() >= self._read_at + _FRESH_SECONDS:
@@ -145,7 +145,7 @@ class DataKeys:
 
     # -- for operators
 
-    async def list(self) -> Sequence[DataKey]:
+    async def list(self) -> Sequence[KeyEncryptionKey]:
         """Returns all keys except the default key, sorted by name."""
         await self._read()
         return [self._keys[name] for name in sorted(self._keys) if name != PLAIN]
@@ -186,7 +186,7 @@ class DataKeys:
         secret_id, secret = rng.randbytes(8), rng.randbytes(32)
         pair = KeyPair(access_key=secret_id.hex(), secret_key=secret.hex())
         made = _Secret(secret_id, self._vault.seal(pair, rng))
-        key = keys.get(name) or DataKey(name, False, self._runtime.wall_ms(), ())
+        key = keys.get(name) or KeyEncryptionKey(name, False, self._runtime.wall_ms(), ())
         return keys | {name: replace(key, secrets=(*key.secrets, made))}
 
     # -- the document
@@ -201,7 +201,7 @@ class DataKeys:
         self._keys, self._read_at = _by_name(keys), begun
 
 
-def _by_name(keys: Sequence[DataKey]) -> _Keys:
+def _by_name(keys: Sequence[KeyEncryptionKey]) -> _Keys:
     return {key.name: key for key in keys}
 
 
