@@ -1,6 +1,6 @@
-# Everything a newcomer needs: `make start` runs one node on local directories, `make cluster` runs three as a cluster,
-# `make test` runs every check and test. Each creates the environment (.venv) first; nothing is needed beforehand but
-# Python 3.11 or newer, and make.
+# `make start` runs one node on local directories, `make cluster` runs three nodes as a cluster, and `make test` runs
+# every check and test. Each creates the virtual environment (.venv) first. They require only Python 3.11 or newer,
+# and make.
 
 PYTHON ?= python3
 BIN := .venv/bin
@@ -50,7 +50,7 @@ $(STAMP): requirements-dev.txt .venv/.runtime
 
 clients: $(CLIENT_STAMPS)
 
-# The only step that needs root. Where it cannot get that, the tests that need these programs are skipped by name.
+# The only step that needs root. Without root, the tests that need these programs are skipped and listed.
 debian-packages:
 	@for package in $(DEBIAN_PACKAGES); do \
 	  PATH=$$PATH:/usr/sbin command -v $${package%-light} >/dev/null || missing="$$missing $$package"; \
@@ -61,11 +61,11 @@ debian-packages:
 	$$sudo sh -c "apt-get -qq update && DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes $$missing" >/dev/null \
 	  || echo "could not install them; to run all tests, do that as root: apt-get install$$missing"
 
-# Many containers forbid Python to keep compiled modules. The tests start hundreds of processes, and each would compile
-# all its modules again.
+# Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
+# would recompile all its modules.
 test quick sim e2e: export PYTHONDONTWRITEBYTECODE =
 
-# More tests at a time than there are cores: those with real nodes wait for more than half of their time.
+# Run more tests at once than there are cores, because tests with real nodes are idle more than half of the time.
 test: $(STAMP)
 	@$(MAKE) --no-print-directory --jobs=$(WORKERS) clients debian-packages lint types
 	@$(BIN)/pytest --numprocesses $$(($(WORKERS) * 3 / 2)) --dist worksteal --quiet -m "not long and not interop"
@@ -117,12 +117,12 @@ bench: $(STAMP)
 	@$(BIN)/python $(PIP) install --require-hashes -r $<
 	@touch $@
 
-# Each target (tests/fuzz/targets.py) runs for that long; TARGET= names one or several.
+# The time limit applies to each target (tests/fuzz/targets.py). TARGET= selects one or more of them.
 SECONDS = 300
 fuzz: .venv/.fuzzer
 	@$(BIN)/python -m tests.fuzz --seconds $(SECONDS) $(TARGET)
 
-# New pins. Needs uv on the PATH; the files name no index, so that every machine installs from its own.
+# Regenerates the pinned requirements. Needs uv on the PATH. The files name no index, so each machine uses its own.
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt

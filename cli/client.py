@@ -1,6 +1,6 @@
-"""Sends admin requests to the node of a state directory, as HTTP with JSON over its unix socket.
+"""Sends admin requests to the node of a state directory, as JSON over HTTP on its Unix socket.
 
-This module imports nothing of the server, because every command has to wait for its imports.
+This module imports nothing from the server, because that would slow down the start of every command.
 """
 
 import http.client

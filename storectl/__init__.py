@@ -1,1 +1,1 @@
-"""What storectl offers to other Python programs."""
+"""The public Python API of storectl."""

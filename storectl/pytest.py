@@ -1,4 +1,4 @@
-"""Gives tests a store by a pytest fixture. In conftest.py: `from storectl.pytest import s3_store`."""
+"""A pytest fixture that provides an S3 store. To use it, put `from storectl.pytest import s3_store` in conftest.py."""
 
 from collections.abc import Iterator
 
@@ -9,6 +9,6 @@ from storectl.testing import TemporaryStore, running_store
 
 @pytest.fixture(scope="session")
 def s3_store() -> Iterator[TemporaryStore]:
-    """A store for all tests of the run: `boto3.client("s3", **s3_store.boto3)`."""
+    """Provides one store for the whole test session. Use it as `boto3.client("s3", **s3_store.boto3)`."""
     with running_store() as store:
         yield store

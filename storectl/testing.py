@@ -1,6 +1,6 @@
-"""Runs an S3 store for tests: in memory, on a free port, and gone with everything in it at the end.
+"""Runs a temporary S3 store for tests, in memory and on a free port. Its contents are deleted at the end.
 
-The store is a real node on one drive, in a process of its own. docs/testing.md has examples.
+The store is a real single-drive node in a separate process. See docs/testing.md for examples.
 """
 
 import json
@@ -17,14 +17,14 @@ from pathlib import Path
 from storectl.__main__ import STORECTL_COMMAND
 
 _MEMORY = Path("/dev/shm")  # noqa: S108 - the store makes a private directory there
-_NEEDED_BYTES = 256 << 20  # containers often have 64 MiB of it
+_NEEDED_BYTES = 256 << 20  # in containers, /dev/shm often has only 64 MiB
 _START_SECONDS = 60.0  # the machine may be busy
 _STOP_SECONDS = 10.0
 _REGION = "us-east-1"
 
 
 class StoreError(Exception):
-    """The store did not start. The message has its log."""
+    """The store did not start. The message contains its log."""
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,7 @@ class TemporaryStore:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that aws-cli and the SDKs of AWS read."""
+        """The environment variables for the AWS CLI and SDKs."""
         return {
             "AWS_ENDPOINT_URL": self.endpoint,
             "AWS_ACCESS_KEY_ID": self.access_key,
@@ -61,10 +61,15 @@ class TemporaryStore:
 def running_store(
     *, below: Path | None = None, listen: str = "127.0.0.1:0"
 ) -> Iterator[TemporaryStore]:
-    """Runs an empty store while the block runs. Raises StoreError.
+    """Runs an empty store for the duration of the block. The store also exits if this process dies.
 
-    The store lies in a new directory `below` the given one. None: in memory, or where temporary files are if there is too
-    little. It ends with this process, too, however that ends.
+    Args:
+        below: The directory in which the store creates its own. The default is /dev/shm if that has 256 MiB free, and
+            otherwise the system's temporary directory.
+        listen: The S3 address, as host:port. Port 0 picks a free port.
+
+    Raises:
+        StoreError: The store did not start.
     """
     directory = Path(tempfile.mkdtemp(prefix="storectl-", dir=below or _find_memory()))
     log = directory / "log"
@@ -77,7 +82,7 @@ def running_store(
         yield _wait_until_it_serves(process, directory)
     finally:
         assert process.stdin is not None
-        process.stdin.close()  # the node removes the directory, and ends
+        process.stdin.close()  # the node removes the directory and exits
         try:
             process.wait(_STOP_SECONDS)
         except subprocess.TimeoutExpired:
@@ -87,7 +92,7 @@ def running_store(
 
 
 def _find_memory() -> Path | None:
-    """Returns a directory in memory with enough room; None: there is none."""
+    """Returns a directory in memory with enough free space, or None if there is none."""
     try:
         return _MEMORY if shutil.disk_usage(_MEMORY).free >= _NEEDED_BYTES else None
     except OSError:
@@ -95,7 +100,7 @@ def _find_memory() -> Path | None:
 
 
 def _environment() -> dict[str, str]:
-    """Makes the environment of the node, without the settings of other nodes."""
+    """Returns the node's environment, without any inherited storectl settings."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith("STORECTL_")}
     return kept | {"STORECTL_DRIVE_MIN_FREE_MIB": "0", "STORECTL_DRIVE_MIN_FREE_RATIO": "0"}
 

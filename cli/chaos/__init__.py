@@ -1,1 +1,1 @@
-"""Breaks a store on purpose while clients use it, and says what these felt and whether anything was lost."""
+"""Chaos testing: injects faults into a store under load, and reports client errors and data loss."""

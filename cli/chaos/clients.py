@@ -1,4 +1,4 @@
-"""Clients that write, read, list and delete while the store is broken, and try again as SDKs do."""
+"""Clients that write, read, list and delete objects during a chaos run, and retry as SDKs do."""
 
 import http.client
 import random
@@ -21,7 +21,7 @@ from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
 
 BUCKET = "chaos"
 SIZES = (100, 4_096, 30_000, 300_000, 3_000_000)
-_KEYS = 60  # of one client at a time
+_KEYS = 60  # keys that each client uses at a time
 _TRIES = 6
 _FIRST_PAUSE, _LONGEST_PAUSE = 0.1, 3.0
 _WORK = ("put", "put", "put", "get", "get", "get", "list", "delete")
@@ -36,12 +36,12 @@ class ClientConnection:
         self._connection = http.client.HTTPConnection(self.host, timeout=30)
 
     def ask(self, method: str, path: str, body: bytes = b"", query: str = "") -> tuple[int, bytes]:
-        """Status and body of an answer. Raises OSError, HTTPException."""
+        """Sends a request, and returns the status and body of the response. Raises OSError or HTTPException."""
         reply = self.send(HttpRequest(method, path, query, body))
         return reply.status, reply.body
 
     def send(self, request: HttpRequest) -> HttpReply:
-        """Sign a request and send it once. Raises OSError, HTTPException."""
+        """Signs a request and sends it once. Raises OSError or HTTPException."""
         method, path, query, body, headers = request
         headers = {"host": self.host, **headers}
         head = RequestHead(
@@ -63,37 +63,37 @@ class ClientConnection:
             self._connection.close()
             raise
         if "transfer-encoding" in received:
-            # The status of a slow copy or completion says nothing, and its version id is in a trailer.
+            # A slow copy or completion sends its status before the outcome is known, and its version id in a trailer.
             raise http.client.HTTPException("the response began before the outcome was known")
         return reply
 
     def close(self) -> None:
-        """Close the connection."""
+        """Closes the connection."""
         self._connection.close()
 
 
 @attrs.define
-class Felt:
-    """What clients felt in some time."""
+class ClientStats:
+    """The operations, errors and latency that clients observed during a period."""
 
     operations: Counter[str] = attrs.field(factory=Counter)
-    errors: Counter[str] = attrs.field(factory=Counter)  # that were left after all tries
-    longest_seconds: float = 0.0  # of one operation, with its tries
+    errors: Counter[str] = attrs.field(factory=Counter)  # errors that persisted after all retries
+    longest_seconds: float = 0.0  # of one operation, including retries
     failed_first: int = 0  # operations whose first attempt has failed
 
     def reset(self) -> None:
-        """Begin to count anew."""
+        """Resets the counters."""
         self.operations, self.errors, self.longest_seconds = Counter(), Counter(), 0.0
         self.failed_first = 0
 
-    def copy(self) -> "Felt":
-        """Copy the counts."""
-        return Felt(
+    def copy(self) -> "ClientStats":
+        """Returns a snapshot of the counters."""
+        return ClientStats(
             self.operations.copy(), self.errors.copy(), self.longest_seconds, self.failed_first
         )
 
     def add(self, kind: str, seconds: float, error: str, tries: int = 1) -> None:
-        """Count an operation."""
+        """Records an operation."""
         self.operations[kind] += 1
         self.failed_first += bool(error) or tries > 1
         self.longest_seconds = max(self.longest_seconds, seconds)
@@ -102,7 +102,7 @@ class Felt:
 
 
 class ChaosClient(threading.Thread):
-    """One client with keys of its own. It asks another node where one does not answer."""
+    """A client with its own set of object keys. It retries on another node if one does not answer."""
 
     def __init__(
         self,
@@ -110,21 +110,21 @@ class ChaosClient(threading.Thread):
         endpoints: Sequence[str],
         keys: KeyPair,
         seed: int,
-        felt: Sequence[Felt],
+        stats: Sequence[ClientStats],
         drained: Container[str] = (),
     ) -> None:
-        """`felt`: where each operation is counted. `drained`: the addresses that get no requests now."""
+        """Each operation is recorded in every element of `stats`. Addresses in `drained` get no requests."""
         super().__init__(name=f"chaos-client-{number}", daemon=True)
-        self._number, self._felt, self._drained = number, felt, drained
+        self._number, self._all_stats, self._drained = number, stats, drained
         self._rng = random.Random(f"{seed}-{number}")  # noqa: S311 - no secret
         self._nodes = [ClientConnection(endpoint, keys) for endpoint in endpoints]
-        self._names = [0] * _KEYS  # the present name of each key
+        self._names = [0] * _KEYS  # the current suffix of each key
         self._writes = 0
         self.records = Records()
         self._ending = threading.Event()
 
     def run(self) -> None:
-        """Work until `end`, with short pauses."""
+        """Sends random requests, with short pauses, until `end` is called."""
         while not self._ending.wait(self._rng.random() * 0.05):
             kind = self._rng.choice(_WORK)
             if kind == "list":
@@ -135,12 +135,12 @@ class ChaosClient(threading.Thread):
                 self._write(self._choose(), kind)
 
     def end(self) -> None:
-        """End the work, and wait until the present operation is over."""
+        """Stops the client, and waits for its current operation to finish."""
         self._ending.set()
         self.join()
 
     def check_everything(self) -> None:
-        """Read every key once more, and list them. After `end`."""
+        """Reads and lists all keys one last time. Call it after `end`."""
         for key in list(self.records.keys):
             self.read(key)
         self._list()
@@ -160,38 +160,38 @@ class ChaosClient(threading.Thread):
         content = (self._writes, self._rng.choice(SIZES)) if kind == "put" else None
         body = body_of(key, content) if content is not None else b""
         method = "PUT" if content is not None else "DELETE"
-        status, _, tries = self._ask(kind, method, f"/{BUCKET}/{key}", body)
+        status, _, tries = self._request(kind, method, f"/{BUCKET}/{key}", body)
         self.records.written(
             key, content, is_acknowledged=status in {200, 204}, was_repeated=tries > 1
         )
 
     def read(self, key: str) -> None:
-        """Read a key, and check the answer."""
-        status, body, _ = self._ask("get", "GET", f"/{BUCKET}/{key}")
+        """Reads a key, and checks the response."""
+        status, body, _ = self._request("get", "GET", f"/{BUCKET}/{key}")
         if status in {200, 404}:
             self.records.check_body(key, body if status == 200 else None)
 
     def _list(self) -> None:
         query = f"list-type=2&max-keys=1000&prefix={self._number}%2F"
-        status, body, _ = self._ask("list", "GET", f"/{BUCKET}", query=query)
+        status, body, _ = self._request("list", "GET", f"/{BUCKET}", query=query)
         if status == 200 and b"<IsTruncated>false" in body:
             found = _LISTED.findall(body)
             self.records.check_listing({unescape(key.decode()): int(size) for key, size in found})
 
-    def _connect(self, turn: int) -> ClientConnection:
-        """Choose among the nodes that are not drained, and close the connections to the others."""
+    def _connect(self, attempt: int) -> ClientConnection:
+        """Chooses a node that is not drained, and closes the connections to drained nodes."""
         usable = []
         for node in self._nodes:
             if node.host in self._drained:
                 node.close()
             else:
                 usable.append(node)
-        return usable[turn % len(usable)]
+        return usable[attempt % len(usable)]
 
-    def _ask(
+    def _request(
         self, kind: str, method: str, path: str, body: bytes = b"", query: str = ""
     ) -> tuple[int, bytes, int]:
-        """Status, body and number of tries. Status 0: no node has answered."""
+        """Sends a request with retries. Returns the status (0 if no node answered), body and number of attempts."""
         begun, at, pause = time.monotonic(), self._rng.randrange(len(self._nodes)), _FIRST_PAUSE
         status, data, error, tries = 0, b"", "", 0
         for tries in range(1, _TRIES + 1):
@@ -205,6 +205,6 @@ class ChaosClient(threading.Thread):
                 break
             time.sleep(pause * (0.5 + self._rng.random()))
             pause = min(2 * pause, _LONGEST_PAUSE)
-        for felt in self._felt:
-            felt.add(kind, time.monotonic() - begun, error, tries)
+        for stats in self._all_stats:
+            stats.add(kind, time.monotonic() - begun, error, tries)
         return status, data, tries

@@ -1,4 +1,4 @@
-"""The cluster that a chaos run makes and breaks: its nodes, its status, and whether it is whole."""
+"""The cluster of a chaos run: its nodes, its status, and whether it has recovered."""
 
 import json
 import random
@@ -20,7 +20,7 @@ from cluster.state.directory import CREDENTIALS_FILE
 from cluster.state.secrets import KeyPair
 
 NODES = 3
-_WHOLE_SECONDS = 180.0  # until a store that is not whole again counts as broken
+_RECOVERY_SECONDS = 180.0  # a store that takes longer to recover fails the run
 _SETTINGS = {
     "STORECTL_DRIVE_MIN_FREE_MIB": "16", "STORECTL_DRIVE_MIN_FREE_RATIO": "0", "STORECTL_MEMORY_BUFFER_MIB": "64",
     "STORECTL_DRIVE_TIMEOUT_SECONDS": "12", "STORECTL_NODE_WORKERS": "2",
@@ -37,7 +37,7 @@ class ChaosDrive:
 
 
 class ChaosCluster:
-    """Three nodes below `root`, a new directory. `rng` makes the choices of the faults."""
+    """Three nodes under the new directory `root`. `rng` makes the random choices of the faults."""
 
     def __init__(self, root: Path, rng: random.Random) -> None:
         (root / faults.MARK).touch()
@@ -49,20 +49,18 @@ class ChaosCluster:
             )
             for number in range(NODES)
         ]  # fmt: skip
-        self.wrong: list[Wrong] = []  # objects that a fault has checked itself, and missed
+        self.wrong: list[Wrong] = []  # violations found by the scenarios' own checks
         self.drained: set[str] = set()  # S3 addresses to which a load balancer would send nothing
-        self._usual: FaultTolerance | None = None  # the losses that the whole store tolerates
-        self._checks_before: dict[str, int] | None = (
-            None  # None: all damage that was done has been looked for
-        )
+        self._baseline: FaultTolerance | None = None  # the fault tolerance of the healthy store
+        self._scrubs_before: dict[str, int] | None = None  # None unless a scrub is pending
 
     def keys(self) -> KeyPair:
-        """The root credentials of the started cluster."""
+        """Returns the root credentials. The cluster must have been started."""
         pair = json.loads((self.nodes[0].state / CREDENTIALS_FILE).read_text())
         return KeyPair(access_key=pair["access_key"], secret_key=pair["secret_key"])
 
     def drives(self) -> list[ChaosDrive]:
-        """The drives that belong to an erasure set, in the order of their paths."""
+        """Returns the drives that belong to an erasure set, sorted by path."""
         rows = [row for row in self.status().drives if row.set is not None]
         nodes = {node.directory: node for node in self.nodes}
         return [
@@ -71,33 +69,33 @@ class ChaosCluster:
         ]
 
     def choose_drive(self) -> ChaosDrive:
-        """Choose one of the drives that belong to an erasure set."""
+        """Returns a random drive that belongs to an erasure set."""
         return self.rng.choice(self.drives())
 
     def start_scrub(self, node: LocalNode) -> None:
-        """Start a scrub of all drives. The store does not count as whole until it has ended."""
-        self._checks_before = self._begun_checks()
+        """Starts a scrub of all drives. The store does not count as recovered until it has finished."""
+        self._scrubs_before = self._finished_scrubs()
         send_request(node.state, StartScrub())
 
-    def _begun_checks(self) -> dict[str, int]:
-        """When each drive has begun the check of its data; without those that are not over."""
+    def _finished_scrubs(self) -> dict[str, int]:
+        """Returns the start time of the latest scrub of each drive that has finished it."""
         rows = send_request(self.nodes[0].state, GetScrubStatus()).drives
         return {row.drive: row.begun_ms or 0 for row in rows if row.progress == 1}
 
-    def _is_checked(self) -> bool:
-        """Whether all drives have checked their data since the last damage: until then nobody knows what is wrong."""
-        if self._checks_before is not None:
-            checks = self._begun_checks()
-            before = self._checks_before
-            if len(checks) < NODES * DRIVES or any(
-                checks[name] == before.get(name) for name in checks
+    def _is_scrubbed(self) -> bool:
+        """Returns whether all drives were scrubbed since the last corruption, which is undetected until then."""
+        if self._scrubs_before is not None:
+            scrubs = self._finished_scrubs()
+            before = self._scrubs_before
+            if len(scrubs) < NODES * DRIVES or any(
+                scrubs[name] == before.get(name) for name in scrubs
             ):
                 return False
-            self._checks_before = None
+            self._scrubs_before = None
         return True
 
     def status(self) -> ClusterStatus:
-        """The status from the first node that answers. Raises OSError."""
+        """Returns the cluster status from the first node that answers. Raises OSError."""
         problem: Exception = OSError("no node answers")
         for node in self.nodes:
             try:
@@ -107,42 +105,42 @@ class ChaosCluster:
         raise OSError(f"no node answers: {problem}")
 
     def wait(self, condition: Callable[[ClusterStatus], bool]) -> float | None:
-        """The time at which the status met the condition; None: it has not within three minutes."""
-        deadline = time.monotonic() + _WHOLE_SECONDS
+        """Waits until the status meets the condition. Returns the monotonic time, or None after three minutes."""
+        deadline = time.monotonic() + _RECOVERY_SECONDS
         while time.monotonic() < deadline:
             try:
                 if condition(self.status()):
                     return time.monotonic()
             except (OSError, AdminError):
-                pass  # a node is away, or starts
+                pass  # a node is down or starting
             time.sleep(0.25)
         return None
 
     def learn_usual(self) -> None:
-        """Learn what losses the whole store tolerates: right after its start shards may still be late."""
+        """Waits until the store is healthy, and records its fault tolerance as the baseline for recovery."""
 
-        def is_whole(status: ClusterStatus) -> bool:
-            self._usual = status.tolerates
-            return _lacks_nothing(status)
+        def has_recovered(status: ClusterStatus) -> bool:
+            self._baseline = status.tolerates
+            return _is_healthy(status)
 
-        if self.wait(is_whole) is None:
-            raise StartError("the store is not whole, though nobody has broken it")
+        if self.wait(has_recovered) is None:
+            raise StartError("the store is unhealthy before any fault was injected")
 
     def wait_whole(self) -> float | None:
-        """The time at which the store was as whole as before the faults; None: it never was."""
+        """Waits until the store is as healthy as before the faults. Returns the time, or None on timeout."""
 
-        def is_whole(status: ClusterStatus) -> bool:
+        def has_recovered(status: ClusterStatus) -> bool:
             return (
-                self._is_checked()
-                and _lacks_nothing(status)
-                and bool(status.tolerates == self._usual)
+                self._is_scrubbed()
+                and _is_healthy(status)
+                and bool(status.tolerates == self._baseline)
             )
 
-        return self.wait(is_whole)
+        return self.wait(has_recovered)
 
 
-def _lacks_nothing(status: ClusterStatus) -> bool:
-    """Whether all nodes and drives work, and no shard is known to be missing."""
+def _is_healthy(status: ClusterStatus) -> bool:
+    """Returns whether all nodes and drives work, and no shard is known to be missing."""
     placed = [row for row in status.drives if row.set is not None]
     return bool(
         status.ready
@@ -153,7 +151,7 @@ def _lacks_nothing(status: ClusterStatus) -> bool:
 
 
 def _free_ports(count: int) -> list[int]:
-    """Ports that are free for TCP and UDP now."""
+    """Returns ports that are currently free for both TCP and UDP."""
     taken: list[socket.socket] = []
     ports: list[int] = []
     try:

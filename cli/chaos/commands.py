@@ -1,4 +1,4 @@
-"""`storectl chaos`: breaks a store that it makes itself, or one drive or node of a store that the user names."""
+"""Implements `storectl chaos`, which injects faults into a temporary cluster, or into one given drive or node."""
 
 import random
 import shutil
@@ -22,7 +22,7 @@ from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
 
 _OWN_STORE = click.option(
-    "--i-may-lose-data", is_flag=True, help="The store was not made by `storectl chaos`, and is broken all the same."
+    "--i-may-lose-data", is_flag=True, help="Inject the fault even if `storectl chaos` did not create the store."
 )  # fmt: skip
 
 
@@ -34,13 +34,13 @@ _OWN_STORE = click.option(
     show_default=True,
     help="The length of the run.",
 )
-@click.option("--seed", type=int, help="Repeats the choices of an earlier run.")
+@click.option("--seed", type=int, help="Repeat the random choices of an earlier run.")
 @click.option(
     "--fault",
     "only",
     multiple=True,
     metavar="NAME",
-    help="Only this kind of fault. May be repeated.",
+    help="Inject only this kind of fault. May be repeated.",
 )
 @click.option(
     "--keep",
@@ -58,25 +58,26 @@ def chaos(
     keep: bool,
     as_json: bool,
 ) -> None:
-    """Break a store while clients use it, and report their errors and any lost data.
+    """Inject faults into a store under load, and report client errors and any lost data.
 
     Without a subcommand, it starts a cluster of three nodes in temporary directories, and injects faults into it. The
     exit status is 1 if data was lost, or the store did not recover.
     """
     if context.invoked_subcommand is not None:
         return
-    from cli.chaos import report  # noqa: PLC0415 - loads what the node has, too
+    from cli.chaos import report  # noqa: PLC0415 - slow to load
     from cli.chaos.run import ChaosRun  # noqa: PLC0415
     from cli.chaos.scenarios import SCENARIOS  # noqa: PLC0415
     from cli.demo.local_cluster import StartError  # noqa: PLC0415
 
     if unknown := [name for name in only if name not in SCENARIOS]:
-        fail(f"no fault {unknown[0]!r}: there are {', '.join(SCENARIOS)}", exits.USAGE)
+        fail(f"unknown fault {unknown[0]!r}: choose from {', '.join(SCENARIOS)}", exits.USAGE)
     seed = seed if seed is not None else random.SystemRandom().randrange(1_000_000)
     root = Path(tempfile.mkdtemp(prefix="storectl-chaos-"))
-    for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
+    # A node treats SIGHUP as a reload, and would outlive the terminal.
+    for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    print(f"seed {seed}; the store lies in {root}", file=sys.stderr)
+    print(f"seed {seed}; the store is in {root}", file=sys.stderr)
     is_good = False
     try:
         run = ChaosRun(root, seed, lambda line: print(line, file=sys.stderr, flush=True))
@@ -95,7 +96,7 @@ def chaos(
 
 @chaos.group("drive")
 def chaos_drive() -> None:
-    """Inject a fault into one drive, or end it."""
+    """Inject a fault into one drive, or clear it."""
 
 
 @chaos.group("node")
@@ -104,7 +105,7 @@ def chaos_node() -> None:
 
 
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
-    """The state directory, if the store may be broken. Ends the command otherwise."""
+    """Returns the state directory. Exits unless faults may be injected into its store."""
     state = require_state(state)
     if not i_may_lose_data and not any(
         (directory / faults.MARK).exists() for directory in state.absolute().parents
@@ -125,19 +126,19 @@ class _Drive(NamedTuple):
 
 
 def _find_drive(state: Path, name: str) -> _Drive:
-    """Finds a drive by its directory, or the beginning of its id. Ends the command unless there is exactly one."""
+    """Finds a drive by its directory or a prefix of its id. Exits unless exactly one matches."""
     drives, path = call_node(state, GetClusterStatus()).drives, str(Path(name).absolute())
     rows = [row for row in drives if row.drive.startswith(name) or row.path == path]
     if len(rows) != 1:
         fail(
-            f"{len(rows)} drives are called {name}: `storectl cluster status` shows them",
+            f"{len(rows)} drives match {name}: `storectl cluster status` shows them",
             exits.NOT_FOUND,
         )
     return _Drive(state, rows[0].drive, Path(rows[0].path))
 
 
 def _drive_command(name: str, help_text: str, work: Callable[[_Drive], None]) -> None:
-    """Add a command. `work` gets the drive that the operator names."""
+    """Registers a `chaos drive` command. `work` is called with the selected drive."""
 
     @chaos_drive.command(name, help=help_text)
     @click.argument("drive")
@@ -161,7 +162,7 @@ def _corrupt(drive: _Drive) -> None:
     print(f"{damaged} shard files were damaged")
 
 
-def _pretend(fault: DriveFaultKind) -> Callable[[_Drive], None]:
+def _inject(fault: DriveFaultKind) -> Callable[[_Drive], None]:
     def work(drive: _Drive) -> None:
         faults.pretend(drive.state, drive.drive_id, fault)
 
@@ -173,11 +174,11 @@ for _name, _help, _work in (
     ("return", "Put a killed drive's directory back.", _on_directory(faults.return_drive)),
     ("wipe", "Replace the drive's directory with an empty one.", _on_directory(faults.wipe_drive)),
     ("corrupt", "Overwrite some bytes of every shard file.", _corrupt),
-    ("hang", "Let no call to the disk return, until `heal`.", _pretend("hang")),
-    ("errors", "Let every commit to the disk fail with an I/O error, until `heal`.", _pretend("errors")),
-    ("slow", "Delay each call to the disk by 0.2 seconds, until `heal`.", _pretend("slow")),
-    ("fill", "Let the disk look full, until `heal`.", _pretend("full")),
-    ("heal", "End `hang`, `errors`, `slow` and `fill`.", _pretend("none")),
+    ("hang", "Make all I/O to the disk hang, until `heal`.", _inject("hang")),
+    ("errors", "Make every commit to the disk fail with an I/O error, until `heal`.", _inject("errors")),
+    ("slow", "Delay each I/O operation by 0.2 seconds, until `heal`.", _inject("slow")),
+    ("fill", "Make the disk appear full, until `heal`.", _inject("full")),
+    ("heal", "Clear `hang`, `errors`, `slow` and `fill`.", _inject("none")),
 ):  # fmt: skip
     _drive_command(_name, _help, _work)
 
@@ -191,12 +192,10 @@ def _node_command(name: str, help_text: str, number: signal.Signals) -> None:
         try:
             faults.signal_node(directory, number)
         except (OSError, ValueError) as error:
-            fail(f"no node runs at {directory}: {error}", exits.UNREACHABLE)
+            fail(f"no node is running at {directory}: {error}", exits.UNREACHABLE)
 
 
-_node_command(
-    "kill", "Kill the node, as a power cut does. Start it again as always.", signal.SIGKILL
-)
+_node_command("kill", "Kill the node with SIGKILL. Start it again as usual.", signal.SIGKILL)
 
 
 @chaos_node.command("kill-gateway")
@@ -208,7 +207,7 @@ def chaos_kill_gateway(*, i_may_lose_data: bool, state: Path | None) -> None:
     try:
         was_killed = faults.kill_gateway(directory, random.Random())  # noqa: S311 - no secret
     except (OSError, ValueError) as error:
-        fail(f"no node runs at {directory}: {error}", exits.UNREACHABLE)
+        fail(f"no node is running at {directory}: {error}", exits.UNREACHABLE)
     if not was_killed:
         fail("this node has no gateways: start it with --workers 2 or more", exits.NOT_FOUND)
 
@@ -225,9 +224,9 @@ def _network_command(name: str, help_text: str, *, is_cut_off: bool) -> None:
             fail(str(error), exits.FAILED)
 
 
-_node_command("hang", "Let the node stand still, until `go-on`.", signal.SIGSTOP)
-_node_command("go-on", "Let a hanging node go on.", signal.SIGCONT)
+_node_command("hang", "Suspend the node with SIGSTOP, until `go-on`.", signal.SIGSTOP)
+_node_command("go-on", "Resume a suspended node.", signal.SIGCONT)
 _network_command(
-    "cut-off", "Let nothing pass between the node and the others, until `rejoin`.", is_cut_off=True
+    "cut-off", "Drop all traffic between the node and the others, until `rejoin`.", is_cut_off=True
 )
 _network_command("rejoin", "End `cut-off`.", is_cut_off=False)

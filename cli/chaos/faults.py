@@ -1,4 +1,4 @@
-"""Breaks one drive or one node, and mends it again."""
+"""Injects and clears faults on one drive or one node."""
 
 import json
 import os
@@ -18,25 +18,25 @@ from cluster.admin.api.faults import (
 )
 from cluster.state.directory import ENDPOINT_FILE
 
-MARK = "made-by-storectl-chaos"  # a file above a store that may be broken without being asked
-_AWAY = ".killed"  # behind the name of a drive's directory that is away
+MARK = "made-by-storectl-chaos"  # marks a directory tree whose stores are disposable
+_AWAY = ".killed"  # suffix of the directory of a killed drive
 _DAMAGED_BYTES = 8
 
 
 def kill_drive(directory: Path) -> None:
-    """Take a drive's directory away, as if its disk were unplugged."""
+    """Moves a drive's directory away, as if its disk were unplugged."""
     directory.rename(directory.with_name(directory.name + _AWAY))
 
 
 def return_drive(directory: Path) -> None:
-    """Put a killed drive back."""
+    """Puts a killed drive back."""
     away = directory.with_name(directory.name + _AWAY)
     if away.exists():
         away.rename(directory)
 
 
 def wipe_drive(directory: Path) -> None:
-    """Replace a drive by an empty one."""
+    """Replaces a drive's directory with an empty one."""
     scrap = directory.with_name(directory.name + ".wiped")
     directory.rename(scrap)
     directory.mkdir(mode=0o700)
@@ -44,7 +44,7 @@ def wipe_drive(directory: Path) -> None:
 
 
 def corrupt_drive(directory: Path, rng: random.Random) -> int:
-    """Write over some bytes of each shard file, without a trace in times and sizes. Returns how many."""
+    """Overwrites a few bytes of each shard file, keeping its size and timestamps. Returns the number of files."""
     damaged = 0
     for path in sorted((directory / "shards").glob("*/*")):
         try:
@@ -55,12 +55,12 @@ def corrupt_drive(directory: Path, rng: random.Random) -> int:
             os.utime(path, ns=(stat.st_atime_ns, stat.st_mtime_ns))
             damaged += 1
         except OSError:
-            continue  # it was collected meanwhile
+            continue  # garbage collection has removed it
     return damaged
 
 
 def signal_node(state: Path, number: signal.Signals) -> None:
-    """Sends a signal to all processes of a running node. Raises OSError, ValueError."""
+    """Sends a signal to all processes of a running node. Raises OSError or ValueError."""
     node = _find_process(state)
     for pid in (node, *find_children(node).values()):
         with suppress(ProcessLookupError):  # it has ended with its parent
@@ -68,7 +68,7 @@ def signal_node(state: Path, number: signal.Signals) -> None:
 
 
 def kill_gateway(state: Path, rng: random.Random) -> bool:
-    """Kills one gateway of a running node. False: it has none. Raises OSError, ValueError."""
+    """Kills one gateway of a running node. Returns False if it has none. Raises OSError or ValueError."""
     children = find_children(_find_process(state))
     gateways = [pid for name, pid in sorted(children.items()) if name.startswith(GATEWAY_NAME)]
     if gateways:
@@ -81,18 +81,15 @@ def _find_process(state: Path) -> int:
 
 
 def cut_off(state: Path, *, is_cut_off: bool) -> None:
-    """Have a running node lose everything that it sends to other nodes, or gets from them; False ends that."""
+    """Starts or ends a simulated network partition between a running node and all its peers."""
     send_request(state, InjectPartition(is_cut_off))
 
 
 def shift_clock(state: Path, error_ms: int) -> None:
-    """Have a running node read its wall clock so far ahead (negative: behind); 0 ends that."""
+    """Makes a running node add `error_ms` to its wall clock. An error of 0 clears the fault."""
     send_request(state, InjectClockError(error_ms))
 
 
 def pretend(state: Path, drive: str, fault: DriveFaultKind) -> None:
-    """Have a running node treat a drive's disk as hanging ("hang"), "slow", "full" or failing ("errors").
-
-    "none" ends that.
-    """
+    """Makes a running node simulate a disk fault: "hang", "slow", "full" or "errors". "none" clears it."""
     send_request(state, InjectDriveFault(drive, fault))

@@ -1,4 +1,4 @@
-"""The fault "fill drive": objects that are written while a drive is full must survive the loss of another node."""
+"""The "fill drive" scenario: objects written while a drive is full must survive the loss of another node."""
 
 import http.client
 import time
@@ -16,7 +16,7 @@ _CLIENT_ERRORS = (OSError, http.client.HTTPException)
 
 
 def fill_drive(cluster: ChaosCluster, drive: ChaosDrive) -> None:
-    """Fill the drive, write objects, kill another node, and read them. Adds what is missing to `cluster.wrong`."""
+    """Fills the drive, writes objects, kills another node, and reads them back. Failures go to `cluster.wrong`."""
     victim = cluster.rng.choice([node for node in cluster.nodes if node is not drive.node])
     survivor = next(node for node in cluster.nodes if node not in (drive.node, victim))
     bodies = {
@@ -51,7 +51,7 @@ def _put(client: ClientConnection, key: str, body: bytes) -> bool:
 
 
 def _get(client: ClientConnection, key: str, deadline: float) -> bytes | None:
-    """Read an object, with retries until the deadline; None: it could not be read."""
+    """Reads an object, retrying until the deadline. Returns None if it could not be read."""
     while True:
         with suppress(*_CLIENT_ERRORS):
             status, body = client.ask("GET", f"/{BUCKET}/{key}")

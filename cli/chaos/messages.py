@@ -1,4 +1,4 @@
-"""An S3 request before it is signed, and its reply, as the clients of a chaos run see them."""
+"""The HTTP requests and responses of the chaos clients."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class HttpRequest(NamedTuple):
-    """`path` is not percent-encoded yet; `query` is. The names of the headers are in lower case."""
+    """An unsigned request. `query` is percent-encoded, but `path` is not. Header names are in lower case."""
 
     method: str
     path: str
@@ -16,7 +16,7 @@ class HttpRequest(NamedTuple):
 
 
 class HttpReply(NamedTuple):
-    """Status 0 means that no complete response arrived. The names of the headers are in lower case."""
+    """A response. Status 0 means that no complete response arrived. Header names are in lower case."""
 
     status: int = 0
     body: bytes = b""

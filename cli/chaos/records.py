@@ -1,4 +1,4 @@
-"""Records the writes of chaos clients, and finds lost and wrong objects among their reads. Pure."""
+"""Records the writes of chaos clients, and checks their reads for lost or wrong objects. Pure."""
 
 from collections.abc import Collection, Mapping
 from hashlib import sha256
@@ -6,11 +6,11 @@ from typing import TypeAlias
 
 import attrs
 
-Content: TypeAlias = tuple[int, int] | None  # number and size of a write; None: there is no object
+Content: TypeAlias = tuple[int, int] | None  # number and size of a write, or None for no object
 
 
 def body_of(key: str, content: tuple[int, int]) -> bytes:
-    """The bytes of a write. They name key and write, so that a mixture of two would show."""
+    """Returns the bytes of a write. They depend on the key and the write, so that mixed-up data is detected."""
     number, size = content
     pattern = sha256(f"{key} {number} {size}".encode()).digest()
     return (pattern * (size // len(pattern) + 1))[:size]
@@ -18,14 +18,14 @@ def body_of(key: str, content: tuple[int, int]) -> bytes:
 
 @attrs.frozen
 class Wrong:
-    """An answer that contradicts what was acknowledged before."""
+    """A response that contradicts an acknowledged write."""
 
     key: str
     found: str
 
 
 class Records:
-    """The keys of one client, which nobody else writes."""
+    """The possible contents of one client's keys, which no other client writes."""
 
     def __init__(self) -> None:
         self._allowed: dict[str, set[Content]] = {}
@@ -38,13 +38,13 @@ class Records:
         return self._allowed.keys()
 
     def may_write(self, key: str) -> bool:
-        """False: a write of unknown outcome may still take effect, and another one would hide what it does."""
+        """Returns False if an earlier write may still take effect, which would make a new one impossible to check."""
         return key not in self._uncertain
 
     def written(
         self, key: str, content: Content, *, is_acknowledged: bool, was_repeated: bool
     ) -> None:
-        """Note the outcome of a PUT or DELETE."""
+        """Records the outcome of a PUT or DELETE."""
         if is_acknowledged:
             self._allowed[key] = {content}
         else:
@@ -53,7 +53,7 @@ class Records:
             self._uncertain.add(key)
 
     def check_body(self, key: str, body: bytes | None) -> None:
-        """Check the answer to a GET; None: 404."""
+        """Checks the response to a GET. `body` is None for a 404."""
         allowed = self._allowed.get(key, {None})
         if body is None:
             if None not in allowed:
@@ -62,10 +62,10 @@ class Records:
             self.wrong[key] = Wrong(key, f"{len(body)} wrong bytes")
 
     def check_listing(self, listed: Mapping[str, int]) -> None:
-        """Check a whole listing: the sizes of this client's keys."""
+        """Checks a complete listing of this client's keys, given as sizes by key."""
         for key, allowed in self._allowed.items():
             sizes = {None if content is None else content[1] for content in allowed}
             if listed.get(key) not in sizes:
                 self.wrong[key] = Wrong(key, f"listed with {listed.get(key)} bytes, not {sizes}")
         for key in listed.keys() - self._allowed.keys():
-            self.wrong[key] = Wrong(key, "listed, and was never written")
+            self.wrong[key] = Wrong(key, "listed, but never written")

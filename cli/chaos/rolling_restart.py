@@ -1,4 +1,4 @@
-"""The fault "rolling restart": every node is restarted as the operator's guide says, and no request may fail."""
+"""The "rolling restart" scenario: every node is restarted as documented for operators, and no request may fail."""
 
 import subprocess
 import time
@@ -8,13 +8,13 @@ from cli.chaos.records import Wrong
 from cli.demo.local_cluster import LocalNode
 from storectl.__main__ import STORECTL_COMMAND
 
-_GATE_SECONDS = 180  # a gate that does not open under load fails the run
-_BALANCER_SECONDS = 2.0  # for the requests that were sent to the node to end
+_GATE_SECONDS = 180  # the run fails if the stop gate takes longer under load
+_BALANCER_SECONDS = 2.0  # time for the node's requests in flight to finish
 _REBOOT_SECONDS = 5.0
 
 
 def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
-    """Restart one node after the other, and wait for nothing but `node maintenance on` in between."""
+    """Restarts the nodes one at a time, relying only on `node maintenance on` to decide when that is safe."""
     for node in cluster.nodes:
         gate = subprocess.run(  # noqa: S603
             [*STORECTL_COMMAND, "node", "maintenance", "on", "--timeout", str(_GATE_SECONDS),
@@ -32,7 +32,7 @@ def restart_all_nodes(cluster: ChaosCluster, _: ChaosDrive) -> None:
         time.sleep(_REBOOT_SECONDS)
         node.start()
         if not _wait_until_ready(cluster, node):
-            return  # the run finds that the store does not become whole
+            return  # the run then reports that the store did not recover
         cluster.drained.discard(node.s3)
 
 

@@ -1,4 +1,4 @@
-"""Makes a cluster of its own, breaks it while clients work, and waits after each fault until it is whole again."""
+"""A chaos run: starts a cluster, injects faults while clients use it, and waits for recovery after each fault."""
 
 import random
 import time
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import attrs
 
-from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, Felt
+from cli.chaos.clients import BUCKET, ChaosClient, ClientConnection, ClientStats
 from cli.chaos.cluster import ChaosCluster
 from cli.chaos.records import Wrong
 from cli.chaos.scenarios import SCENARIOS
@@ -24,51 +24,51 @@ _QUIET_SECONDS = 3.0  # before the first fault, and after each
 
 @attrs.frozen
 class Fault:
-    """One fault, and what came of it."""
+    """One injected fault and its effects."""
 
     what: str
     target: str
-    seconds: float  # that it lasted
-    whole_seconds: float | None  # from its end until the store was whole again; None: it never was
-    felt: Felt
+    seconds: float  # the duration of the fault
+    whole_seconds: float | None  # from its end to recovery; None if the store did not recover
+    stats: ClientStats
     is_planned: bool = False  # see Scenario
 
     @property
     def is_good(self) -> bool:
-        """Whether the store became whole again, and no client has noticed a planned fault."""
-        return self.whole_seconds is not None and not (self.is_planned and self.felt.failed_first)
+        """Whether the store recovered and, for a planned fault, no client noticed it."""
+        return self.whole_seconds is not None and not (self.is_planned and self.stats.failed_first)
 
 
 @attrs.define
 class Verdict:
-    """What a run has shown."""
+    """The result of a run."""
 
     seed: int
     seconds: float = 0.0
-    felt: Felt = attrs.field(factory=Felt)
+    stats: ClientStats = attrs.field(factory=ClientStats)
     faults: list[Fault] = attrs.field(factory=list)
     wrong: list[Wrong] = attrs.field(factory=list)
     objects: int = 0  # keys that were checked in the end
-    version_outcomes: Counter[Outcome] = attrs.field(factory=Counter)  # on keys of many versions
+    version_outcomes: Counter[Outcome] = attrs.field(factory=Counter)  # of the versioning workload
 
     @property
     def is_good(self) -> bool:
-        """Whether nothing was lost, and the store has passed each fault."""
+        """Whether nothing was lost and the store passed every fault."""
         return not self.wrong and all(fault.is_good for fault in self.faults)
 
 
 class ChaosRun:
-    """One run on a cluster below `root`, a new directory. Call `run` once."""
+    """One run on a cluster under the new directory `root`. Call `run` once."""
 
     def __init__(self, root: Path, seed: int, say: Callable[[str], None]) -> None:
         self._root, self._say = root, say
         self._rng = random.Random(seed)  # noqa: S311 - no secret
         self._cluster = ChaosCluster(root, self._rng)
-        self._felt = Felt()  # during the present fault
+        self._fault_stats = ClientStats()  # during the current fault
         self.verdict = Verdict(seed, wrong=self._cluster.wrong)
 
     def run(self, seconds: float, only: Sequence[str] = ()) -> Verdict:
-        """Break the store for so long, with these kinds of faults alone if there are any. Raises StartError."""
+        """Injects faults for `seconds`, restricted to the kinds in `only` if there are any. Raises StartError."""
         kinds = [kind for kind in SCENARIOS if not only or kind in only]
         verdict = self.verdict
         try:
@@ -80,7 +80,7 @@ class ChaosRun:
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
                     order = order or self._rng.sample(kinds, len(kinds))
-                    verdict.faults.append(self._break(order.pop(), version_clients))
+                    verdict.faults.append(self._run_fault(order.pop(), version_clients))
                     time.sleep(_QUIET_SECONDS)
                 verdict.seconds = time.monotonic() - begun
             self._say("reading everything once more")
@@ -97,14 +97,14 @@ class ChaosRun:
 
     @contextmanager
     def _clients(self) -> Iterator[Sequence[ChaosClient]]:
-        """Let clients work while the block runs."""
+        """Runs the clients for the duration of the block."""
         keys = self._cluster.keys()
         endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
         with closing(ClientConnection(endpoints[0], keys)) as first:
             first.ask("PUT", f"/{BUCKET}")
-        felt = [self.verdict.felt, self._felt]
+        stats = [self.verdict.stats, self._fault_stats]
         clients = [
-            ChaosClient(number, endpoints, keys, self.verdict.seed, felt, self._cluster.drained)
+            ChaosClient(number, endpoints, keys, self.verdict.seed, stats, self._cluster.drained)
             for number in range(CLIENTS)
         ]
         for client in clients:
@@ -117,7 +117,7 @@ class ChaosRun:
 
     @contextmanager
     def _version_clients(self) -> Iterator[VersionClients]:
-        """Let clients change the versions of shared keys while the block runs."""
+        """Runs the clients of the versioning workload for the duration of the block."""
         endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
         clients = VersionClients(endpoints, self._cluster.keys(), self.verdict.seed)
         clients.start()
@@ -126,9 +126,9 @@ class ChaosRun:
         finally:
             clients.end()
 
-    def _break(self, kind: str, version_clients: VersionClients) -> Fault:
-        """Do one fault, end it, and wait until the store is whole."""
-        self._felt.reset()
+    def _run_fault(self, kind: str, version_clients: VersionClients) -> Fault:
+        """Injects one fault, clears it, and waits until the store has recovered."""
+        self._fault_stats.reset()
         scenario, drive = SCENARIOS[kind], self._cluster.choose_drive()
         target = scenario.target(drive)
         self._say(f"{kind}: {target}")
@@ -138,10 +138,8 @@ class ChaosRun:
         # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
         with version_clients.pausing_after(_LOADED_SECONDS):
             whole = self._cluster.wait_whole()
-        self._say(
-            "  whole again after " + (f"{whole - ended:.0f} s" if whole else "no time: it is not")
-        )
+        self._say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
         return Fault(
-            kind, target, ended - begun, None if whole is None else whole - ended, self._felt.copy(),
+            kind, target, ended - begun, None if whole is None else whole - ended, self._fault_stats.copy(),
             scenario.is_planned,
         )  # fmt: skip

@@ -1,4 +1,4 @@
-"""The faults of a chaos run. Each function injects one fault, waits, and ends it."""
+"""The scenarios of a chaos run. Each function injects one fault, waits, and clears it."""
 
 import subprocess
 import time
@@ -21,14 +21,14 @@ Inject = Callable[[ChaosCluster, ChaosDrive], None]
 
 
 class Scenario(NamedTuple):
-    """A kind of fault. It gets a random drive, and hits that drive, its node, or all nodes."""
+    """A kind of fault. It is given a random drive, and affects that drive, its node, or all nodes."""
 
     scope: Literal["drive", "node", "cluster"]
     inject: Inject
     is_planned: bool = False  # no request may fail, not even its first attempt
 
     def target(self, drive: ChaosDrive) -> str:
-        """Name what the fault hits, for the verdict."""
+        """Describes what the fault affects, for the verdict."""
         if self.scope == "cluster":
             return "all nodes"
         node = f"node {drive.node.number}"
@@ -78,7 +78,7 @@ def _cut_off_node(_: ChaosCluster, drive: ChaosDrive) -> None:
 
 
 def _jump_clocks(cluster: ChaosCluster, drive: ChaosDrive) -> None:
-    """First one clock is wrong, then all. Clients are refused while a clock is more than 15 minutes off."""
+    """Shifts one clock, and then all clocks. Requests are refused while a clock is more than 15 minutes off."""
     for nodes in ([drive.node], cluster.nodes):
         error_ms = cluster.rng.choice((-1, 1)) * cluster.rng.choice(_CLOCK_ERRORS_MS)
         for wrong_ms in (error_ms, 0):
@@ -87,7 +87,7 @@ def _jump_clocks(cluster: ChaosCluster, drive: ChaosDrive) -> None:
             time.sleep(5)
 
 
-def _pretended(kind: DriveFaultKind, seconds: float) -> Inject:
+def _on_one_drive(kind: DriveFaultKind, seconds: float) -> Inject:
     def inject(_: ChaosCluster, drive: ChaosDrive) -> None:
         faults.pretend(drive.node.state, drive.name, kind)
         time.sleep(seconds)
@@ -97,7 +97,7 @@ def _pretended(kind: DriveFaultKind, seconds: float) -> Inject:
 
 
 def _on_many_drives(kind: DriveFaultKind, state: str, counts: Sequence[int]) -> Inject:
-    """Pretend a fault on one of `counts` drives at once, until one of them is in `state`."""
+    """Injects a fault into several drives until one is in `state`. Their number is drawn from `counts`."""
 
     def inject(cluster: ChaosCluster, _: ChaosDrive) -> None:
         drives = cluster.rng.sample(cluster.drives(), cluster.rng.choice(counts))
@@ -125,8 +125,8 @@ SCENARIOS: Mapping[str, Scenario] = {
     "wipe drive": Scenario("drive", _wipe_drive),
     "corrupt drive": Scenario("drive", _corrupt_drive),
     "fill drive": Scenario("drive", fill_drive),
-    "hang drive": Scenario("drive", _pretended("hang", 10)),
-    "slow drive": Scenario("drive", _pretended("slow", 15)),
+    "hang drive": Scenario("drive", _on_one_drive("hang", 10)),
+    "slow drive": Scenario("drive", _on_one_drive("slow", 15)),
     "all drives stall": Scenario("cluster", _on_many_drives("hang", "hung", [NODES * DRIVES])),
     "I/O errors that pass": Scenario(
         "cluster", _on_many_drives("errors", "faulty", [3, NODES * DRIVES])

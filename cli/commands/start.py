@@ -1,4 +1,4 @@
-"""The command `node start`. It loads no other command: a node would keep them in memory for all its life."""
+"""The command `node start`. It imports no other command, because a node would keep them in memory while it runs."""
 
 import sys
 from pathlib import Path
@@ -43,7 +43,7 @@ from cli.exits import fail
     "--workers",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Processes that serve clients; it may differ at each start. Default: by the cores and the memory.",
+    help="The number of processes that serve clients. The default depends on the cores and the memory.",
 )
 @STATE
 @click.option(
@@ -136,7 +136,7 @@ def node_temporary(directory: Path, listen: str) -> None:
 
 
 def _run_in_memory(listen: str) -> None:
-    """Runs a store for tests until it is stopped. It is gone at the end."""
+    """Runs a temporary store for tests until it is stopped, and then deletes it."""
     from storectl.testing import StoreError, running_store  # noqa: PLC0415 - other nodes need neither
 
     try:

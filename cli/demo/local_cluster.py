@@ -1,4 +1,4 @@
-"""Runs a cluster on this machine: each node is a `storectl node start` with directories of its own."""
+"""Runs a cluster on this machine. Each node is a `storectl node start` process with its own directories."""
 
 import http.client
 import os
@@ -18,7 +18,7 @@ from storectl.__main__ import STORECTL_COMMAND
 DRIVES, CODE = 2, "4+2"  # for three nodes
 _ONE_WORKER = {"STORECTL_NODE_WORKERS": "1"}  # by default each node would take all cores
 _START_SECONDS = 120.0
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class StartError(Exception):
@@ -33,12 +33,12 @@ class LocalNode:
     number: int
     s3: str
     peers: str
-    settings: Mapping[str, str] = attrs.field(factory=dict)  # variables of its environment
+    settings: Mapping[str, str] = attrs.field(factory=dict)  # extra environment variables
     process: "subprocess.Popen[bytes] | None" = None
 
     @property
     def directory(self) -> Path:
-        """Everything of this node lies there."""
+        """The directory that holds all of this node's files."""
         return self.root / f"node{self.number}"
 
     @property
@@ -48,12 +48,12 @@ class LocalNode:
 
     @property
     def log(self) -> Path:
-        """What the node says since its last start."""
+        """The node's log since its last start."""
         return self.directory / "log"
 
     @property
     def command(self) -> str:
-        """What starts the node once it is a member, for people to copy."""
+        """The shell command that starts the node once it is a member."""
         drives = f"'{self.directory}/drive{{1...{DRIVES}}}'"
         return (
             f".venv/bin/storectl node start --name node{self.number} --state {self.state} "
@@ -61,7 +61,7 @@ class LocalNode:
         )
 
     def start(self, *arguments: str) -> None:
-        """Start the process."""
+        """Starts the process."""
         self.directory.mkdir(mode=0o700, exist_ok=True)
         (self.state / ENDPOINT_FILE).unlink(missing_ok=True)
         command = [*STORECTL_COMMAND, *shlex.split(self.command)[1:], *arguments]
@@ -72,12 +72,12 @@ class LocalNode:
         (self.directory / "pid").write_text(f"{self.process.pid}\n")
 
     def is_ready(self) -> bool:
-        """Whether the node serves clients. Raises StartError where its process has ended."""
+        """Returns whether the node serves clients. Raises StartError if its process has exited."""
         assert self.process is not None
         if self.process.poll() is not None:
             raise StartError(f"node {self.number} did not start:\n{self.log.read_text()}")
         if not (self.state / ENDPOINT_FILE).exists():
-            return False  # whoever listens there already is somebody else
+            return False  # anything that listens on the port is another process
         try:
             with closing(http.client.HTTPConnection(self.s3, timeout=5)) as connection:
                 connection.request("GET", "/-/ready")
@@ -87,10 +87,7 @@ class LocalNode:
 
 
 def start_cluster(nodes: Sequence[LocalNode]) -> None:
-    """Start all nodes, and wait until they serve. Those that never came up form the cluster, or join it.
-
-    Raises StartError.
-    """
+    """Starts all nodes and waits until they are ready. New nodes bootstrap or join the cluster. Raises StartError."""
     first, *others = nodes
     is_new = {node.number: not (node.state / NODE_FILE).exists() for node in nodes}
     forming = ["--bootstrap", str(len(nodes)), "--erasure", CODE] if is_new[first.number] else []
@@ -105,11 +102,10 @@ def start_cluster(nodes: Sequence[LocalNode]) -> None:
         write_private(token, _make_token(first, len(others), deadline))
     for node in joining:
         node.start("--seed", first.peers, "--token-file", str(token))
-    while len(nodes) > sum(
-        [node.is_ready() for node in nodes]
-    ):  # all are asked: any may have ended
-        _check(deadline, first.root)
-        time.sleep(_LOOK_SECONDS)
+    # Poll every node each time, since any of them may have exited.
+    while len(nodes) > sum(node.is_ready() for node in nodes):
+        _check_deadline(deadline, first.root)
+        time.sleep(_POLL_SECONDS)
     token.unlink(missing_ok=True)
 
 
@@ -121,12 +117,12 @@ def _make_token(first: LocalNode, uses: int, deadline: float) -> bytes:
         )
         if answer.returncode == 0:
             return answer.stdout
-        first.is_ready()  # raises where it has ended
-        _check(deadline, first.root)
-        time.sleep(_LOOK_SECONDS)
+        first.is_ready()  # raises StartError if the node has exited
+        _check_deadline(deadline, first.root)
+        time.sleep(_POLL_SECONDS)
 
 
-def _check(deadline: float, root: Path) -> None:
+def _check_deadline(deadline: float, root: Path) -> None:
     if time.monotonic() > deadline:
         raise StartError(
             f"the cluster is not ready after {_START_SECONDS:.0f} s: see {root}/node*/log"
@@ -134,12 +130,12 @@ def _check(deadline: float, root: Path) -> None:
 
 
 def stop_cluster(nodes: Sequence[LocalNode]) -> None:
-    """Stop all nodes gracefully, at the same time. After Ctrl-C the terminal has told them already."""
+    """Stops all nodes gracefully and concurrently, and waits for them to exit."""
     processes = [node.process for node in nodes if node.process is not None]
     for process in processes:
         process.terminate()
     while any(process.poll() is None for process in processes):
         try:
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         except KeyboardInterrupt:
-            continue  # they stop as fast as requests in flight allow
+            continue  # they are already stopping

@@ -1,4 +1,4 @@
-"""`make cluster`: three nodes of two local directories each as one cluster, and what to try next. Each is a `storectl node start`."""
+"""Implements `make cluster`: starts three local nodes with two drives each, and prints what to try next."""
 
 import os
 import signal
@@ -12,11 +12,11 @@ from cluster.state.directory import CREDENTIALS_FILE
 
 _DIRECTORY = Path("storectl-cluster")
 _NODES = 3
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 def main() -> int:
-    """Start the nodes, print what to try, and stay with them; the exit status."""
+    """Starts the nodes, prints what to try, and waits until they exit. Returns the exit status."""
     s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
     nodes = [
@@ -24,13 +24,14 @@ def main() -> int:
         for number in range(_NODES)
     ]
     _DIRECTORY.mkdir(mode=0o700, exist_ok=True)
-    for number in (signal.SIGTERM, signal.SIGHUP):  # the nodes themselves outlive their terminal
+    # A node treats SIGHUP as a reload, and would outlive the terminal.
+    for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     try:
         print(f"starting {_NODES} nodes; their logs are {_DIRECTORY}/node*/log", flush=True)
         start_cluster(nodes)
-        _explain(nodes)
-        _stay(nodes)
+        _print_instructions(nodes)
+        _watch_nodes(nodes)
     except StartError as error:
         print(f"storectl: {error}", file=sys.stderr)
         return 1
@@ -41,12 +42,12 @@ def main() -> int:
     return 0
 
 
-def _explain(nodes: list[LocalNode]) -> None:
+def _print_instructions(nodes: list[LocalNode]) -> None:
     environment = write_environment(_DIRECTORY, nodes[0].state, f"http://{nodes[0].s3}")
     endpoints = "\n".join(f"  node {node.number}       http://{node.s3}" for node in nodes)
     print(
         f"""
-storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives below {_DIRECTORY}/, erasure code {CODE}.
+storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives under {_DIRECTORY}/, erasure code {CODE}.
 Every node serves every object, and any one of them may die.
 
 {endpoints}
@@ -61,14 +62,14 @@ Things to try, in another terminal:
   aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
   .venv/bin/storectl cluster status --state {nodes[0].state}
 
-Ctrl-C stops the cluster; `make cluster` takes the data up again.
+Ctrl-C stops the cluster; `make cluster` restarts it with the same data.
 """,
         flush=True,
     )
 
 
-def _stay(nodes: list[LocalNode]) -> None:
-    """Until no node runs any more; says of each that ends how to start it again."""
+def _watch_nodes(nodes: list[LocalNode]) -> None:
+    """Waits until all nodes have exited. For each one that exits, prints the command that restarts it."""
     running = list(nodes)
     while running:
         for node in list(running):
@@ -77,11 +78,11 @@ def _stay(nodes: list[LocalNode]) -> None:
                 running.remove(node)
                 how = f"was killed (signal {-status})" if status < 0 else f"ended (status {status})"
                 print(
-                    f"node {node.number} {how}; {len(running)} of {_NODES} run. To start it again, in another terminal:\n"
+                    f"node {node.number} {how}; {len(running)} of {_NODES} are running. To start it again, in another terminal:\n"
                     f"\n  {node.command}\n",
                     flush=True,
                 )
-        time.sleep(_LOOK_SECONDS)
+        time.sleep(_POLL_SECONDS)
 
 
 if __name__ == "__main__":

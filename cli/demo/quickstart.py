@@ -1,4 +1,4 @@
-"""Runs `make start`: starts a node on six local directories by `storectl node start`, and prints what to try next."""
+"""Implements `make start`: starts a node on six local directories, and prints what to try next."""
 
 import json
 import os
@@ -18,26 +18,30 @@ _START_SECONDS = 60.0
 
 
 def main() -> int:
-    """Starts the node, explains it once it listens, and waits for its end. Returns its exit status."""
+    """Starts the node, prints what to try once it listens, and waits until it exits. Returns its exit status."""
     root = _DIRECTORY.absolute()
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
     root.mkdir(mode=0o700, exist_ok=True)
     command = [*STORECTL_COMMAND, "node", "start", "--listen", listen]
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
-    for number in (signal.SIGTERM, signal.SIGHUP):  # the node itself outlives its terminal
+    # A node treats SIGHUP as a reload, and would outlive the terminal.
+    for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: node.terminate())
     deadline = time.monotonic() + _START_SECONDS
     while not (endpoint := _find_endpoint(state, node.pid)):
         if node.poll() is not None or time.monotonic() > deadline:
-            return _end(node)
+            return _wait_for_exit(node)
         time.sleep(0.05)
-    _explain(endpoint, state)
-    return _end(node)
+    _print_instructions(endpoint, state)
+    return _wait_for_exit(node)
 
 
 def _find_endpoint(state: Path, pid: int) -> str:
-    """Finds where that node listens; empty: not yet. The file may be that of another one, running or killed."""
+    """Returns the S3 endpoint of the node with this process id, or an empty string if it is not listening yet.
+
+    The file may have been written by another process, running or killed.
+    """
     try:
         found = json.loads((state / ENDPOINT_FILE).read_text())
     except (FileNotFoundError, ValueError):  # a power cut may leave the file empty
@@ -46,7 +50,7 @@ def _find_endpoint(state: Path, pid: int) -> str:
 
 
 def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
-    """Writes a file for shells that gives S3 clients the endpoint and the root key pair."""
+    """Writes a shell script that exports the endpoint and the root credentials for S3 clients."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
     path, values = directory / "env", {
         "AWS_ENDPOINT_URL": endpoint,
@@ -59,11 +63,11 @@ def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
     return path
 
 
-def _explain(endpoint: str, state: Path) -> None:
+def _print_instructions(endpoint: str, state: Path) -> None:
     shown, environment = os.path.relpath(state), write_environment(_DIRECTORY, state, endpoint)
     print(
         f"""
-storectl is running: one node, six directories as drives below {_DIRECTORY}/, erasure code 4+2.
+storectl is running: one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.
 
   endpoint     {endpoint}
   keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)
@@ -80,13 +84,13 @@ Things to try, in another terminal:
   .venv/bin/storectl cluster status --state {shown}
 
 Back up the secrets, without which no access key works: .venv/bin/storectl cluster backup FILE --state {shown}
-Ctrl-C stops it; `make start` takes the data up again.
+Ctrl-C stops it; `make start` restarts it with the same data.
 """,
         flush=True,
     )
 
 
-def _end(node: "subprocess.Popen[bytes]") -> int:
+def _wait_for_exit(node: "subprocess.Popen[bytes]") -> int:
     while True:
         try:
             return node.wait()

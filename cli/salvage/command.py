@@ -41,11 +41,11 @@ if TYPE_CHECKING:
     help="A new or empty directory for the objects.",
 )
 @click.option("--bucket", "buckets", multiple=True, help="Only this bucket. May be repeated.")
-@click.option("--prefix", default="", help="Only keys that begin like this.")
+@click.option("--prefix", default="", help="Only keys with this prefix.")
 @click.option(
     "--backup",
     type=click.Path(path_type=Path),
-    help="The file of `cluster backup`, for encrypted objects; --state does the same.",
+    help="A file from `cluster backup`, to decrypt encrypted objects. --state works too.",
 )
 @PASSPHRASE
 @STATE
@@ -64,10 +64,11 @@ def salvage_command(
     """Copy the objects of a stopped store from its drives into a directory.
 
     It needs no quorum and never writes to the drives, which may be faulty, damaged or mounted read-only. Current
-    versions go to objects/BUCKET/KEY, older ones to versions/, and those whose keys are no usable paths to renamed/.
-    manifest.jsonl has the key, path and metadata of each. Objects that cannot be decoded are listed.
+    versions go to objects/BUCKET/KEY, older ones to versions/, and those whose keys are not usable as paths to
+    renamed/. manifest.jsonl lists the key, path and metadata of each. Objects that cannot be decoded are reported.
 
-    Exit status 0: every object was written. 1: some were not, or some may be unknown because too few drives are left.
+    The exit status is 0 if every object was written. It is 1 if some were not, or if too few drives are left to know
+    all objects.
     """
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
     from cli.serve.machine import allow_many_files  # noqa: PLC0415 - slow to load

@@ -1,12 +1,12 @@
-"""Writes salvaged objects into a directory, under their keys wherever that is safe. Blocking.
+"""Writes salvaged objects into a directory, using their keys as paths where that is safe. Blocking.
 
     objects/BUCKET/KEY               the current version
     versions/BUCKET/KEY.VERSION_ID   an older version
-    renamed/BUCKET/HASH.VERSION_ID   a version whose key is no usable path; HASH is the SHA-256 of the key
+    renamed/BUCKET/HASH.VERSION_ID   a version whose key is not a usable path; HASH is the SHA-256 of the key
 
-Keys come from clients and are not trusted. A key is only used as a path if it has no empty, `.` or `..` component and
-no control character. The directory is new, only this class writes to it, and it makes no links: so no path leads out of
-it. No file is ever replaced, so keys that the file system takes for equal do not overwrite each other either.
+Keys are untrusted. A key is used as a path only if it has no empty, `.` or `..` component and no control character. The
+directory is new, and only this module writes to it and creates no links, so no path can escape it. No file is ever
+replaced, so keys that the file system treats as equal cannot overwrite each other.
 """
 
 import ctypes
@@ -29,7 +29,7 @@ _UNUSABLE_NAME = frozenset(
 
 
 class OutputDirectory:
-    """The result of a salvage. Made by `open_output`. All methods raise OSError, for example when it is full."""
+    """The target directory of a salvage, created by `open_output`. Its methods may raise OSError."""
 
     def __init__(self, root: Path, manifest: TextIO) -> None:
         self._root, self._manifest = root, manifest
@@ -51,17 +51,17 @@ class OutputDirectory:
                 file.writelines(chunks)
                 is_directory = wanted.endswith("/") and not file.tell()
             os.utime(partial, ns=(mtime_ms * 1_000_000,) * 2)
-            if self._place(None if is_directory else partial, wanted):
+            if self._move_into_place(None if is_directory else partial, wanted):
                 return wanted
             renamed = f"renamed/{bucket}/{hashlib.sha256(key).hexdigest()}.{version_id}"
-            if not self._place(partial, renamed):
+            if not self._move_into_place(partial, renamed):
                 raise OSError(f"{self._root / renamed} cannot be created")
             return renamed
         finally:
             partial.unlink(missing_ok=True)
 
-    def _place(self, file: Path | None, relative: str) -> bool:
-        """Moves the file to a path, or makes a directory there. False: the path is unsafe, taken or impossible."""
+    def _move_into_place(self, file: Path | None, relative: str) -> bool:
+        """Moves the file to a path, or creates a directory there. Returns False if the path is unsafe or unusable."""
         *directories, last = relative.split("/")
         named = directories if file is None else [*directories, last]
         if any(one in {"", ".", ".."} or _has_control_character(one) for one in named):
@@ -96,15 +96,17 @@ def _has_control_character(name: str) -> bool:
 def open_output(root: Path, drives: Sequence[Path]) -> Iterator[OutputDirectory]:
     """Creates the directory. When the block ends without an error, all files in it are durable.
 
-    Raises ConfigError if it is not empty or lies in one of the drives, and OSError.
+    Raises ConfigError if it is not empty or is inside one of the drives, and OSError if writing fails.
     """
     for drive in drives:
         if root.resolve().is_relative_to(drive.resolve()):
-            raise ConfigError(f"{root} lies in the drive {drive}: name a directory on another disk")
+            raise ConfigError(
+                f"{root} is inside the drive {drive}: choose a directory on another disk"
+            )
     try:
         root.mkdir(parents=True, exist_ok=True)
         if any(entry.name != "lost+found" for entry in root.iterdir()):
-            raise ConfigError(f"{root} is not empty: name a new or empty directory")
+            raise ConfigError(f"{root} is not empty: choose a new or empty directory")
         manifest = (root / MANIFEST_FILE).open("x", encoding="ascii")
     except OSError as error:
         raise ConfigError(f"{root} cannot be written: {error.strerror}") from error

@@ -20,20 +20,22 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def read_plaintext(
     found: OfflineObject, secrets: Mapping[bytes, bytes]
 ) -> Iterator[bytes | memoryview]:
-    """Yields the bytes of an object. `secrets`: those of the cluster's encryption keys, by their ids.
+    """Yields the decrypted bytes of an object. `secrets` maps the ids of the key-encryption keys to their secrets.
 
-    Raises SealedError if its key is not there, and CorruptError, possibly after the last byte.
+    Raises SealedError if the object's key is missing, and CorruptError, possibly only after the last byte.
     """
     encryption = decode(found.version.attributes).encryption
     if not encryption.algorithm:
         yield from found.read()
         return
     if encryption.algorithm == CUSTOMER:
-        raise SealedError("it is encrypted with a key of the client (SSE-C), which is not stored")
+        raise SealedError(
+            "it is encrypted with a customer-provided key (SSE-C), which is not stored"
+        )
     if encryption.key_encryption_key not in secrets:
         raise SealedError(
-            "it is encrypted, and its key was not found: name the cluster's backup by --backup, or a state directory "
-            "by --state, and the drives of the system set"
+            "it is encrypted, and its key was not found: pass the cluster's backup to --backup, or a state directory "
+            "to --state, and include the drives of the system set"
         )
     stored, pending = found.read(), bytearray()
     try:
@@ -50,7 +52,7 @@ def read_plaintext(
 
 
 def describe_object(found: OfflineObject, secrets: Mapping[bytes, bytes]) -> dict[str, Any]:
-    """Returns what S3 tells about a version, as docs/formats/salvage.md has it. `secrets`: see `read_plaintext`."""
+    """Returns the manifest entry of a version (docs/formats/salvage.md). See `read_plaintext` for `secrets`."""
     version = found.version
     entry: dict[str, Any] = {
         "bucket": found.bucket,

@@ -1,4 +1,4 @@
-"""Carries out a salvage: finds the keys, and copies every version from the drives into the output. Blocking."""
+"""Runs a salvage: finds the encryption keys, and copies every version from the drives to the output. Blocking."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -18,7 +18,7 @@ from cluster.state.directory import StateDirectory
 
 @attrs.define(kw_only=True)
 class Summary:
-    """What a salvage has achieved. Each version counts as an object."""
+    """The result of a salvage. Each version counts as an object."""
 
     cluster: str
     written: int = 0
@@ -42,7 +42,7 @@ class Selection:
     prefix: bytes = b""
 
     def includes(self, found: OfflineObject) -> bool:
-        """Whether the object is one of them."""
+        """Returns whether the object is selected."""
         in_bucket = not self.buckets or found.bucket in self.buckets
         return in_bucket and found.key.startswith(self.prefix)
 
@@ -95,10 +95,10 @@ def _salvage_object(
 
 
 def _directories_first(objects: Iterable[OfflineObject]) -> Iterator[OfflineObject]:
-    """Holds the current version of a key back until all keys that begin with it have passed.
+    """Defers the current version of each key until all keys that have it as a prefix have been yielded.
 
-    Of `a` and `a/…` only one can have its name in a file system. This way the one object is renamed, and not all those
-    in the directory. Each key that is held back is a prefix of the next, so there are at most 1,024 of them.
+    A file system cannot hold both a file `a` and a directory `a/`. With this order the single object is renamed, rather
+    than all those in the directory. Each deferred key is a prefix of the next, so there are at most 1,024.
     """
     held: list[OfflineObject] = []
     for one in objects:
@@ -114,12 +114,12 @@ def _directories_first(objects: Iterable[OfflineObject]) -> Iterator[OfflineObje
 def _given_keys(
     cluster: ClusterId, backup: Backup | None, state: StateDirectory | None, warnings: list[str]
 ) -> tuple[list[bytes], list[bytes]]:
-    """Returns the master keys and the private keys of authorities that the operator has named. Raises ConfigError."""
+    """Returns the master keys and CA private keys from the backup and the state directory. Raises ConfigError."""
     master_keys, authority_keys = [], []
     if backup is not None:
         if backup.cluster != cluster:
             raise ConfigError(
-                f"the backup is of cluster {backup.cluster.hex()[:8]}, and the drives belong to {cluster.hex()[:8]}"
+                f"the backup is from cluster {backup.cluster.hex()[:8]}, but the drives belong to {cluster.hex()[:8]}"
             )
         master_keys.append(backup.master_key)
         authority_keys.append(backup.authority.key)

@@ -1,1 +1,1 @@
-"""The server process: composes a node from the store, the S3 front end and this machine."""
+"""The server processes, which combine the store, the S3 front end and the operating system into a node."""

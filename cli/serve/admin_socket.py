@@ -1,6 +1,7 @@
-"""Serves the table of admin operations to local operators, as HTTP with JSON over a unix socket.
+"""Serves the admin operations to local operators, as JSON over HTTP on a Unix socket.
 
-The socket has mode 0600 in the state directory, so anyone who can connect may do everything.
+The socket is in the state directory and has mode 0600. That is the only access control: any client that can connect may
+run every operation.
 """
 
 import json
@@ -57,7 +58,7 @@ def _validate_policy(name: str, document: str) -> list[str]:
 
 
 class AdminHandler:
-    """Implements s3.protocol.messages.Handler: decodes a request, has it executed, and encodes its response or its error."""
+    """The HTTP handler of the admin socket, which decodes a request, executes it, and encodes the result."""
 
     def __init__(
         self,
@@ -79,7 +80,7 @@ class AdminHandler:
             return _json(200, await self._execute(request, AdminCaller("local", head.remote)))
         except AdminError as error:
             return _json(error.status, {"error": str(error)})
-        except BodyError:  # the client has gone before its request was complete
+        except BodyError:  # the client disconnected before sending the whole request
             return Response(status=400, close=True)
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
@@ -97,7 +98,7 @@ def open_admin(node: Node, operations: OperationTable, emit: Emit) -> AdminHandl
 def open_bootstrap_admin(
     server: JoinServer, operations: OperationTable, emit: Emit
 ) -> AdminHandler:
-    """Returns the handler for a node that waits for the other nodes of a new cluster. It only creates join tokens."""
+    """Returns the handler for use during bootstrap, which can only create join tokens."""
     return AdminHandler(operations, partial(_execute_during_bootstrap, server, emit))
 
 
@@ -143,7 +144,7 @@ def _json(status: int, content: Any) -> Response:
 
 
 async def listen(state: Path) -> trio.SocketListener:
-    """Opens the listener. The drives' locks prove that the process that left an older socket file has ended."""
+    """Opens the listener. A stale socket file is safe to replace, because this process holds the node's locks."""
     (state / SOCKET).unlink(missing_ok=True)
     sock = trio.socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     with short_path(state / SOCKET) as path:

@@ -1,6 +1,6 @@
-"""Finds how many cores and how much memory the node may use, and how many workers suit that.
+"""Determines the cores and memory that the node may use, and a suitable number of workers.
 
-Containers and systemd set limits through cgroups. Those of every cgroup above the node's own count, too.
+Containers and systemd set limits through cgroups. The limits of all ancestor cgroups apply too.
 """
 
 import os
@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-_WORKER_BYTES = 2 << 30  # of memory, with which a worker has room for the page cache, too
-_MOST_WORKERS = 16  # unless operators ask for more: one storage process cannot keep more busy
+_WORKER_BYTES = 2 << 30  # memory per worker, including page cache
+_MAX_DEFAULT_WORKERS = 16  # for the default: one storage process cannot keep more busy
 _ROOT = Path("/")
 
 
 def memory_bytes(root: Path = _ROOT) -> int:
-    """Finds how much memory this process and its children may use."""
+    """Returns the memory that this process and its children may use."""
     total = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     names = ("memory.max", "memory.high", "memory.limit_in_bytes")
     for cgroup in _find_cgroups(root, "memory"):
@@ -23,7 +23,7 @@ def memory_bytes(root: Path = _ROOT) -> int:
 
 
 def usable_cores(root: Path = _ROOT) -> int:
-    """Finds how many cores this process and its children may keep busy."""
+    """Returns the number of cores that this process and its children may use."""
     cores = len(os.sched_getaffinity(0))
     for cgroup in _find_cgroups(root, "cpu"):
         match _read_numbers(cgroup, "cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"):
@@ -33,12 +33,14 @@ def usable_cores(root: Path = _ROOT) -> int:
 
 
 def fitting_workers(cores: int, memory: int) -> int:
-    """Computes how many workers suit a machine. From three cores on, the storage process gets one for itself."""
-    return max(1, min(cores if cores <= 2 else cores - 1, memory // _WORKER_BYTES, _MOST_WORKERS))
+    """Returns the default number of workers. With three or more cores, one is left for the storage process."""
+    return max(
+        1, min(cores if cores <= 2 else cores - 1, memory // _WORKER_BYTES, _MAX_DEFAULT_WORKERS)
+    )
 
 
 def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:
-    """Finds the directories of this process's cgroup and of those above it, in both versions of cgroups."""
+    """Yields the directories of this process's cgroup and its ancestors, for cgroup v1 and v2."""
     with suppress(OSError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
@@ -49,7 +51,7 @@ def _find_cgroups(root: Path, controller: str) -> Iterator[Path]:
 
 
 def _read_numbers(cgroup: Path, *names: str) -> list[int]:
-    """Reads the numbers in those of the files that exist. "max" and -1 stand for no limit, and are left out."""
+    """Reads the numbers in those files that exist. "max" and -1 mean no limit, and are skipped."""
     words = []
     for name in names:
         with suppress(OSError):

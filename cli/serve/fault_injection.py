@@ -12,7 +12,7 @@ async def _break_drive(context: AdminContext, request: InjectDriveFault) -> None
     drive = next((drive for drive in slots.by_id if drive.hex() == request.drive), None)
     if drive is None:
         raise NotFoundError(
-            "drive", f"{request.drive} on this node: name the state directory of its node"
+            "drive", f"{request.drive} on this node: pass the state directory of the drive's node"
         )
     slots.pretend(drive, InjectedDiskFault(request.fault))
 

@@ -1,4 +1,4 @@
-"""Composes the S3 front end of one process: the HTTP server, and the S3 API over that process's view of the store."""
+"""The S3 front end of one process: the HTTP server and the S3 API, on that process's view of the store."""
 
 import functools
 import random
@@ -28,7 +28,7 @@ from s3.service import S3Service, S3ServiceSettings
 
 
 class FrontEnd:
-    """Serves S3 clients, in a gateway or in the storage process."""
+    """The S3 server of a gateway or of the storage process."""
 
     def __init__(
         self,
@@ -44,10 +44,10 @@ class FrontEnd:
         extensions: Iterable[Extension],
         number: int = 0,
     ) -> None:
-        """`refusal` tells why all requests get 503, if they do. `number`: of this process, see SharedState."""
+        """`refusal` returns why all requests get 503, if they do. `number` identifies the process; see SharedState."""
         self._certificate, self._log, self._shared = certificate, log, shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
-        self._most_connections = files_for_clients(own_drives)
+        self._max_connections = files_for_clients(own_drives)
         self._service = S3Service(
             Context(
                 objects=core.store,
@@ -72,14 +72,14 @@ class FrontEnd:
         self.serve, self.stop = self._server.serve, self._server.stop
 
     async def configure(self, config: Config) -> None:
-        """Takes over the reloadable settings, and reads the certificate again."""
+        """Applies the reloadable settings, and reloads the certificate."""
         self._service.configure(self._service_settings(config))
         self._server.configure(self._server_settings(config))
         if self._certificate is not None:
             await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
 
     def _server_settings(self, config: Config) -> ServerSettings:
-        most = self._most_connections
+        most = self._max_connections
         if most < config.max_connections:
             reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
             self._log.line("few_connections", most=most, reason=reason)
@@ -109,7 +109,7 @@ class FrontEnd:
 
 
 def load_certificate(config: Config, machine: Machine) -> Certificate | None:
-    """Reads the TLS certificate of the S3 port; None: it speaks plain HTTP. Raises ConfigError."""
+    """Loads the TLS certificate of the S3 port. Returns None for plain HTTP. Raises ConfigError."""
     if not config.tls_certificate:
         return None
     return Certificate(
@@ -118,7 +118,7 @@ def load_certificate(config: Config, machine: Machine) -> Certificate | None:
 
 
 class _NodeCredentials:
-    """s3.request.Credentials of a node."""
+    """A node's implementation of s3.request.Credentials."""
 
     def __init__(self, core: Coordinator, refusal: Callable[[], str]) -> None:
         self._core, self._refusal = core, refusal

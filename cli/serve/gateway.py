@@ -1,4 +1,4 @@
-"""Runs a gateway: a process without state that serves S3 clients beside the storage process of its node (ADR 24)."""
+"""Runs a gateway: a stateless process that serves S3 clients alongside its node's storage process (ADR 24)."""
 
 import signal
 import socket
@@ -34,9 +34,9 @@ from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
 from ext.api import Extension, connect_consumers
 
-_PEERS_SECONDS = 1.0  # for the other nodes to answer before the first client is accepted
-_LAST_MESSAGES_SECONDS = 0.05  # for messages that nobody waits for to leave, such as LEARN
-_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # for the storage process to answer
+_PEERS_SECONDS = 1.0  # how long to wait for peers before accepting clients
+_LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
+_HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # timeouts of forwarded health checks
 _UPDATES = msgspec.msgpack.Decoder(GatewayUpdate)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
 _CONFIG = msgspec.msgpack.Decoder(Config)
@@ -49,14 +49,14 @@ def run_gateway(
     number: int,
     sockets: list[socket.socket],
 ) -> None:
-    """Runs a gateway until its node stops, its storage process lets it go, or it gets SIGTERM.
+    """Runs a gateway until its node stops, its storage process closes the channel, or it receives SIGTERM.
 
     Args:
-        config: The settings from the start of the node. The storage process sends those that are in force.
-        shared: What the processes of the node share.
+        config: The settings at the node's start. The storage process sends the current ones.
+        shared: The state that the node's processes share.
         extensions: The enabled extensions, by name.
-        number: Of this gateway, from 1.
-        sockets: Those of the GatewayChannel, and then the listeners of the S3 port.
+        number: The number of this gateway, starting at 1.
+        sockets: The sockets of the GatewayChannel, followed by the listeners of the S3 port.
 
     Raises:
         ConfigError: The TLS certificate cannot be read.
@@ -142,7 +142,7 @@ class _Gateway:
             }
             nursery.start_soon(keep_all_running, services, self._emit)
             self._front_end = FrontEnd(
-                config, core, health=_NodeHealthAtStorage(self._ask, core),
+                config, core, health=_ForwardedHealth(self._ask, core),
                 refusal=lambda: self._update.process.refusal,
                 certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
@@ -166,7 +166,7 @@ class _Gateway:
             self._has_update.set()
         await self._is_serving.wait()
         before = self._update.process
-        if update.process.drive_paths != before.drive_paths:  # a drive has come or gone
+        if update.process.drive_paths != before.drive_paths:  # a drive was opened or closed
             await self._core.peers.node(self._core.me).refresh_drives()
         report = await self._apply(update)
         if update.process.is_stopping:
@@ -205,8 +205,8 @@ def _peer_credentials(
     return PeerCredentials(certificate=certificate, key=key, authorities=authorities)
 
 
-class _NodeHealthAtStorage:
-    """Implements s3.http.health.Health by asking the storage process."""
+class _ForwardedHealth:
+    """An s3.http.health.Health that forwards the checks to the storage process."""
 
     def __init__(self, ask: AskStorage, core: GatewayCore) -> None:
         self._ask, self.describe_faults = ask, core.describe_faults

@@ -1,4 +1,4 @@
-"""Keeps the gateways of a node running, and serves their calls. It runs in the storage process."""
+"""Keeps a node's gateways running, and serves their RPCs. Runs in the storage process."""
 
 import os
 import socket
@@ -29,14 +29,14 @@ from cluster.node.health import NodeHealth
 from cluster.node.running import Node
 from cluster.state.config import Config
 
-_RETRY_SECONDS = 1.0  # before the next start of a gateway that has ended before it answered
-_EXIT_SECONDS = 3.0  # for a gateway to end after the time for its requests is over
+_RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
+_EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
 _REQUESTS = msgspec.msgpack.Decoder(GatewayRequest)
 _REPORTS = msgspec.msgpack.Decoder(GatewayReport)
 
 
 class GatewayReplaced(msgspec.Struct, frozen=True):
-    """Event: a gateway has ended, and a new one is started. Its clients have to connect again."""
+    """Event: a gateway has exited and is being replaced. Its clients must reconnect."""
 
     gateway: int
     reason: str
@@ -57,9 +57,9 @@ class SupervisorClient:
     async def start_gateway(
         self, number: int, sockets: Sequence[socket.socket | trio.socket.SocketType]
     ) -> None:
-        """Has a gateway forked that gets copies of these sockets. A former one of this number is killed.
+        """Asks the supervisor to fork a gateway with copies of these sockets. Raises OSError.
 
-        Raises OSError.
+        An earlier gateway with the same number is killed.
         """
         async with self._sending:
             await trio.lowlevel.wait_writable(self._sock)
@@ -68,14 +68,14 @@ class SupervisorClient:
             )
 
     async def wait_for_exit(self) -> tuple[int, str]:
-        """Waits until a gateway has ended. Returns its number, and how it ended."""
+        """Waits until a gateway exits. Returns its number and a description of its exit status."""
         await trio.lowlevel.wait_readable(self._sock)
         number, status = GATEWAY_EXIT.unpack(self._sock.recv(GATEWAY_EXIT.size))
         return number, describe_exit(status)
 
 
 class GatewayPool:
-    """The gateways of a running node, from 1 to `shared.gateways`."""
+    """The gateways of a running node, numbered from 1 to `shared.gateways`."""
 
     def __init__(
         self,
@@ -100,9 +100,9 @@ class GatewayPool:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Runs the gateways on the S3 port until `stop`, and until they have answered their requests.
+        """Runs the gateways on the S3 port until `stop` is called and they have finished their requests.
 
-        It counts as started when each gateway accepts clients. It closes the listeners at `stop`.
+        The task counts as started once every gateway accepts clients. `stop` closes the listeners.
         """
         self._listeners = [listener.socket for listener in listeners]
         async with trio.open_nursery() as reports:
@@ -121,13 +121,13 @@ class GatewayPool:
             reports.cancel_scope.cancel()
 
     async def configure(self, config: Config) -> None:
-        """Has all gateways take over the reloadable settings, and read the TLS certificate again."""
+        """Makes all gateways apply the reloadable settings and reload the TLS certificate."""
         self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
         self._reloads += 1
         await self._node.core.gateways.sync()
 
     def stop(self) -> None:
-        """Has all gateways stop accepting clients, and end when they have answered the requests in flight."""
+        """Makes all gateways stop accepting clients, and exit once their requests in flight are answered."""
         self._is_stopping = True
         self._serving.deadline = trio.current_time() + self._config.stop_seconds + _EXIT_SECONDS
         self._node.core.gateways.wake()
@@ -187,7 +187,7 @@ class GatewayPool:
     def _describe_process(self) -> ProcessState:
         node = self._node
         transport = None if node.member is None else node.member.transport
-        proof = None if transport is None else transport.credentials
+        credentials = None if transport is None else transport.credentials
         open_drives = {drive.drive_id for drive in node.drives if drive.state in ANSWERING}
         return ProcessState(
             config=self._encoded_config,
@@ -195,8 +195,8 @@ class GatewayPool:
             refusal=node.describe_refusal(),
             is_stopping=self._is_stopping,
             credentials=None
-            if proof is None
-            else (proof.certificate, proof.key, proof.authorities),
+            if credentials is None
+            else (credentials.certificate, credentials.key, credentials.authorities),
             drive_paths={
                 slot.member.drive: os.fsencode(slot.path)
                 for slot in node.plan.slots
@@ -214,5 +214,5 @@ class GatewayPool:
             await core.store.context.use_sets(request.set_ids)
         except UnavailableError as error:
             return StorageReply(ok=False, reason=str(error))
-        await core.gateways.sync()  # with the new layout
+        await core.gateways.sync()  # distributes the new layout
         return StorageReply(ok=True)

@@ -1,29 +1,29 @@
-"""Writes log lines to a file descriptor in a thread, so that a reader that stalls or is gone never stops the node."""
+"""Writes log lines to a file descriptor from a thread, so that a stalled or closed reader never blocks the node."""
 
 import os
 import select
 import threading
 from collections.abc import Callable
 
-_CAPACITY = 1 << 20  # characters: some thousand lines
+_CAPACITY = 1 << 20  # characters, or a few thousand lines
 
 
 def _end_of_piece(data: bytes, start: int) -> int:
-    """Finds where to end the next write: after whole lines, so that those of several processes do not mix in a pipe."""
+    """Returns where the next write ends: after whole lines within PIPE_BUF, so that processes do not interleave."""
     whole = data.rfind(b"\n", start, start + select.PIPE_BUF) + 1
     return whole or data.find(b"\n", start) + 1 or len(data)
 
 
 class LineWriter:
-    """Keeps lines in a bounded queue.
+    """A bounded queue of lines, and the thread that writes them.
 
-    Lines that do not fit or cannot be written are counted, and the count is written later.
+    Lines that do not fit or cannot be written are counted, and the count is logged later.
     """
 
     def __init__(
         self, fd: int, loss_line: Callable[[int], str], *, capacity: int = _CAPACITY
     ) -> None:
-        """Starts the thread. `loss_line` makes the line that tells how many lines were lost."""
+        """Starts the thread. `loss_line` formats the line that reports the number of lost lines."""
         self._fd, self._loss_line, self._capacity = fd, loss_line, capacity
         self._changed = threading.Condition()
         self._waiting: list[str] = []
@@ -35,7 +35,7 @@ class LineWriter:
         self._thread.start()
 
     def put(self, text: str) -> None:
-        """Queues whole lines. Any thread may call it; it never waits and never raises."""
+        """Queues whole lines. It is thread-safe, and never blocks or raises."""
         with self._changed:
             if self._size + len(text) > self._capacity:
                 self._dropped += text.count("\n")
@@ -45,7 +45,7 @@ class LineWriter:
             self._changed.notify()
 
     def close(self, seconds: float) -> None:
-        """Writes the queued lines, and ends the thread. A reader that stalls longer than `seconds` loses the rest."""
+        """Flushes the queue and stops the thread. Lines that are not written within `seconds` are lost."""
         with self._changed:
             self._closing = True
             self._changed.notify()
@@ -76,9 +76,7 @@ class LineWriter:
                 ready = select.poll()
                 ready.register(self._fd, select.POLLOUT)
                 ready.poll()
-            except (
-                OSError
-            ):  # the reader is gone, or the disk of the log is full: that may be mended later
+            except OSError:  # the reader is gone or the disk is full, perhaps only temporarily
                 if sent:
                     self._is_torn = not data[:sent].endswith(b"\n")
                 return min(data.count(b"\n", sent), text.count("\n"))

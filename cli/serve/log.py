@@ -1,7 +1,7 @@
-"""Writes events as lines on standard error: as text for people, or as JSON. No event has a secret.
+"""Logs events to standard error, one per line, as text or JSON. Events never contain secrets.
 
-Events contain text that strangers choose, such as the key of an unsigned request. So values are quoted: none can end a
-line or look like another field.
+Events do contain untrusted text, such as the key in an anonymous request. Values are therefore escaped and quoted, so
+that they cannot forge a line or a field.
 """
 
 import sys
@@ -23,16 +23,16 @@ from s3.service import Answered, Failure
 _STDERR = 2
 _TIMESTAMP = TimeStamper(fmt="iso", key="time")
 _LOGFMT = LogfmtRenderer(bool_as_flag=False)
-_CLOSE_SECONDS = 2.0  # longest wait for a reader that stalls while the node stops
+_CLOSE_SECONDS = 2.0  # how long shutdown waits for a stalled reader
 
 
 class Log:
-    """Logs the events of a node. `requests`: none, errors or all. It never blocks and never raises."""
+    """The log of one process, which never blocks or raises. `requests` is "none", "errors" or "all"."""
 
     def __init__(
         self, *, as_json: bool, requests: str, fd: int = _STDERR, gateway: int | None = None
     ) -> None:
-        """`gateway`: the number of this process, which each line shows; None: it is the storage process."""
+        """`gateway` is the gateway number to show in each line, or None in the storage process."""
         self._json, self._requests = as_json, requests
         self._common = {} if gateway is None else {"gateway": gateway}
         self._lines = LineWriter(fd, lambda count: self._text("log_lines_lost", {"lines": count}))
@@ -59,16 +59,16 @@ class Log:
         self._json, self._requests = as_json, requests
 
     def line(self, what: str, /, **facts: Any) -> None:
-        """Writes one line. In text a `trace` follows on indented lines."""
+        """Writes one line. In the text format, a `trace` field follows on indented lines."""
         self._lines.put(self._text(what, facts))
 
     def uncaught(self, error: Any) -> None:
-        """Logs an exception that nothing has caught in a thread or finalizer. Python's hooks call it."""
+        """Logs an uncaught exception from a thread or a finalizer. Installed as Python's exception hooks."""
         trace = traceback.format_exception(error.exc_type, error.exc_value, error.exc_traceback)
         self.line("bug", trace="".join(trace))
 
     def close(self) -> None:
-        """Writes the last lines. Waits a short time for a reader that stalls."""
+        """Flushes the log, waiting only briefly for a stalled reader."""
         self._lines.close(_CLOSE_SECONDS)
 
     def _text(self, what: str, facts: dict[str, Any]) -> str:
@@ -85,9 +85,9 @@ class Log:
 
 @contextmanager
 def open_log(*, as_json: bool, requests: str, gateway: int | None = None) -> Iterator[Log]:
-    """Opens the log of this process for the time of the block."""
+    """Opens the log of this process for the duration of the block."""
     log = Log(as_json=as_json, requests=requests, gateway=gateway)
-    # By default Python prints these exceptions itself, and waits for a reader that stalls.
+    # Python's default hooks print directly, and would block on a stalled reader.
     before = sys.unraisablehook, threading.excepthook
     sys.unraisablehook = threading.excepthook = log.uncaught
     try:

@@ -1,4 +1,4 @@
-"""Implements cluster.base.runtime on this machine, and adapts the process: heaps, files, garbage collector."""
+"""The production Runtime, and process tuning: malloc, scheduling, file limits and the garbage collector."""
 
 import ctypes
 import gc
@@ -19,19 +19,20 @@ from cluster.base.errors import OverloadedError
 from cluster.base.runtime import lacks_thread_or_memory
 
 _T = TypeVar("_T")
-_THREADS = 8  # mostly for work that needs the processor: drives have their own threads
-_MOST_IO_THREADS = 64  # with those that were abandoned on disks that hang
+_THREADS = 8  # mostly for CPU-bound work; drives have their own threads
+_MAX_IO_THREADS = 64  # including threads abandoned on hung disks
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
-_FILES_OF_A_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
+_FILES_PER_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
 def share_heaps() -> None:
-    """Lets all threads allocate from two heaps, if the C library is glibc. Must be called before threads start.
+    """Limits glibc's malloc to two arenas, and makes it retain freed memory. Call it before any thread starts.
 
-    By default each thread has a heap of its own, which never shrinks below its peak: that costs a fifth of the node's
-    memory. And a heap gives free memory back at once. Each chunk of a PUT then had to get it again, page by page.
+    By default each thread gets its own arena, which never shrinks below its peak and costs a fifth of the node's
+    memory. By default malloc also returns large blocks to the kernel at once, so every chunk of a PUT would fault its
+    pages in again.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
@@ -41,10 +42,10 @@ def share_heaps() -> None:
 
 
 def wake_threads_gently() -> None:
-    """Lets this thread, and those that it starts, keep their cores when they wake another one (SCHED_BATCH).
+    """Selects SCHED_BATCH, so that waking a thread does not preempt the waker. New threads inherit the policy.
 
-    By default the thread that wakes up takes the core at once, finds that the other one has the interpreter's lock, and
-    sleeps again. The node's share of the processors stays the same, and so does a policy that the operator has chosen.
+    By default a woken thread takes the core at once, finds the GIL held, and goes back to sleep. The node's CPU share
+    does not change, and a policy that the operator has chosen is left alone.
     """
     with suppress(OSError):  # a sandbox may forbid it
         if os.sched_getscheduler(0) == os.SCHED_OTHER:
@@ -52,23 +53,23 @@ def wake_threads_gently() -> None:
 
 
 def allow_many_files() -> None:
-    """Raises the limit of open files and sockets as far as this user may: most systems start with 1,024."""
+    """Raises the soft limit on open files, which is usually 1,024, to the hard limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def files_for_clients(drives: int) -> int:
-    """Computes how many connections leave enough files for the drives, which are open already."""
+    """Returns how many client connections leave enough file descriptors for the drives, which must be open already."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = limit - len(list(Path("/proc/self/fd").iterdir()))
-    return max(1, free - min(free // 2, drives * _FILES_OF_A_DRIVE))
+    return max(1, free - min(free // 2, drives * _FILES_PER_DRIVE))
 
 
 def calm_collector() -> None:
-    """Runs the cycle collector less often, and never over the modules that are loaded already.
+    """Makes the cyclic garbage collector run less often, and excludes all existing objects from it.
 
-    A page of a listing makes thousands of objects without any cycle, and took a fifth longer when the collector ran
-    after each few hundred. It holds up all requests, a millisecond for each thousand objects that it looks at.
+    A page of a listing allocates thousands of objects without cycles, and takes a fifth longer with the default
+    thresholds. A collection pauses all requests for about a millisecond per thousand objects.
     """
     gc.collect()
     gc.freeze()
@@ -78,7 +79,8 @@ def calm_collector() -> None:
 def hold_standard_streams() -> None:
     """Opens /dev/null in place of closed standard streams.
 
-    Otherwise the next files get their numbers, and a library that prints would write into the index of a drive.
+    Otherwise the next files opened would get their descriptors, and a library that prints could corrupt a drive's
+    index.
     """
     while (fd := os.open(os.devnull, os.O_RDWR)) <= 2:
         pass
@@ -86,15 +88,15 @@ def hold_standard_streams() -> None:
 
 
 @contextmanager
-def deadline(seconds: float, last_words: Callable[[], None]) -> Iterator[None]:
-    """Ends the process with status 1 if the block takes longer, for example because a thread hangs in the kernel.
+def deadline(seconds: float, before_exit: Callable[[], None]) -> Iterator[None]:
+    """Exits with status 1 if the block takes longer than `seconds`, for example because a thread hangs in the kernel.
 
-    Every acknowledged write is durable, and the next start recovers as after a crash.
+    This is safe: every acknowledged write is durable, and the next start recovers as it does after a crash.
     """
 
     def end() -> None:
         try:
-            last_words()
+            before_exit()
         finally:
             os._exit(1)
 
@@ -108,7 +110,7 @@ def deadline(seconds: float, last_words: Callable[[], None]) -> Iterator[None]:
 
 
 def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
-    """Lists the tasks below this one by the calls in which they wait, the innermost last. Any thread may ask."""
+    """Returns the await stack of each leaf task under this one, innermost call last. Callable from any thread."""
     found = []
     for nursery in list(task.child_nurseries):
         for child in list(nursery.child_tasks):
@@ -120,9 +122,9 @@ def waiting_tasks(task: trio.lowlevel.Task) -> list[str]:
 
 
 class BufferedRandom(random.SystemRandom):
-    """Draws the system's random bytes many at a time. For any thread, but not for both sides of a fork.
+    """A SystemRandom that reads random bytes in batches. It is thread-safe, but must not be shared across a fork.
 
-    Each write needs an id or two, and each system call lets other threads take the interpreter's lock.
+    Every write needs an id or two, and a system call for each would release the GIL.
     """
 
     def __init__(self) -> None:
@@ -142,25 +144,25 @@ def system_ms() -> int:
 
 
 def boot_time_ns() -> int:
-    """Returns when the machine has booted, in nanoseconds since 1970 by the wall clock as it is now."""
+    """Returns the boot time in nanoseconds since 1970, according to the current wall clock."""
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 def trio_clock_offset() -> float:
-    """Returns the seconds to add to Trio's clock, which starts at random in each process, to get the machine's."""
+    """Returns the seconds to add to Trio's clock, which has a random offset per process, to get `time.monotonic`."""
     return time.monotonic() - trio.current_time()
 
 
 class Machine:
-    """Implements cluster.base.runtime.Runtime with the real clock, randomness and threads."""
+    """The Runtime with the real clocks, randomness and threads."""
 
     def __init__(self, listener: Callable[[object], None], boot_ns: int | None = None) -> None:
-        """`boot_ns`: the origin of the steady clock; by default `boot_time_ns()` of now."""
+        """`boot_ns` is the origin of the steady clock. It defaults to `boot_time_ns()`."""
         self.rng: random.Random = BufferedRandom()
         self._listener = listener
         self._threads = trio.CapacityLimiter(_THREADS)
         self._io_callers = trio.CapacityLimiter(_THREADS)
-        self._io_threads = trio.CapacityLimiter(_MOST_IO_THREADS)
+        self._io_threads = trio.CapacityLimiter(_MAX_IO_THREADS)
         self._boot_ns = boot_time_ns() if boot_ns is None else boot_ns
         self.clock_error_ms = 0  # `storectl chaos` adds this to the wall clock
 
@@ -178,7 +180,7 @@ class Machine:
 
     async def offload_io(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
-        # Only callers that still wait count against the pool: threads that hang must not delay reads of other disks.
+        # Only callers that are still waiting count against this limit, so that hung threads do not delay other disks.
         try:
             self._io_callers.acquire_nowait()
         except trio.WouldBlock:

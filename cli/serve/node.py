@@ -42,8 +42,8 @@ from s3.http.tls import Certificate
 from s3.protocol.messages import Handler
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
-_OPERATORS = 16  # connections to the admin socket at a time
-_DRIVES_SECONDS = 20.0  # to close the drives, once the requests are through
+_MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
+_DRIVES_SECONDS = 20.0  # time to close the drives after the last request
 
 
 async def serve(
@@ -55,8 +55,8 @@ async def serve(
 ) -> None:
     """Runs a node until SIGINT or SIGTERM. SIGHUP reloads its certificate and its reloadable settings.
 
-    `supervisor` starts the gateways; None: the node has none.
-    Raises ConfigError, QuorumError, OSError (the address is taken).
+    `supervisor` starts the gateways, and is None if the node has none. Raises ConfigError, QuorumError, or OSError if
+    the S3 address is in use.
     """
     config = settings.current
     as_json = config.log_format == "json"
@@ -79,7 +79,7 @@ async def serve(
 
 
 class _Running:
-    """The running node. While it starts, and perhaps waits for other nodes, a signal stops it at once."""
+    """The running storage process. During startup, which may wait for other nodes, a signal stops it at once."""
 
     def __init__(
         self,
@@ -104,7 +104,7 @@ class _Running:
         self._s3_servers: list[FrontEnd | GatewayPool] = []
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
-        self._stage = "starting"  # while the node accepts no clients; empty otherwise
+        self._stage = "starting"  # the status for systemd; empty while the node accepts clients
 
     async def report_to_systemd(self) -> None:
         """Keeps systemd informed, until cancelled."""
@@ -145,7 +145,7 @@ class _Running:
     async def run(self, options: StartOptions) -> None:
         """Opens the node, and serves S3 clients and operators until the node is stopped."""
         config, machine, emit, shared = self._config, self._machine, self._emit, self._shared
-        # Read first, so that a mistake shows before any drive is formatted.
+        # Load it first, so that a mistake is reported before any drive is formatted.
         self._certificate = load_certificate(config, machine)
         options = attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin)
         with self._starting:
@@ -209,7 +209,7 @@ class _Running:
         return servers
 
     def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:
-        """Tells operators that the node serves clients."""
+        """Writes the endpoint file, and logs that the node is listening."""
         process = os.getpid() if self._supervisor is None else os.getppid()
         endpoint = _write_endpoint(self._config, self._state, listeners, process)
         self._stage = ""
@@ -220,7 +220,7 @@ class _Running:
 
     @asynccontextmanager
     async def _open_bootstrap_admin(self, join_server: JoinServer) -> AsyncIterator[None]:
-        """Serves operators while the first nodes of a cluster gather, because these need join tokens."""
+        """Serves the admin socket during bootstrap, so that the operator can create join tokens."""
         server = self._admin_server(
             admin_socket.open_bootstrap_admin(join_server, self._operations, self._emit)
         )
@@ -233,7 +233,9 @@ class _Running:
             nursery.cancel_scope.cancel()
 
     def _admin_server(self, handler: Handler) -> HttpServer:
-        return HttpServer(handler, ServerSettings(max_connections=_OPERATORS), emit=self._emit)
+        return HttpServer(
+            handler, ServerSettings(max_connections=_MAX_ADMIN_CONNECTIONS), emit=self._emit
+        )
 
 
 async def _open_port(address: tuple[str, int]) -> Sequence[trio.SocketListener]:
@@ -276,7 +278,7 @@ def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
 def _write_endpoint(
     config: Config, state: Path, listeners: Sequence[trio.SocketListener], process: int
 ) -> str:
-    """Writes STATE/endpoint.json in one step, and returns the S3 endpoint. `process`: the one that runs the node."""
+    """Atomically writes STATE/endpoint.json, and returns the S3 endpoint. `process` is the node's main process id."""
     host, _ = config.address
     shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
     endpoint = (

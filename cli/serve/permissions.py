@@ -22,7 +22,8 @@ from cluster.drives.local.format import COPIES
 from cluster.state.directory import NODE_FILE, SECRET_FILES
 from cluster.state.secrets import describe_exposure, write_private
 
-# An empty file in the state directory. While its owner cannot read it, the same goes for files on the drives.
+# An empty file that root creates in the state directory. As long as the store's owner cannot read it, the owner is
+# assumed to be unable to read root's files on the drives as well.
 _ROOT_MARKER = "written-by-root"
 
 
@@ -37,7 +38,7 @@ def check_user(state: Path, drives: Sequence[Path], *, allow_root: bool = False)
 
     Args:
         state: The node's state directory. It need not exist.
-        drives: The node's drives. They tell the owner if the state directory is new.
+        drives: The node's drives, which determine the owner if the state directory is new.
         allow_root: Lets root write to the store of another user.
 
     Raises:

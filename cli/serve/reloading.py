@@ -1,4 +1,4 @@
-"""Reads the settings of a running node again when it receives SIGHUP."""
+"""Reloads the settings of a running node on SIGHUP."""
 
 import signal
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -13,20 +13,20 @@ from cluster.state.config import Config
 
 
 class SettingsReloaded(msgspec.Struct, frozen=True):
-    """Event: the settings were read again. Both fields are comma-separated names of settings, or None."""
+    """Event: the settings were reloaded. Both fields are comma-separated names of settings, or None."""
 
-    changed: str | None  # these are in force now
+    changed: str | None  # now in effect
     needs_restart: str | None  # these keep their former values until the next start
 
 
 class ReloadRefused(msgspec.Struct, frozen=True):
-    """Event: the settings could not be read again, and the former ones stay in force."""
+    """Event: the settings could not be reloaded, and the previous ones remain in effect."""
 
     reason: str
 
 
 class LiveConfig:
-    """The settings that are in force, and the source from which they can be read again."""
+    """The current settings, and the source from which they can be reloaded."""
 
     def __init__(self, load: Callable[[], Config]) -> None:
         """`load` reads the file, the environment and the flags. Raises ConfigError."""
@@ -34,7 +34,7 @@ class LiveConfig:
         self.current = load()
 
     def reload(self) -> SettingsReloaded | ReloadRefused:
-        """Takes over the reloadable settings, all or none, and returns the event to log. Blocking."""
+        """Applies the reloadable settings atomically, and returns the event to log. Blocking."""
         try:
             wanted = self._load()
         except ConfigError as error:
@@ -55,14 +55,14 @@ class LiveConfig:
 
 
 def defer_sighup() -> None:
-    """Keeps SIGHUP pending until `receiving_sighup`, so that a process that starts neither dies of it nor misses it."""
+    """Blocks SIGHUP until `receiving_sighup`, so that a starting process is neither killed by it nor misses it."""
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 @contextmanager
 def receiving_sighup() -> Iterator[AsyncIterator[int]]:
-    """Gives the SIGHUPs of this process while the block runs, beginning with one that was deferred."""
+    """Yields an iterator over the SIGHUPs received during the block, including one that was deferred."""
     with trio.open_signal_receiver(signal.SIGHUP) as signals:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
         try:

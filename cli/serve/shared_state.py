@@ -1,4 +1,4 @@
-"""Decides how many processes a node has, and makes the memory that they share (ADR 24)."""
+"""Decides how many processes a node has, and creates their shared memory (ADR 24)."""
 
 import mmap
 
@@ -13,20 +13,21 @@ from cluster.state.config import MIN_BUFFERS_MIB, Config
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.rate_limits import RateTable
 
-# With at most so many workers the storage process is one of them. With more it has enough to do for the gateways.
+# Up to this many workers, the storage process is one of them. Beyond that, serving the gateways keeps it busy.
 _FEW_WORKERS = 2
-_WORKER_BYTES = 256 << 20  # of memory, under load
+_WORKER_BYTES = 256 << 20  # memory per worker under load
 
 
 class SharedState:
-    """What all processes of a node inherit. The storage process has the number 0, its gateways count from 1."""
+    """The state that all processes of a node inherit. The storage process is number 0, and gateways count from 1."""
 
     def __init__(self, workers: int) -> None:
-        """`workers`: the number of processes that serve clients."""
+        """`workers` is the number of processes that serve clients."""
         self.workers = workers
         self.gateways = _count_gateways(workers)
         self.storage_serves = self.gateways < workers
-        # One steady clock for all: a gateway that starts while the date is wrong must not carry it into ballots.
+        # All processes share one steady clock, so that a gateway that starts while the wall clock is wrong does not
+        # carry the error into ballots.
         self.boot_ns = boot_time_ns()
         self.write_counters = mmap.mmap(-1, COUNTER_BYTES)
         self.write_locks = ProcessLocks() if self.gateways else None

@@ -1,4 +1,4 @@
-"""`storectl node start`: reads the operator's settings, runs the node, and ends with the exit status of its error."""
+"""Implements `storectl node start`: loads the settings, runs the node, and exits with the appropriate status."""
 
 import gc
 import os
@@ -68,7 +68,7 @@ def start_node(
         _warn_of_exposed_secrets(config, state, token_file)
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
-        os.umask(0o077)  # small objects lie in the index in the clear
+        os.umask(0o077)  # the index holds small objects in plaintext
         wake_threads_gently()
         allow_many_files()
         if shared.gateways:
@@ -83,7 +83,7 @@ def _run_with_gateways(
     shared: SharedState,
     extensions: Mapping[str, Extension],
 ) -> None:
-    """Runs the storage process and the gateways as children, and ends with the status of the storage process."""
+    """Runs the storage process and the gateways as children, and exits with the status of the storage process."""
 
     def storage(parent: socket.socket) -> None:
         with exit_on_error():
@@ -93,7 +93,7 @@ def _run_with_gateways(
         with exit_on_error():
             run_gateway(settings.current, shared, extensions, number, sockets)
 
-    gc.freeze()  # so that the children keep sharing the pages of the program
+    gc.freeze()  # keeps the program's pages shared after the fork
     status = supervise(storage, gateway)
     if status < 0:
         with open_log(as_json=settings.current.log_format == "json", requests="none") as log:
@@ -119,12 +119,12 @@ def _rejoin_if_wanted(config: Config, state: Path, join: JoinOptions) -> None:
 
 
 def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
-    """Waits while disks hang and no other holds a drive: until one answers, nothing is known about the store."""
+    """Waits while some disks hang and no other holds a drive, since nothing is known about the store until then."""
     is_reported = False
     while True:
-        founds = inspect_directories(paths)  # takes some seconds if a disk hangs
-        hung = [str(found.path) for found in founds if found.detail == NO_ANSWER]
-        if not hung or any(found.format for found in founds):
+        inspected = inspect_directories(paths)  # takes some seconds if a disk hangs
+        hung = [str(found.path) for found in inspected if found.detail == NO_ANSWER]
+        if not hung or any(found.format for found in inspected):
             return
         if not is_reported:
             is_reported = True
@@ -135,7 +135,7 @@ def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
 def _options(
     bootstrap: int | None, seeds: tuple[str, ...], token_file: Path | None
 ) -> StartOptions:
-    """Raises ConfigError."""
+    """Validates the options for bootstrapping or joining. Raises ConfigError."""
     if not seeds:
         return StartOptions(bootstrap=bootstrap or 0)
     if bootstrap:

@@ -1,9 +1,9 @@
-"""The parent process of a node with gateways. It forks the storage process, and a gateway whenever that asks for one.
+"""The supervisor: the parent process of a node with gateways. It forks the storage process, and gateways on request.
 
-A process with threads and an event loop cannot fork safely, and loading the program anew takes a second. So the process
-that the operator has started runs nothing else: it forks in milliseconds, and all its children run the same code even
-if the package is upgraded meanwhile. It passes signals on to the storage process, and ends with it. When it is killed,
-the kernel kills its children.
+A process with threads and an event loop cannot fork safely, and starting a new interpreter takes a second. The process
+that the operator starts therefore does nothing but fork. That takes milliseconds, and all children run the same code
+even if the package is upgraded in the meantime. The supervisor forwards signals to the storage process, and exits with
+it. If the supervisor is killed, the kernel kills its children.
 """
 
 import ctypes
@@ -18,12 +18,12 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-# The names of the processes as top and ps show them, of at most 15 bytes.
+# The process names shown by top and ps, at most 15 bytes each.
 STORAGE_NAME, GATEWAY_NAME = "storectl-store", "storectl-gw"
 _SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD})
 _PR_SET_PDEATHSIG, _PR_SET_NAME = 1, 15  # <linux/prctl.h>
-_MAX_SOCKETS = 253  # in one message: SCM_MAX_FD of Linux
-START_GATEWAY = struct.Struct("H")  # the number of a gateway; its sockets come along
+_MAX_SOCKETS = 253  # per message: Linux's SCM_MAX_FD
+START_GATEWAY = struct.Struct("H")  # the gateway's number; its sockets are attached
 GATEWAY_EXIT = struct.Struct("Hh")  # its number, and its exit status or negated signal
 
 
@@ -80,7 +80,7 @@ def _start_gateway(
     gateways: dict[int, int],
     run: Callable[[int, list[socket.socket]], None],
 ) -> bool:
-    """Serves one request of the storage process. False: it has closed the connection."""
+    """Serves one request of the storage process. Returns False if it has closed the connection."""
     try:
         message, fds, _, _ = socket.recv_fds(requests, START_GATEWAY.size, _MAX_SOCKETS)
     except ConnectionError:
@@ -91,7 +91,7 @@ def _start_gateway(
     for pid, former in gateways.items():
         if former == number:
             os.kill(pid, signal.SIGKILL)
-    # Without memory or processes, the storage process sees the sockets close, and asks again.
+    # If the fork fails, the storage process sees the sockets close, and retries.
     with suppress(OSError):
         gateways[_fork(f"{GATEWAY_NAME}{number}", partial(run, number, sockets))] = number
     for sock in sockets:
@@ -100,19 +100,19 @@ def _start_gateway(
 
 
 def _reap(storage: int, gateways: dict[int, int], reports: socket.socket) -> int | None:
-    """Collects the children that have ended. Returns the status of the storage process if it is one of them."""
+    """Reaps the children that have exited. Returns the status of the storage process if it is one of them."""
     while (ended := os.waitpid(-1, os.WNOHANG))[0]:
         pid, status = ended[0], os.waitstatus_to_exitcode(ended[1])
         if pid == storage:
             return status
         if pid in gateways:
-            with suppress(OSError):  # only the log would have shown it
+            with suppress(OSError):  # the report is only used for logging
                 reports.send(GATEWAY_EXIT.pack(gateways.pop(pid), status), socket.MSG_DONTWAIT)
     return None
 
 
 def _catch_signals() -> int:
-    """Returns a pipe that gives the number of each signal, whichever thread has received it."""
+    """Returns a pipe from which the number of each signal can be read, whichever thread received it."""
     reader, writer = os.pipe()
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer)
@@ -144,9 +144,8 @@ def _run_child(name: str, work: Callable[[], None], parent: int) -> int:
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         libc.prctl(_PR_SET_NAME, name.encode())
         signal.set_wakeup_fd(-1)
-        for number in _SIGNALS - {
-            signal.SIGHUP
-        }:  # that one stays pending until the child asks for it
+        # SIGHUP stays blocked until the child is ready to handle it.
+        for number in _SIGNALS - {signal.SIGHUP}:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS - {signal.SIGHUP})
         if os.getppid() == parent:

@@ -13,16 +13,16 @@ _POLL_SECONDS_STARTING, _POLL_SECONDS = 0.1, 5.0
 
 
 class ServiceManager:
-    """The systemd that has started this process. If there is none, all methods do nothing."""
+    """The connection to systemd. If systemd did not start this process, all methods do nothing."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         address = environment.get("NOTIFY_SOCKET", "")
         self._address = "\0" + address[1:] if address.startswith("@") else address
 
     async def follow(self, readiness: Callable[[], Awaitable[tuple[bool, str]]]) -> None:
-        """Reports the start once the node is ready, and keeps the line of `systemctl status` current.
+        """Sends READY=1 once the node is ready, and keeps the status line of `systemctl status` current.
 
-        `readiness` tells whether the node is ready, and one line about its state. Runs until it is cancelled.
+        `readiness` returns whether the node is ready, and a one-line status. Runs until cancelled.
         """
         if not self._address:
             return
@@ -38,7 +38,7 @@ class ServiceManager:
             await trio.sleep(_POLL_SECONDS if has_started else _POLL_SECONDS_STARTING)
 
     def report_waiting(self, status: str) -> None:
-        """Ends the start at once, because the node needs the operator who is waiting for `systemctl start`."""
+        """Sends READY=1 early, because the node needs input from the operator who is blocked in `systemctl start`."""
         self._send("READY=1", f"STATUS={status}")
 
     def report_stopping(self) -> None:

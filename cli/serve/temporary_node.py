@@ -1,4 +1,4 @@
-"""Runs the node of `storectl.testing`, which ends with the process that has started it."""
+"""Runs the node of `storectl.testing`, which exits together with its parent process."""
 
 import os
 import shutil
@@ -23,7 +23,8 @@ def run_temporary_node(directory: Path, listen: str) -> None:
 
 
 def _end_with_parent(directory: Path) -> None:
-    os.read(sys.stdin.fileno(), 1)  # a buffered read holds a lock that the end of the process needs
+    # a buffered read would hold a lock that interpreter shutdown needs
+    os.read(sys.stdin.fileno(), 1)
     while directory.exists():  # the node may write while its files are removed
         shutil.rmtree(directory, ignore_errors=True)
     os._exit(0)

@@ -1,7 +1,7 @@
-"""Carries out a forced recovery on a surviving node: finds the survivors, and puts the forced layout in force.
+"""Carries out a forced recovery on a surviving node: finds the survivors, and adopts the forced layout.
 
-There is one step that changes anything: the node adopts the forced layout. From there it spreads like any other
-layout, and the first node that reads the layout's register stores it there. So an interrupted recovery has either not
+Only one step changes anything: this node's adoption of the forced layout. From there the layout spreads like any other,
+and the first node that reads the layout register writes it there. An interrupted recovery has therefore either not
 begun, or restores the quorum by itself.
 """
 
@@ -38,13 +38,13 @@ async def prepare_recovery(core: Core) -> tuple[ForcedRecovery, dict[DriveId, Dr
     rolled_back = frozenset(drive for drive in reachable if statuses[drive].is_quarantined)
     answering = {drive for drive in reachable if statuses[drive].state in ANSWERING}
     survivors = Survivors(nodes=nodes, drives=rolled_back | answering, rolled_back=rolled_back)
-    # The clock has merged those of all survivors, and these are past all ballots on their drives.
+    # The hybrid clock has merged those of all survivors, which are past all ballots on their drives.
     now_ms = core.clock.tick().hlc
     return plan_recovery(layout, survivors, now_ms, core.runtime.wall_ms()), statuses
 
 
 async def force_recovery(core: Core, planned: ForcedRecovery) -> None:
-    """Puts the forced layout in force, and then calls `finish_recovery`."""
+    """Adopts the forced layout, and then calls `finish_recovery`."""
     await core.agreement.adopt(encode_layout(planned.layout))
     await finish_recovery(core)
 

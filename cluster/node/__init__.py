@@ -1,1 +1,1 @@
-"""A running node: how it starts, joins a cluster, takes in drives, and stops."""
+"""The lifecycle of a node: starting, joining a cluster, adding drives, and stopping."""

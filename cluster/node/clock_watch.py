@@ -1,6 +1,7 @@
-"""Watches this node's wall clock and those of its peers, and tells whose cannot be trusted (ADR 22).
+"""Monitors the wall clocks of this node and its peers, and reports those that cannot be trusted (ADR 22).
 
-Lifecycle rules, the expiry of uploads and the end of retention periods depend on the date. They ask `doubt` first.
+Lifecycle rules, the expiry of uploads and the end of retention periods depend on the date, so they call
+`ClockWatch.doubt` first.
 """
 
 from collections.abc import Callable, Mapping
@@ -32,20 +33,20 @@ class ClockTrusted(msgspec.Struct, frozen=True):
 
 
 class JumpNotStored(msgspec.Struct, frozen=True):
-    """Event: the state directory cannot be written, so a restart would forget whether the clock has jumped."""
+    """Event: the state directory is not writable, so a clock jump will not be remembered across a restart."""
 
     reason: str
 
 
 class _StoredJump(msgspec.Struct, frozen=True):
-    """A jump forward, as the state directory keeps it: a restart does not make the clock right."""
+    """A forward jump of the clock. It is kept in the state directory, because a restart does not correct the clock."""
 
     wall_ms: int  # when it was noticed
     jumped_ms: int
 
 
 def explain_doubt(layout: Layout, node: NodeId, problem: str) -> str:
-    """Makes the message for operators and clients from a result of describe_problem."""
+    """Builds the message for operators and clients from a result of `describe_problem`."""
     return (
         f"the clock of node {name_of(layout, node)} {problem}. Until then that node "
         "expires nothing and ends no retention period"
@@ -53,7 +54,7 @@ def explain_doubt(layout: Layout, node: NodeId, problem: str) -> str:
 
 
 class ClockWatch:
-    """Each question reads the clock anew. `run` logs changes, and stores a jump."""
+    """The clock monitor of a node. Every query reads the clock afresh, and `run` logs changes and persists jumps."""
 
     def __init__(
         self,
@@ -62,14 +63,14 @@ class ClockWatch:
         peer_clock: Callable[[NodeId], ClockReading | None],
         runtime: Runtime,
     ) -> None:
-        """`peer_clock` gives the last reading of a peer's clock; None: it does not answer."""
+        """`peer_clock` returns the latest reading of a peer's clock, or None if the peer is down."""
         self._me, self._layout, self._peer_clock, self._runtime = me, layout, peer_clock, runtime
         self._detector = JumpDetector(self._offset_ms(), runtime.steady_ms())
         self._file: Path | None = None
         self._stored_ms = 0  # the jump in that file
 
     async def keep_jumps_in(self, file: Path) -> None:
-        """Store jumps in this file, and continue with one from before the restart unless the clock was set back."""
+        """Persists jumps in this file. A jump from before the restart is restored, unless the clock was set back."""
         self._file = file
         try:
             stored = msgspec.json.decode(
@@ -82,17 +83,17 @@ class ClockWatch:
             self._detector.accept(self._offset_ms() - stored.jumped_ms, self._runtime.steady_ms())
 
     def own(self) -> ClockReading:
-        """Read this node's clock."""
+        """Reads this node's clock."""
         return self._detector.read(self._offset_ms(), self._runtime.steady_ms())
 
     def doubt(self) -> str:
-        """Why this node must not expire anything by its clock, and what to do; empty: it may."""
+        """Returns why this node's clock cannot be trusted and what to do, or an empty string if it is trusted."""
         own = self.own()
         problem = describe_problem(own, [own, *self._others()])
         return problem and explain_doubt(self._layout(), self._me, problem)
 
     def problems(self) -> Mapping[NodeId, str]:
-        """The same for each node whose clock is in doubt, as far as this one knows."""
+        """Returns the equivalent of `doubt` for each node whose clock is known to be untrustworthy."""
         clocks = {self._me: self.own()} | self._read_peers()
         found = {node: describe_problem(clock, clocks.values()) for node, clock in clocks.items()}
         return {
@@ -102,26 +103,26 @@ class ClockWatch:
         }
 
     def ahead_ms(self, peer: NodeId) -> int | None:
-        """By how much a peer's clock is ahead of this node's; None: it is not known."""
+        """Returns how far a peer's clock is ahead of this node's, or None if that is unknown."""
         clock = self._peer_clock(peer)
         return None if clock is None else clock.offset_ms - self._offset_ms()
 
     async def accept(self) -> None:
-        """Trust the clock although it has jumped. It still has to agree with the majority."""
+        """Accepts a jump of the clock. The clock must still agree with the majority to be trusted."""
         self._detector.accept(self._offset_ms(), self._runtime.steady_ms())
         await self._store()
 
     async def run(self) -> None:
-        """Run until cancelled."""
-        told = ""
+        """Polls the clocks until cancelled."""
+        logged = ""
         while True:
             await trio.sleep(_POLL_SECONDS)
             own, nodes = self.own(), len(self._layout().nodes)
             if own.jumped_ms and is_confirmed(own, self._others(), nodes):
                 self._detector.accept(own.offset_ms, self._runtime.steady_ms())
             await self._store()
-            if (doubt := self.doubt()) != told:
-                told = doubt
+            if (doubt := self.doubt()) != logged:
+                logged = doubt
                 self._runtime.emit(ClockInDoubt(doubt) if doubt else ClockTrusted())
 
     def _offset_ms(self) -> int:

@@ -1,6 +1,6 @@
-"""Composes what a process needs to coordinate requests: the drives of all nodes, registers on them, objects on those.
+"""Wires up what a process needs to coordinate requests: the drives of all nodes, the registers and the object store.
 
-The storage process of a node (cluster.node.core) and its gateways (cluster.node.gateways) build on this.
+This is the common base of the storage process (cluster.node.core) and the gateways (cluster.node.gateways).
 """
 
 import abc
@@ -46,20 +46,20 @@ _FAULTS_SHOWN = 4
 
 @attrs.frozen(kw_only=True)
 class CoreSettings:
-    """The settings of all parts; None: their defaults."""
+    """The settings of all components. None selects a component's defaults."""
 
     table: TableSettings | None = None
     objects: ObjectSettings | None = None
     access: LeaseSettings | None = None
-    is_restart: bool = True  # False: the drives are new
+    is_restart: bool = True  # false if the drives are new
     healing: HealingSettings = attrs.field(factory=HealingSettings)
     peers: PeerSettings | None = None
     server: ServingSettings | None = None
-    write_locks: ProcessLocks | None = None  # None: the node has no other processes
+    write_locks: ProcessLocks | None = None  # None if the node has only one process
 
 
 class Coordinator(abc.ABC):
-    """The parts of a process that serve requests. Each process is a proposer of its own, with a random id."""
+    """The components of a process that serve requests. Each process is a separate proposer, with a random id."""
 
     def __init__(
         self,
@@ -74,19 +74,19 @@ class Coordinator(abc.ABC):
         writes: WriteCounts | None,
         addresses: AddressBook | None = None,
     ) -> None:
-        """Composes the parts.
+        """Creates the components.
 
         Args:
             me: The node to which this process belongs.
-            layout: The newest one that is known at the start.
-            own: Returns the node's drives, in a new mapping after each change. None in a gateway, which calls its own
-                node as it calls the others.
-            transport: Reaches the storage processes.
+            layout: The newest layout known at startup.
+            own: Returns the node's drives, as a new mapping after each change. It is None in a gateway, which reaches
+                its own node by RPC like any other.
+            transport: The transport to the storage processes.
             runtime: The clocks, randomness and threads.
-            nursery: For work that outlives its request.
-            settings: Of all parts.
-            writes: Counts the writes to all drives of the node. None: they are not counted.
-            addresses: Those that the transport dials. From now on they follow the layout in force.
+            nursery: Runs work that outlives its request.
+            settings: The settings of all components.
+            writes: The write counters of the node's drives, or None if writes are not counted.
+            addresses: The address book that the transport uses. From now on it follows this process's layout.
         """
         self.me, self.runtime = me, runtime
         self._transport, self._settings = transport, settings
@@ -135,19 +135,19 @@ class Coordinator(abc.ABC):
 
     @property
     def layout(self) -> Layout:
-        """The layout in force in this process."""
+        """The current layout of this process."""
         return self.agreement.current
 
     @abc.abstractmethod
     def clock_doubt(self) -> str:
-        """Returns why nothing may expire by this node's wall clock, and what to do; empty: the clock is trusted."""
+        """Returns why this node's wall clock cannot be trusted and what to do, or an empty string if it is trusted."""
 
     def is_up(self, node: NodeId) -> bool:
-        """Whether a node is this one, or has answered its last ping."""
+        """Returns whether a node is this one or has answered its last ping."""
         return node == self.me or self.peers.node(node).is_up
 
     def describe_lost_quorum(self, *set_ids: int) -> str:
-        """Describe the first of these sets, or of all, that has lost a quorum; empty: all can be read and written."""
+        """Describes the first of these sets (by default, of all) that has lost a quorum. Empty if none has."""
         for set_id in set_ids or (*(one.set_id for one in self.layout.sets), SYSTEM):
             members = self.table.members_of(set_id)
             unable, electorate = members.unable(), members.electorate
@@ -161,7 +161,7 @@ class Coordinator(abc.ABC):
         return ""
 
     def describe_faults(self) -> str:
-        """Describes the first few nodes and drives that this process cannot use; empty: there are none."""
+        """Describes the first few nodes and drives that this process cannot use. Empty if there are none."""
         reasons = [peer.reason for peer in self.peers.known() if not peer.is_up]
         reasons += [
             f"drive {drive.drive_id.hex()[:8]} is {drive.state.value}"
@@ -175,7 +175,7 @@ class Coordinator(abc.ABC):
         return "; ".join(reasons[:_FAULTS_SHOWN]) + (f"; and {more} more" if more > 0 else "")
 
     def drop_caches(self) -> None:
-        """Frees the memory that only makes requests faster."""
+        """Frees the memory of all caches."""
         self.store.drop_caches()
         for drive in self._own().values():
             drive.drop_caches()
@@ -185,7 +185,7 @@ class Coordinator(abc.ABC):
         """See cluster.topology.set_usage.UseSets."""
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
-        """Is called when another layout has come into force."""
+        """A hook that is called after the layout has changed."""
         del old, new
 
     def _list_suspects(self) -> tuple[NodeId, ...]:
@@ -195,7 +195,7 @@ class Coordinator(abc.ABC):
         self.peers.ping_now(peer)
 
     async def _notify(self, names: Sequence[bytes]) -> None:
-        """Tells all other processes of the cluster that these system documents have changed."""
+        """Notifies all other processes of the cluster that these system documents have changed."""
         await notify_peers(self.peers.known)(names)
 
     def _make_peer(self, node: NodeId, settings: PeerSettings | None = None) -> RemoteNode:

@@ -1,6 +1,7 @@
-"""Composes the storage process of a node over any transport and any drives, for production and for the simulator.
+"""Wires up a node's storage process over any transport and any drives, for both production and the simulator.
 
-It is a coordinator that has drives: it serves them to other processes, keeps them repaired, and speaks for its node.
+The storage process is a coordinator that also owns drives. It serves them to other processes, repairs them, and
+represents its node in the cluster.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -37,11 +38,11 @@ from cluster.topology.changes.history import LayoutAdopted, describe_change
 from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
 
-STATUS_SECONDS = 5.0  # to wait for the status of a drive
+STATUS_SECONDS = 5.0  # timeout for the status of a drive
 
 
 class Core(Coordinator):
-    """The parts of a running node. Call `agreement.open`, then `run`, in a nursery that outlives the core."""
+    """The components of a storage process. Call `agreement.open`, then `run` in a nursery that outlives the core."""
 
     def __init__(
         self,
@@ -57,10 +58,10 @@ class Core(Coordinator):
         background: BackgroundSwitch | None = None,
         writes: WriteCounts | None = None,
     ) -> None:
-        """`layout`: known at the start; `own` gives this node's drives, in a new mapping after each change.
+        """Creates the components. See Coordinator for most arguments.
 
-        `background`: the switch that these drives obey. `writes` must be told of the writes of all these drives; None: they
-        are not counted.
+        `background` is the switch that controls the background work of the drives. `writes`, if given, must count the
+        writes of all these drives.
         """
         settings = settings if settings is not None else CoreSettings()
         super().__init__(
@@ -109,35 +110,35 @@ class Core(Coordinator):
             cluster=layout.cluster, node=me, epoch=lambda: self.layout.epoch, drives=own,
             clock=self.clock, runtime=runtime, is_member=self.addresses.is_member, on_newer=self.gossip.fetch_layout,
             is_excluded=lambda peer: peer in self.layout.excluded,
-            on_ping=self._hear_ping, on_stop=self.stop_gate.answer,
+            on_ping=self._on_ping, on_stop=self.stop_gate.answer,
             jumped_ms=lambda: self.clock_watch.own().jumped_ms,
             rumors_for=self.gossip.rumors_for, invalidate=self._invalidate, settings=settings.server,
         )  # fmt: skip
 
     async def drive_statuses(self) -> list[DriveStatus]:
-        """The status of every drive of the layout, by set and position, then of this node's other drives.
+        """Returns the status of the layout's drives by set and position, followed by this node's other drives.
 
-        All drives are asked at once.
+        All drives are queried concurrently.
         """
         layout, own = self.layout, self._own()
-        places = [
+        located = [
             (some.set_id, number, self.layout_drives.drive(position.ref, some.set_id, number))
             for some in layout.sets
             for number, position in enumerate(some.positions)
         ]
-        placed = {drive.drive_id for _, _, drive in places}
-        places += [(0, 0, drive) for drive_id, drive in own.items() if drive_id not in placed]
+        placed = {drive.drive_id for _, _, drive in located}
+        located += [(0, 0, drive) for drive_id, drive in own.items() if drive_id not in placed]
         found: dict[DriveId, DriveStatus] = {}
 
         async def ask(set_id: int, number: int, drive: Drive) -> None:
-            # The layout alone knows the position: a drive that is out cannot read its copy of it.
+            # Take the position from the layout, because a drive that is out of service cannot read its own copy.
             status = await ask_status(drive)
             found[drive.drive_id] = replace(status, set_id=set_id, position=number)
 
         async with trio.open_nursery() as nursery:
-            for place in places:
-                nursery.start_soon(ask, *place)
-        return [found[drive.drive_id] for _, _, drive in places]
+            for entry in located:
+                nursery.start_soon(ask, *entry)
+        return [found[drive.drive_id] for _, _, drive in located]
 
     def clock_doubt(self) -> str:
         """See Coordinator."""
@@ -147,15 +148,15 @@ class Core(Coordinator):
         return await self._set_usage.use(set_ids)
 
     async def _notify(self, names: Sequence[bytes]) -> None:
-        await run_together(partial(super()._notify, names), partial(self._tell_gateways, names))
+        await run_together(partial(super()._notify, names), partial(self._notify_gateways, names))
 
     async def _invalidate(self, names: Sequence[bytes]) -> None:
-        """Drops what the processes of this node remember of system documents that another node has changed."""
+        """Invalidates, in all processes of this node, cached system documents that another node has changed."""
         self.credentials.invalidate(names)
         self.background.invalidate(names)
-        await self._tell_gateways(names)
+        await self._notify_gateways(names)
 
-    async def _tell_gateways(self, names: Sequence[bytes]) -> None:
+    async def _notify_gateways(self, names: Sequence[bytes]) -> None:
         await self.gateways.sync(names)
 
     def _describe_node(self, known_epoch: int, invalidated: Sequence[bytes]) -> NodeState:
@@ -184,12 +185,12 @@ class Core(Coordinator):
             await self.agreement.wait_changed()
 
     async def wait_quorum(self, seconds: float) -> None:
-        """Wait until peers answer without whom a set has no quorum, at most so long.
+        """Waits at most `seconds` until enough peers are up for every set to have a quorum.
 
-        Right after its start a node has not heard any peer yet.
+        This is needed at startup, when no peer has answered a ping yet.
         """
 
-        async def hear(peer: RemoteNode) -> None:
+        async def wait_for_peer(peer: RemoteNode) -> None:
             await peer.wait_up()
             if not self.describe_lost_quorum():
                 scope.cancel()
@@ -199,14 +200,14 @@ class Core(Coordinator):
                 async with trio.open_nursery() as nursery:
                     for node in self.layout.members:
                         if node != self.me:
-                            nursery.start_soon(hear, self.peers.node(node))
+                            nursery.start_soon(wait_for_peer, self.peers.node(node))
 
     def _on_layout(self, old: Layout, new: Layout) -> None:
         self.gateways.wake()
         self.runtime.emit(LayoutAdopted(new.epoch, describe_change(old, new)))
 
     async def run(self) -> None:
-        """Run the services of all parts until cancelled."""
+        """Runs the services of all components until cancelled."""
         await keep_all_running(
             {
                 "table": self.table.run,
@@ -225,15 +226,15 @@ class Core(Coordinator):
             self.runtime.emit,
         )
 
-    def _hear_ping(self, peer: NodeId) -> None:
+    def _on_ping(self, peer: NodeId) -> None:
         if not self.is_up(peer):
-            # It is back from the stop that it has announced. If not, it repeats the announcement.
+            # The peer is back from its announced stop. If it is still stopping, it will repeat the announcement.
             self.store.context.stop_notices.drop(peer)
             self.peers.ping_now(peer)
 
 
 async def ask_status(drive: Drive) -> DriveStatus:
-    """The status of a drive; after STATUS_SECONDS it counts as MISSING."""
+    """Returns the status of a drive, or the state MISSING if it does not answer within STATUS_SECONDS."""
     with trio.move_on_after(STATUS_SECONDS):
         return await drive.status()
     return DriveStatus(

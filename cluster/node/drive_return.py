@@ -1,4 +1,4 @@
-"""Decides what a node does about drives that are out: whether its start waits, and whether their sets need them."""
+"""Policies for drives that are out of service: whether startup waits for them, and whether their sets need them."""
 
 from collections.abc import Callable, Collection, Sequence
 
@@ -11,27 +11,28 @@ from cluster.layout.document import Layout
 from cluster.topology.changes.positions import find_position
 from cluster.topology.tolerance import set_tolerates, tolerates
 
-_PASSING = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
+_TRANSIENT_STATES = frozenset({DriveState.HUNG, DriveState.MISSING, DriveState.EXHAUSTED})
 
 
 def is_needed(layout: Layout, down: Collection[DriveId], drive: DriveId) -> bool:
-    """Whether a drive that flaps should return as soon as it works, and not be held out.
+    """Returns whether a flapping drive should return as soon as it works, bypassing flap damping.
 
-    It should if requests fail, or if other drives of its set are down, too, and the set can lose no more.
+    It should if requests are failing, or if other drives of its set are also down and the set cannot lose any more.
     """
     if tolerates(layout, down).drives < 0:
         return True
-    place = find_position(layout, drive)
-    if place is None:
+    position = find_position(layout, drive)
+    if position is None:
         return False
-    others = {one.drive for one in layout.erasure_set(place.set_id).positions} - {drive}
-    return not others.isdisjoint(down) and set_tolerates(layout, place.set_id, down).drives < 1
+    others = {one.drive for one in layout.erasure_set(position.set_id).positions} - {drive}
+    return not others.isdisjoint(down) and set_tolerates(layout, position.set_id, down).drives < 1
 
 
 async def wait_for_open_drive(slots: DriveSlots, report: Callable[[str], None]) -> None:
-    """Wait until a drive of a starting node is open: the drives alone store the layout. `report` gets each new cause.
+    """Waits until a drive of a starting node is open, because the layout is stored only on the drives.
 
-    Raises ConfigError if no drive can be expected to open without an operator.
+    `report` is called with each new reason for the wait. Raises ConfigError if no drive can be expected to open without
+    an operator's help.
     """
     reported = ""
     while all(drive.layout is None for drive in slots.drives):
@@ -47,7 +48,7 @@ def _explain_wait(drives: Sequence[AbsentDrive]) -> str:
         reason = drive.reason.replace(str(drive.root), "the directory")
         by_reason.setdefault(reason, []).append(str(drive.root))
     causes = "; ".join(f"{', '.join(paths)}: {reason}" for reason, paths in by_reason.items())
-    if any(drive.state in _PASSING for drive in drives):
+    if any(drive.state in _TRANSIENT_STATES for drive in drives):
         return causes
     raise ConfigError(
         f"cannot start, because no drive of this node can be used. {causes}. When the disks work again, start the "

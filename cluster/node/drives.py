@@ -1,4 +1,4 @@
-"""Takes directories into a running node as drives, and lets drives go that have lost their place."""
+"""Adds drives to a running node, and removes those that have lost their position in the layout."""
 
 from contextlib import suppress
 from functools import partial
@@ -35,11 +35,11 @@ class NodeDrives:
     async def check_directory(self, path: Path, replacing: DriveId | None = None) -> bool:
         """Raises ConfigError unless the directory can become a drive of this node.
 
-        Returns whether it holds the faulty drive `replacing`; otherwise it is empty.
+        Returns True if it holds the faulty drive `replacing`, and False if it is empty.
         """
         if path == self._state.path or path in self._state.path.parents:
             raise ConfigError(
-                f"{path} holds the state directory of this node: name another directory"
+                f"{path} holds the state directory of this node: choose another directory"
             )
         check = partial(
             check_new_directory, self._slots.plan, path, self._slots.find_reusable(replacing)
@@ -47,21 +47,21 @@ class NodeDrives:
         return await self._runtime.offload(check) is not None
 
     async def check_mount(self, path: Path) -> None:
-        """Raises ConfigError where the directory is no mount point, unlike all other drives: its disk may be missing."""
+        """Raises ConfigError if all other drives are mount points but this one is not, as its disk may be missing."""
         others = [slot.path for slot in self._slots.plan.slots if slot.path != path]
 
-        def is_odd() -> bool:
+        def looks_unmounted() -> bool:
             mounts = call_for_directories(Path.is_mount, [path, *others])
             return mounts.pop(path, None) is False and bool(mounts) and all(mounts.values())
 
-        if await self._runtime.offload(is_odd):
+        if await self._runtime.offload(looks_unmounted):
             raise ConfigError(
-                f"{path} is no mount point, and the other drives of this node are: mount the new disk there first, or "
-                "--force to take the directory as it is"
+                f"{path} is not a mount point, unlike the other drives of this node: mount the new disk there first, or "
+                "pass --force to use the directory as it is"
             )
 
     async def measure(self, path: Path) -> int:
-        """The bytes of the file system on which the directory is, or will be made."""
+        """Returns the size in bytes of the file system on which the directory exists or will be created."""
 
         def measure() -> int:
             there = path if path.exists() else path.parent
@@ -70,7 +70,7 @@ class NodeDrives:
         return await self._runtime.offload(measure)
 
     async def add(self, path: Path, replacing: DriveId | None = None) -> DriveId:
-        """Format a directory as a drive without a place, and open it. Raises ConfigError."""
+        """Formats a directory as a free drive, and opens it. Raises ConfigError."""
         is_reused = await self.check_directory(path, replacing)
         drive_id = DriveId(self._runtime.rng.randbytes(16))
         await self._record(adding=path)
@@ -79,28 +79,28 @@ class NodeDrives:
         drive = self._slots.by_id[drive_id]
         if not isinstance(drive, LocalDrive):
             raise ConfigError(
-                f"{path} was formatted, and is not open: {(await drive.status()).reason}"
+                f"{path} was formatted, but could not be opened: {(await drive.status()).reason}"
             )
-        await self._agreement.refresh_copies()  # it can be given a place now
+        await self._agreement.refresh_copies()  # the drive can now be given a position
         return drive_id
 
     async def remove(self, drive: DriveId) -> None:
-        """Close a drive, and never open it again. Its directory stays as it is. Raises ConfigError."""
+        """Closes a drive permanently, leaving its directory unchanged. Raises ConfigError."""
         await self._slots.remove(drive)
         await self._record()
 
     async def _record(self, adding: Path | None = None) -> None:
-        async with self._record_lock:  # one drive may leave while another comes
+        async with self._record_lock:  # an addition and a removal may overlap
             plan = self._slots.plan
             await self._runtime.offload(
                 partial(write_node_record, plan, self._state, adding=adding)
             )
 
     async def follow_layout(self) -> None:
-        """Let drives go when the layout has no use for them any more. Runs until cancelled.
+        """Removes drives that have lost their position in the layout. Runs until cancelled.
 
-        They hold old rows, which would bring deleted data back if they got a place again. The drives of a set that was
-        removed hold nothing, and stay as free drives.
+        Such drives hold stale rows, which would resurrect deleted data if they got a position again. The drives of a
+        removed set are empty, and remain as free drives.
         """
         while True:
             layout = self._agreement.current
@@ -108,9 +108,8 @@ class NodeDrives:
             for drive in (left - freed_drives(self._followed, layout)).intersection(
                 self._slots.by_id
             ):
-                with suppress(
-                    ConfigError
-                ):  # no drive could store that: this one stays, without a place
+                # If no drive can record the removal, this drive stays, without a position.
+                with suppress(ConfigError):
                     await self.remove(drive)
             self._followed = layout
             if self._agreement.current is layout:

@@ -1,6 +1,7 @@
-"""Judges whether the cluster serves reads and writes, as one node sees it.
+"""Health checks: whether the cluster can serve reads and writes, as seen from one node.
 
-Anyone may ask. So the answers come from memory, except that of `can_stop`, which is cached.
+The checks are unauthenticated, so they must be cheap. All are answered from memory, except `can_stop`, whose result is
+cached.
 """
 
 import math
@@ -11,17 +12,17 @@ from cluster.drives.drive import ANSWERING
 from cluster.layout.document import SYSTEM
 from cluster.node.running import Node
 
-_YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # for how long an answer of the stop gate is given again
+_YES_SECONDS, _NO_SECONDS = 1.0, 5.0  # how long a result of the stop gate is cached
 _PAUSE_FACTOR = 3
 
 
 class NodeHealth:
-    """Implements s3.http.health.Health, whose docstrings hold here."""
+    """The implementation of s3.http.health.Health for a storage process."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._asking = trio.Lock()
-        self._can_stop, self._known_until = False, -math.inf
+        self._checking = trio.Lock()
+        self._can_stop, self._cached_until = False, -math.inf
 
     async def ready(self) -> tuple[bool, str]:
         """See Health."""
@@ -38,16 +39,16 @@ class NodeHealth:
         return not why, why or "all sets can be read"
 
     async def can_stop(self) -> tuple[bool, str]:
-        """See Health. Callers that come during a check share its result."""
+        """See Health. Concurrent callers share the result of one check."""
         core = self._node.core
-        async with self._asking:
+        async with self._checking:
             begun = trio.current_time()
-            if begun >= self._known_until:
+            if begun >= self._cached_until:
                 self._can_stop = await core.stop_gate.check([core.me]) is None
                 now = trio.current_time()
-                # Strangers must not be able to keep the search of long repair queues running.
+                # Anonymous clients must not be able to keep a scan of long repair queues running.
                 pause = max(_NO_SECONDS, _PAUSE_FACTOR * (now - begun))
-                self._known_until = now + (_YES_SECONDS if self._can_stop else pause)
+                self._cached_until = now + (_YES_SECONDS if self._can_stop else pause)
         if self._can_stop:
             return True, "this node can be stopped"
         return False, "stopping this node would fail requests: `storectl node ok-to-stop` says why"

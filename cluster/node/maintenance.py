@@ -1,8 +1,8 @@
-"""Takes this node out of service in a planned way: for maintenance, and at a graceful stop (ADR 23).
+"""Takes this node out of service for planned maintenance or a graceful stop (ADR 23).
 
-The node first announces its intent, and only then checks whether it can stop. So of two nodes that try at once at least
-one sees the other. From the announcement on, new uploads on all nodes do without its drives, so the result of the check
-stays true under any write load.
+The node announces its intent before it checks whether it can stop, so if two nodes try at once, at least one sees the
+other. After the announcement, new uploads on all nodes avoid its drives, so the result of the check stays valid under
+any write load.
 """
 
 import math
@@ -17,19 +17,19 @@ from cluster.objects.context import StoreContext
 from cluster.objects.stop_notices import NOTICE_SECONDS
 
 _RENEW_SECONDS = NOTICE_SECONDS / 4
-_PREPARED_SECONDS = 4.0  # after an attempt, an announcement is kept so long for the next one
-_RECENT_MS = 30_000  # what is exposed and older is repaired before the node announces anything
+_PREPARED_SECONDS = 4.0  # how long an announcement is kept for the next attempt
+_RECENT_MS = 30_000  # older objects at risk must be repaired before any announcement
 _POLL_SECONDS = 0.2
-_LAST_REPAIR_SECONDS = 8.0  # a node that stops without maintenance waits so long for repairs
+_LAST_REPAIR_SECONDS = 8.0  # how long a stop without maintenance waits for repairs
 
 
 class Maintenance:
-    """The plans of this node to stop. `run` must be running. A restart forgets them."""
+    """This node's intent to stop, which does not survive a restart. `run` must be running."""
 
     def __init__(self, context: StoreContext, gate: StopGate) -> None:
         self._context, self._gate = context, gate
         self._intent = StopIntent.WITHDRAW
-        self._nodes: Sequence[NodeId] = ()  # that the announcement names
+        self._nodes: Sequence[NodeId] = ()  # the nodes named in the announcement
         self._kept_until = 0.0  # Trio time
         self._announced = trio.Event()
         self._attempt = trio.Lock()
@@ -37,14 +37,15 @@ class Maintenance:
 
     @property
     def is_on(self) -> bool:
-        """Whether this node is in maintenance. It serves on, and asks load balancers to go elsewhere."""
+        """Whether this node is in maintenance. It then still serves requests, but reports itself as not ready."""
         notices, me = self._context.stop_notices, self._context.node_id
         return notices.is_in_maintenance(me, trio.current_time())
 
     async def enter(self, *, force: bool = False) -> Obstacle | None:
-        """Makes one attempt to begin maintenance. Call it again within seconds after an obstacle.
+        """Makes one attempt, of up to a minute, to enter maintenance. Returns the obstacle if it fails.
 
-        It takes up to a minute. A node that is in maintenance stays so, whatever is found.
+        To keep the announcement alive, retry within a few seconds. A node that is already in maintenance remains in it
+        whatever the result.
         """
         async with self._attempt:
             nodes, self._kept_until = [self._context.node_id], math.inf
@@ -59,7 +60,8 @@ class Maintenance:
     async def _find_obstacle(self, nodes: Sequence[NodeId]) -> Obstacle | None:
         gate, intent = self._gate, self._intent
         if intent is StopIntent.WITHDRAW:
-            # New objects get fewer data shards after the announcement. That should not go on during a long repair.
+            # After the announcement, new objects get fewer data shards. Check first, so that this does not last
+            # throughout a long repair.
             obstacle = await gate.check(nodes, spared_ms=_RECENT_MS)
             if obstacle is not None:
                 return obstacle
@@ -83,12 +85,12 @@ class Maintenance:
             await self._announce([self._context.node_id], StopIntent.WITHDRAW)
 
     async def drain(self, seconds: float) -> None:
-        """Prepares the stop of this node, for at most `seconds`. It cannot be refused.
+        """Prepares this node for an unconditional stop, for at most `seconds`.
 
-        Waits for the uploads of all nodes that may use its drives, and briefly for repairs that need them.
+        It waits for the uploads on all nodes that may use its drives, and briefly for repairs that need them.
         """
         if len(self._context.layout().nodes) == 1:
-            return  # there is no other node that could serve on
+            return  # no other node could take over
         with trio.move_on_after(seconds):
             async with self._attempt:
                 self._kept_until, nodes = math.inf, [self._context.node_id]

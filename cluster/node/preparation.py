@@ -1,8 +1,8 @@
-"""Prepares the drives of a node that starts: finds those of its store, or formats directories for a new store.
+"""Prepares the drives at startup: finds those of the node's store, or formats directories for a new store.
 
-Empty directories become a new store without a question only when the state directory is new. Later, empty directories are taken
-for drives that are not mounted, and a new store needs --bootstrap. That option may stay on a command line for ever: so
-it forms only one store for each state directory, and never replaces that store.
+Empty directories become a new store automatically only if the state directory is new. Otherwise they are assumed to be
+unmounted drives, and a new store requires --bootstrap. Since that option may stay on a command line indefinitely, it
+creates at most one store per state directory, and never replaces that store.
 """
 
 import os
@@ -38,8 +38,8 @@ from cluster.topology.formation import assign_positions
 
 
 def open_state_directory(path: Path) -> StateDirectory:
-    """Create the state directory, if it is missing. Raises ConfigError if this user cannot write to it."""
-    advice = "Give it to this user (chown -R), or name another one with --state"
+    """Opens the state directory, creating it if necessary. Raises ConfigError if it is not writable."""
+    advice = "Make this user its owner (chown -R), or choose another one with --state"
     try:
         path.mkdir(mode=0o700, parents=True, exist_ok=True)
         entries = [entry for entry in path.iterdir() if entry.name not in SYSTEM_ENTRIES]
@@ -49,7 +49,7 @@ def open_state_directory(path: Path) -> StateDirectory:
         ) from error
     if not os.access(path, os.W_OK | os.X_OK):
         raise ConfigError(f"cannot write to the state directory {path}. {advice}")
-    # A directory that holds other directories may have other users: its rights stay.
+    # A directory with subdirectories may be shared with other users, so its permissions are left alone.
     if not any(entry.is_dir() for entry in entries):
         make_private(path)
     return StateDirectory(path)
@@ -69,23 +69,24 @@ def refuse_worker_store(state: Path, drives: Sequence[Path]) -> None:
 
 
 def are_drives_unused(paths: Sequence[Path]) -> bool:
-    """Whether all these directories are empty or absent. Blocking."""
+    """Returns whether all these directories are empty or absent. Blocking."""
     unused = {DirectoryContent.EMPTY, DirectoryContent.ABSENT}
     return all(found.content in unused for found in inspect_directories(paths))
 
 
 def find_clusters(config: Config, state: StateDirectory, bootstrap: int) -> frozenset[ClusterId]:
-    """The clusters that the drives belong to: more than one if some drive is in a wrong place. Blocking.
+    """Returns the clusters that the drives belong to. There are several if a foreign drive is mounted. Blocking.
 
-    Empty: all drives are new, and a cluster may be formed on them. Raises ConfigError if it may not.
+    An empty result means that all drives are new and a cluster may be created on them. Raises ConfigError if they are
+    new but it may not.
     """
     record = state.read_record()
     added = record.added if record is not None else ()
-    founds = inspect_directories([*expand_drives(config.drives), *added])
-    clusters = frozenset(found.format.cluster for found in founds if found.format is not None)
+    inspected = inspect_directories([*expand_drives(config.drives), *added])
+    clusters = frozenset(found.format.cluster for found in inspected if found.format is not None)
     if not clusters:
-        _check_may_form(config, founds, state, bootstrap)
-        refuse_used_directories(founds)
+        _check_may_form(config, inspected, state, bootstrap)
+        refuse_used_directories(inspected)
     return clusters
 
 
@@ -98,18 +99,18 @@ def prepare_drives(
     files: FileOps,
     names: AssignedNames | None = None,
 ) -> Plan:
-    """Inspect the directories, plan the start, and format the new drives. Blocking. Raises ConfigError.
+    """Inspects the directories, plans the start, and formats new drives. Blocking. Raises ConfigError.
 
-    `bootstrap`: the number of nodes with which the operator wants to form a new store; 0: the option was not given.
-    `names`: ids from the cluster that the node joins.
+    `bootstrap` is the value of --bootstrap, or 0 if it was not given. `names` holds the ids assigned by the cluster
+    that the node is joining.
     """
     record = state.read_record()
     added = record.added if record is not None else ()
-    founds = inspect_directories(list(dict.fromkeys((*paths, *added))))
-    if not any(found.format for found in founds):
-        _check_may_form(config, founds, state, bootstrap)
+    inspected = inspect_directories(list(dict.fromkeys((*paths, *added))))
+    if not any(found.format for found in inspected):
+        _check_may_form(config, inspected, state, bootstrap)
     plan = plan_drives(
-        founds,
+        inspected,
         code=config.erasure or None,
         arrange=partial(assign_positions, config.erasure or None),
         new_id=lambda: runtime.rng.randbytes(16),
@@ -119,8 +120,8 @@ def prepare_drives(
     )
     if bootstrap and not plan.forming and not (record is not None and record.bootstrapped):
         raise ConfigError(
-            f"these drives hold cluster {plan.cluster.hex()[:8]} already: to take it up, start without --bootstrap; "
-            "for a new store name empty directories"
+            f"these drives hold cluster {plan.cluster.hex()[:8]} already: to use it, start without --bootstrap; "
+            "for a new store, specify empty directories"
         )
     try:
         if plan.is_new and names is None:
@@ -133,28 +134,28 @@ def prepare_drives(
     healthy = [slot.path for slot in plan.slots if slot.state is DriveState.ACTIVE]
     with suppress(OSError):  # opening the drive will report the error
         call_for_directories(partial(repair_format_copies, files=files), healthy)
-    store_list(plan, healthy, files)  # some may have been away when drives came or went
+    store_list(plan, healthy, files)  # some may have missed a change of the drive list
     return plan
 
 
 def write_node_record(
     plan: Plan, state: StateDirectory, bootstrap: int = 0, *, adding: Path | None = None
 ) -> None:
-    """Store the cluster, the node and the places of its drives in the state directory. Blocking.
+    """Stores the cluster id, the node id and the paths of the drives in the state directory. Blocking.
 
-    `adding`: a directory that is about to become a drive. Every later start finds it, too, without being told.
+    `adding` is a directory that is about to become a drive. Later starts find it even if it is not on the command line.
     """
     before = state.read_record()
-    places = {slot.member.drive: slot.path for slot in plan.slots}
+    paths = {slot.member.drive: slot.path for slot in plan.slots}
     added = [*(before.added if before is not None else ()), *([adding] if adding else [])]
-    if before is not None:  # a drive that is out of service keeps its old place
+    if before is not None:  # a drive that is out of service keeps its old path
         out = {slot.member.drive for slot in plan.slots if slot.state is not DriveState.ACTIVE}
-        places |= {drive: path for drive, path in before.drives.items() if drive in out}
-    in_use = {*places.values(), adding}
+        paths |= {drive: path for drive, path in before.drives.items() if drive in out}
+    in_use = {*paths.values(), adding}
     record = NodeRecord(
         cluster=plan.cluster,
         node=plan.node,
-        drives=places,
+        drives=paths,
         bootstrapped=bool(bootstrap) if before is None else before.bootstrapped,
         added=tuple(path for path in dict.fromkeys(added) if path in in_use),
     )
@@ -163,12 +164,12 @@ def write_node_record(
 
 
 def _check_may_form(
-    config: Config, founds: Sequence[FoundDirectory], state: StateDirectory, bootstrap: int
+    config: Config, inspected: Sequence[FoundDirectory], state: StateDirectory, bootstrap: int
 ) -> None:
-    """Raise ConfigError if the drives of the state directory's store are missing, and no new store is wanted.
+    """Raises ConfigError if the drives of an existing store are missing and no new store was requested.
 
-    A node that listens for peers may be a member of a cluster that is still running. An empty store at its address
-    would tell clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
+    A node with a peer port may be a member of a cluster that is still running. An empty store at its address would tell
+    clients that their buckets do not exist, so --bootstrap does not replace the store of such a node.
     """
     record = state.read_record()
     if record is None and (state.is_joining or not state.has_key):
@@ -176,9 +177,9 @@ def _check_may_form(
     if bootstrap and not config.peer_listen and not (record is not None and record.bootstrapped):
         return
     store = f"cluster {record.cluster.hex()[:8]}" if record is not None else "a store"
-    missing = ", ".join(_describe(found) for found in founds)
+    missing = ", ".join(_describe(found) for found in inspected)
     before = {str(path) for path in record.drives.values()} if record is not None else set()
-    elsewhere = sorted(before - {str(found.path) for found in founds})
+    elsewhere = sorted(before - {str(found.path) for found in inspected})
     were = f" (its drives were at {', '.join(elsewhere)})" if elsewhere else ""
     if config.peer_listen:
         remedy = (
@@ -187,13 +188,13 @@ def _check_may_form(
             "--bootstrap"
         )
     elif bootstrap:
-        remedy = "--bootstrap has formed that store and does not replace it: for a new one name a new state directory by --state"
+        remedy = "--bootstrap created that store and will not replace it: for a new store, pass a new directory to --state"
     else:
         remedy = (
-            "To form a new store on these directories on purpose: storectl node start --bootstrap 1"
+            "To create a new store in these directories, run: storectl node start --bootstrap 1"
         )
     raise ConfigError(
-        f"no drive is there: {missing}. The state directory {state.path} belongs to {store}{were}: mount the drives. "
+        f"no drives found: {missing}. The state directory {state.path} belongs to {store}{were}: mount the drives. "
         f"{remedy}"
     )
 

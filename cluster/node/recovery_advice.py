@@ -1,4 +1,4 @@
-"""Words what operators are told before and after a forced recovery, in errors, the log and the status. Pure."""
+"""The advice that operators get before and after a forced recovery, in errors, the log and the status. Pure."""
 
 import msgspec
 
@@ -7,25 +7,25 @@ from cluster.layout.names import node_names
 from cluster.topology.tolerance import tolerates
 
 LAST_RESORT = (
-    "Bring the missing nodes or drives back (`storectl drive readmit --all` takes in drives whose disks work again). "
+    "Bring the missing nodes or drives back (`storectl drive readmit --all` readmits drives whose disks work again). "
     "If they are lost for good, the last resort is a forced recovery: `storectl cluster recover`"
 )
 
 
 class TwoNodeCluster(msgspec.Struct, frozen=True):
-    """Event: a node has started in a cluster that cannot take writes without either of its two machines."""
+    """Event: a node has started in a cluster that needs both of its two machines to accept writes."""
 
     warning: str
 
 
 def list_recovery_warnings(layout: Layout, lost_quorum: str) -> list[str]:
-    """The warnings of the status. `lost_quorum` describes a set that has lost its quorum, if there is one."""
+    """Returns the warnings for the status. `lost_quorum` describes a set without a quorum, if there is one."""
     first = f"{lost_quorum}. {LAST_RESORT}" if lost_quorum else warn_of_two_machines(layout)
     return [text for text in (first, *list_remaining_steps(layout)) if text]
 
 
 def warn_of_two_machines(layout: Layout) -> str:
-    """The warning for a cluster that stops taking writes when one of its two machines is down; empty for others."""
+    """Returns a warning if the cluster needs both of its two machines for writes, and otherwise an empty string."""
     machines = layout.machines
     if len({machines[node] for node in layout.members}) != 2 or tolerates(layout).write_nodes > 0:
         return ""
@@ -37,7 +37,7 @@ def warn_of_two_machines(layout: Layout) -> str:
 
 
 def list_remaining_steps(layout: Layout) -> list[str]:
-    """What the operator still has to do after a forced recovery, in that order."""
+    """Returns the steps that the operator still has to take after a forced recovery, in order."""
     names, excluded = node_names(layout.nodes), layout.excluded
     lost = [p for one in layout.sets for p in one.positions if p.recovery == "lost"]
     used = {ref.node for ref in layout.all_drives()}

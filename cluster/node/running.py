@@ -1,6 +1,6 @@
-"""Starts a node: opens its drives, finds or forms the layout, and reads the keys.
+"""Starts a node: opens its drives, loads or creates the layout, and reads the keys.
 
-The composition root of the cluster side.
+This is the composition root of the `cluster` package.
 """
 
 import mmap
@@ -58,27 +58,27 @@ from cluster.topology import agreement
 from cluster.topology.formation import form_sets
 from cluster.transport.base import NoTransport
 
-RETRY_SECONDS = 1.0  # between two attempts to finish a start; the first ones follow sooner
+RETRY_SECONDS = 1.0  # the longest delay between attempts to finish startup
 _FIRST_RETRY_SECONDS = 0.05
-PEERS_SECONDS = 3.0  # for the peers to answer before the first attempt
+PEERS_SECONDS = 3.0  # how long to wait for peers before the first attempt
 
 
 class NodeWaits(msgspec.Struct, frozen=True):
-    """Event: the node cannot serve clients yet, and answers 503. It tries again until it can."""
+    """Event: the node cannot serve clients yet. It answers 503 and keeps retrying."""
 
-    what: str  # that the node waits for
+    what: str  # what the node is waiting for
     reason: str
 
 
 class DirectoryLeftOut(msgspec.Struct, frozen=True):
-    """Event: a directory that the operator named holds no drive of this node. Nothing is ever written there."""
+    """Event: a configured directory holds no drive of this node. It is ignored, and never written to."""
 
     path: str
     reason: str
 
 
 class Node:
-    """A running node. Made by open_node."""
+    """A running node. Use `open_node` to create it."""
 
     def __init__(
         self,
@@ -93,7 +93,7 @@ class Node:
         self.node_drives = node_drives
         self.core = core
         self.keyring = keyring
-        self.member = member  # None: no other node can reach this one
+        self.member = member  # None if the node has no peer port
         self.table, self.store = core.table, core.store
         self.waits: NodeWaits | None = None
         self._emit = emit
@@ -112,7 +112,7 @@ class Node:
 
     @property
     def credentials(self) -> AccessKeyLookup:
-        """Finds the holder of an access key."""
+        """The lookup of access keys."""
         return self.core.credentials
 
     @property
@@ -122,15 +122,15 @@ class Node:
 
     @property
     def layout(self) -> Layout:
-        """The layout in force."""
+        """The current layout."""
         return self.core.layout
 
     @property
     def is_removed(self) -> bool:
         """Whether `storectl node remove` has ended this node's membership.
 
-        A node that missed the layout without it is never sent that layout. It can only tell from its peers: none of
-        them talks to it, and most refuse it as a stranger. A minority that does so may merely have an outdated layout.
+        A node that was down during its removal never receives the new layout. It infers the removal when no peer is up
+        and a majority refuses it as a non-member. A minority that does so may merely have an outdated layout.
         """
         if all(entry.node != self.plan.node for entry in self.layout.nodes):
             return True
@@ -139,7 +139,7 @@ class Node:
         return 2 * refusals > len(peers) and not any(peer.is_up for peer in peers)
 
     def looks_after(self, number: int) -> bool:
-        """Whether this node does a piece of the cluster's work that has this number. Nodes that are up share it."""
+        """Returns whether the cluster-wide work item with this number falls to this node, among those that are up."""
         up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
         return bool(up) and up[number % len(up)] == self.core.me
 
@@ -151,7 +151,7 @@ class Node:
         return pair
 
     async def keep_key_shares(self) -> None:
-        """Give drives that are added or replaced a share of the master key and a copy of the node's key, until cancelled."""
+        """Gives each new drive a share of the master key and a copy of the node's key. Runs until cancelled."""
         while True:
             drives = self.slots.by_id
             await self.keyring.renew_shares()
@@ -162,7 +162,7 @@ class Node:
                 await self.slots.wait_changed()
 
     def set_waiting(self, error: Exception) -> None:
-        """Answer clients with 503 until the cause of a failed start is gone."""
+        """Records why the start cannot finish. Clients get 503 until it does."""
         match error:
             case _ if self.core.excluded.is_set():
                 what, error = "the operator: this node was excluded", ConfigError(EXCLUDED)
@@ -182,7 +182,7 @@ class Node:
             self._emit(waits)
 
     def describe_refusal(self) -> str:
-        """Returns why all requests get 503, for the log; empty: they are served."""
+        """Returns why all requests get 503, for the log, or an empty string if they are served."""
         return (
             ""
             if self.waits is None
@@ -190,19 +190,19 @@ class Node:
         )
 
     def describe_absence(self) -> str:
-        """One public line about why this node serves nothing, whatever its peers do; empty: it does serve."""
+        """Returns why this node itself serves nothing, or an empty string if it serves. The text is public."""
         if self.waits is not None:
             return f"waiting for {self.waits.what}"
         return "this node was removed from the cluster" if self.is_removed else ""
 
     async def stop_when_excluded(self) -> None:
-        """Stop serving clients once a peer says that a forced recovery has excluded this node."""
+        """Stops serving clients once a peer reports that a forced recovery has excluded this node."""
         await self.core.excluded.wait()
         self.set_waiting(ConfigError(EXCLUDED))
         await trio.sleep_forever()
 
     async def ready(self) -> tuple[bool, str]:
-        """Whether every set has its write quorum, and one line about what is missing. The line is public."""
+        """Returns whether the node is ready for requests, and a one-line explanation, which is public."""
         lost = self.describe_absence() or self.core.describe_lost_quorum()
         if not (lost or self.core.gateways.are_ready):
             lost = "a gateway of this node does not reach a quorum of drives yet"
@@ -215,11 +215,11 @@ class Node:
 
 
 def find_state_directory(config: Config, paths: Sequence[Path]) -> Path:
-    """The directory for the node's identity, keys and sockets. Raises ConfigError for a directory on a drive."""
+    """Returns the directory for the node's identity, keys and sockets. Raises ConfigError if it is on a drive."""
     state = Path(config.state).absolute() if config.state else paths[0].parent / "storectl-state"
     if set(paths) & {state, *state.parents}:
         raise ConfigError(
-            f"node.state: {state} lies on a drive, and its keys would be lost, or stolen, with that: name another directory"
+            f"node.state: {state} is on a drive, so its keys would be lost or stolen with it: choose another directory"
         )
     return state
 
@@ -234,11 +234,14 @@ async def open_node(
     write_counters: mmap.mmap | None = None,
     write_locks: ProcessLocks | None = None,
 ) -> AsyncIterator[Node]:
-    """Run the node while the block runs. Raises ConfigError for mistakes of the operator, QuorumError at a first start.
+    """Runs the node for the duration of the block.
 
-    `write_counters` and `write_locks` are shared with the node's gateways, if it has any.
-    At a later start the node waits for its master key, and for enough drives to read the other keys. `ready` tells
-    that it waits.
+    After a restart, the block may begin while the node is still waiting for its master key or for a quorum of drives.
+    `Node.ready` reports that. `write_counters` and `write_locks` are shared with the node's gateways, if it has any.
+
+    Raises:
+        ConfigError: The configuration or the drives need the operator's attention.
+        QuorumError: A new single-node store has too few working drives.
     """
     options = options if options is not None else StartOptions()
     paths = expand_drives(config.drives)
@@ -305,7 +308,7 @@ async def open_node(
             }
         else:
             services["own entry"] = partial(keep_own_entry, core, name=config.node_name)
-        # Clients go to other nodes until this one listens to them: better than 503 from one that knows nobody yet.
+        # Wait for the peers before listening. Clients then go to other nodes, which is better than a 503 from this one.
         await core.wait_quorum(PEERS_SECONDS)
         try:
             await start.finish()
@@ -319,28 +322,31 @@ async def open_node(
 
 
 class _Start(msgspec.Struct, frozen=True):
-    """The last step of a node's start. It needs a quorum of drives, and is repeated until there is one."""
+    """The last step of startup. It needs a quorum of drives, and is retried until there is one."""
 
     node: Node
     state: StateDirectory
     runtime: Runtime
     files: FileOps
     bootstrap: int
-    admission: Admission | None  # the node joins a cluster, or forms one with other nodes
+    admission: Admission | None  # set if the node is joining or bootstrapping a cluster
 
     async def finish(self) -> None:
-        """Agree on the layout, read or make the keys, and record the start. Raises ConfigError, UnavailableError."""
+        """Agrees on the layout, loads or creates the keys, and records the start.
+
+        Raises ConfigError or UnavailableError.
+        """
         node = self.node
         for drive in node.slots.drives:
-            # Before this start the wall clock may have run ahead. Drives refuse operations that are dated minutes
-            # before their latest ballots. So this clock begins above these.
+            # The wall clock may have been ahead before this start. Drives refuse operations that are dated minutes
+            # before their latest ballots, so the hybrid clock starts above those.
             node.core.clock.advance_past(drive.fenced)
         is_first = node.layout.nodes[0].node == node.plan.node
         await _agree_on_layout(node.core, node.plan, is_first=is_first)
         has_peers = len(node.layout.nodes) > 1
         await node.keyring.open(may_make=is_first, has_peers=has_peers)
         if self.admission is not None and self.admission.uses:
-            # Join tokens that were used before the cluster could store that.
+            # Record the join tokens that were used before the cluster could store anything.
             await add_uses(node.table, self.admission.uses)
         await self.runtime.offload(self._record)
         if node.member is not None and node.member.join_server is None:
@@ -358,7 +364,7 @@ class _Start(msgspec.Struct, frozen=True):
         forget_admission(self.state)
 
     async def retry(self) -> None:
-        """Try to finish the start until it succeeds. Wrong keys or drives that appear meanwhile do not end the node."""
+        """Retries `finish` until it succeeds. A wrong key or drive that appears meanwhile does not stop the node."""
         pause = _FIRST_RETRY_SECONDS
         while self.node.waits is not None:
             await trio.sleep(pause)
@@ -377,7 +383,7 @@ async def _open_core(core: Core, state: StateDirectory) -> None:
 def _drive_settings(
     config: Config, plan: Plan, background: BackgroundSwitch, writes: WriteCounts
 ) -> DriveSettings:
-    """The settings of all drives. Blocking: reads the state of the file systems."""
+    """Returns the settings for all drives. Blocking, because it queries the file systems."""
     return DriveSettings(
         cache_bytes=config.row_cache_mib << 20,
         read_grace_ms=int(config.read_grace_seconds * 1000),
@@ -410,9 +416,9 @@ def core_settings(
 
 
 def _find_layout(plan: Plan, slots: DriveSlots, admission: Admission | None, name: str) -> Layout:
-    """The layout from a drive, from the cluster that the node joins, or a new one.
+    """Returns the newest layout on the drives, or else that of the cluster being joined, or else a new one.
 
-    Raises ConfigError if none can be had.
+    Raises ConfigError if there is none and a new one cannot be made.
     """
     copies = [drive.layout.data for drive in slots.drives if drive.layout is not None]
     held = [found for copy in copies if (found := agreement.read_copy(copy)) is not None]
@@ -447,15 +453,15 @@ def _first_layout(plan: Plan, name: str) -> Layout:
 
 
 async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
-    """Read the layout's register; at a first start, write it.
+    """Reads the layout register, or writes it at the first start.
 
-    Raises ConfigError, for example for another erasure code.
+    Raises ConfigError if the layout is missing or names another codec.
     """
     table = core.table
     if await table.read_document(agreement.LAYOUT_DOCUMENT) is None:
         if not plan.forming:
             raise ConfigError(
-                "these drives were in use, and have no layout: were they rolled back? Restore them."
+                "these drives were in use, but have no layout: were they rolled back? Restore them."
             )
         if not is_first:
             first = name_of(core.layout, core.layout.nodes[0].node)
@@ -469,5 +475,5 @@ async def _agree_on_layout(core: Core, plan: Plan, *, is_first: bool) -> None:
     agreed = await core.agreement.refresh(table)
     if agreed.codec != CODEC:
         raise ConfigError(
-            f"the cluster is coded with {agreed.codec}; this program codes with {CODEC}"
+            f"the cluster uses the erasure codec {agreed.codec}, but this program uses {CODEC}"
         )

@@ -11,7 +11,7 @@ from cluster.drives.drive import ANSWERING, FULL, DriveStatus
 from cluster.layout.document import ErasureSet, Layout
 from cluster.node.core import Core, ask_status
 
-_EQUAL_ENOUGH = 0.9  # disks that are sold as one size, and their file systems, differ by less
+_EQUAL_ENOUGH = 0.9  # disks of one nominal size differ by less than this ratio
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 1.0, 600.0  # while a drive does not report its size
 
 
@@ -22,7 +22,7 @@ class UnequalDrives(msgspec.Struct, frozen=True):
 
 
 def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterator[str]:
-    """The warnings for `cluster status`. Pure."""
+    """Yields the warnings for `storectl cluster status`. Pure."""
     by_id = {drive.drive: drive for drive in drives}
     for erasure_set in layout.sets:
         members = [by_id[p.drive] for p in erasure_set.positions if p.drive in by_id]
@@ -42,7 +42,7 @@ def list_space_warnings(layout: Layout, drives: Sequence[DriveStatus]) -> Iterat
 
 
 def describe_unequal(drives: Sequence[DriveStatus]) -> str:
-    """Describes how the drives of one set differ in size; empty: they do not, as far as they report one. Pure."""
+    """Describes how the drives of one set differ in their reported sizes. Empty if they are about equal. Pure."""
     sizes = sorted((one.usage.total, one.path) for one in drives if one.usage and one.usage.total)
     if not sizes or sizes[0][0] >= sizes[-1][0] * _EQUAL_ENOUGH:
         return ""
@@ -55,7 +55,7 @@ def describe_unequal(drives: Sequence[DriveStatus]) -> str:
 
 
 async def log_unequal_drives(core: Core, runtime: Runtime) -> None:
-    """Logs unequal drives in this node's sets: at its start, and when a set is formed or gets another drive.
+    """Logs drives of unequal size in this node's sets, at startup and whenever the drives of a set change.
 
     Runs until cancelled.
     """

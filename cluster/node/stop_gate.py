@@ -1,4 +1,4 @@
-"""Decides whether nodes can stop now without failing a request, by asking all nodes and drives (ADR 23)."""
+"""The stop gate: decides whether nodes can stop now without failing a request, by asking all nodes (ADR 23)."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -25,23 +25,23 @@ from cluster.register.remote_bodies import ReferenceCheck
 from cluster.topology.stopping import describe_shortfall, drives_on, sets_with
 
 _REPLY_SECONDS = 3.0  # a peer that takes longer counts as down
-_CATCH_UP_SECONDS = 4.0  # within one check, for repairs that are about to happen anyway
+_CATCH_UP_SECONDS = 4.0  # how long one check waits for imminent repairs
 _POLL_SECONDS = 0.5
 _SEARCH_SECONDS = 12.0
 _CHECK_MS = 60_000  # no check lasts longer
 
-Outlooks = Mapping[NodeId, rpc.StopOutlook]  # of the nodes that have answered, this one included
+Outlooks = Mapping[NodeId, rpc.StopOutlook]  # of the nodes that replied, including this one
 
 
 class Obstacle(msgspec.Struct, frozen=True):
-    """Why nodes cannot stop now."""
+    """A reason why nodes cannot stop now."""
 
     reason: str
-    is_permanent: bool = False  # it would hold also if all other nodes and drives were healthy
+    is_permanent: bool = False  # it applies even if all other nodes and drives are healthy
 
 
 class StopGate:
-    """Asks the cluster about a stop, and answers such questions of other nodes."""
+    """Runs stop checks for this node, and answers those of other nodes."""
 
     def __init__(
         self,
@@ -56,20 +56,20 @@ class StopGate:
         self._own, self._settings, self._gateways = own, settings, gateways
 
     async def check(self, nodes: Collection[NodeId], *, spared_ms: int = 0) -> Obstacle | None:
-        """Whether these nodes can stop, as far as writes before this call go. Changes nothing; takes up to 25 s.
+        """Returns why these nodes cannot stop, or None if they can. Changes nothing, and takes up to 25 s.
 
-        With `spared_ms`, the writes of so many milliseconds before the call do not count either.
+        Only writes before the call are considered, excluding those of the last `spared_ms` milliseconds.
         """
         outlooks = await self.announce(nodes, StopIntent.ASK)
         obstacle = self.find_shortfall(nodes, outlooks)
         return obstacle or await self.find_exposure(nodes, outlooks, spared_ms=spared_ms)
 
     async def announce(self, nodes: Collection[NodeId], intent: StopIntent) -> Outlooks:
-        """Tells this node and then all peers that are up, and collects their answers. Takes up to 3 s."""
+        """Announces the intent to this node and then to all peers that are up, and collects replies for up to 3 s."""
         request, me = rpc.AnnounceStop(tuple(nodes), intent), self._context.node_id
         outlooks = {me: await self.answer(me, request)}
 
-        async def tell(peer: RemoteNode) -> None:
+        async def notify(peer: RemoteNode) -> None:
             with suppress(*CALL_ERRORS), peer.while_up():
                 reply = await peer.ask(request)
                 if isinstance(reply, rpc.StopOutlook):
@@ -78,11 +78,11 @@ class StopGate:
         with trio.move_on_after(_REPLY_SECONDS):
             async with trio.open_nursery() as nursery:
                 for peer in self._peers.known():
-                    nursery.start_soon(tell, peer)
+                    nursery.start_soon(notify, peer)
         return outlooks
 
     async def answer(self, sender: NodeId, request: rpc.AnnounceStop) -> rpc.StopOutlook:
-        """Takes note of an announcement, and says how the processes of this node see the cluster."""
+        """Records an announcement, and returns this node's view of the cluster, including that of its gateways."""
         notices, now, intent = self._context.stop_notices, trio.current_time(), request.intent
         nodes = [NodeId(node) for node in request.nodes]
         is_notice = intent in {StopIntent.PREPARE, StopIntent.MAINTAIN}
@@ -100,7 +100,7 @@ class StopGate:
         return await self._gateways.add_outlooks(own, sender if is_notice else None)
 
     def find_shortfall(self, nodes: Collection[NodeId], outlooks: Outlooks) -> Obstacle | None:
-        """Whether too few drives would be left, in the view of any node."""
+        """Returns an obstacle if too few drives would remain in the view of any node."""
         layout = self._context.layout()
         stopping, absences = drives_on(layout, nodes), self._list_absences(nodes, outlooks)
         whole = describe_shortfall(layout, stopping)
@@ -121,12 +121,13 @@ class StopGate:
     async def find_exposure(
         self, nodes: Collection[NodeId], outlooks: Outlooks, *, spared_ms: int = 0
     ) -> Obstacle | None:
-        """Whether an object that was written before the `outlooks` came cannot be read without these nodes."""
-        now_ms = self._context.clock.tick().hlc  # the replies have raised it above all these writes
+        """Returns an obstacle if an object written before the `outlooks` would be unreadable without these nodes."""
+        # The replies have advanced the hybrid clock past all these writes.
+        now_ms = self._context.clock.tick().hlc
         ignored = range(now_ms + 1 - spared_ms, now_ms + _CHECK_MS)
         if not spared_ms:
             await trio.sleep(max(one.settle_ms for one in outlooks.values()) / 1000)
-        patient_until = trio.current_time() + _CATCH_UP_SECONDS
+        retry_until = trio.current_time() + _CATCH_UP_SECONDS
         reason = "the repair queues are too long to be checked in time"
         with trio.move_on_after(_SEARCH_SECONDS):
             while True:
@@ -136,7 +137,7 @@ class StopGate:
                     reason = str(error)
                 if not reason:
                     return None
-                if trio.current_time() >= patient_until:
+                if trio.current_time() >= retry_until:
                     break
                 await trio.sleep(_POLL_SECONDS)
         return Obstacle(f"{reason} (see `storectl heal status`)")
@@ -144,7 +145,7 @@ class StopGate:
     async def _describe_exposure(
         self, nodes: Collection[NodeId], outlooks: Outlooks, ignored: range
     ) -> str:
-        """Follows the way on which a drive learns of a missing shard: hints, reference checks, its repair queue."""
+        """Checks each stage by which a drive learns of a missing shard: hints, reference checks, its repair queue."""
         context, layout = self._context, self._context.layout()
         absent = self._list_absences(nodes, outlooks).keys()
         stopping = drives_on(layout, nodes) - absent
@@ -172,7 +173,7 @@ class StopGate:
         return ""
 
     def _list_absences(self, nodes: Collection[NodeId], outlooks: Outlooks) -> dict[DriveId, str]:
-        """The drives that some node cannot count on, and why. Those of `nodes` are listed only if all nodes agree."""
+        """Returns the drives that some node cannot use, with reasons. Those of `nodes` count only if no node can."""
         layout = self._context.layout()
         names = node_names(layout.nodes)
         leaving = {node for one in outlooks.values() for node in one.leaving}
@@ -194,13 +195,13 @@ class StopGate:
         return absences
 
     async def _has_checks(self, nodes: Sequence[NodeId]) -> bool:
-        """Whether a reference check on this node may yet tell a remaining drive that it lacks a shard."""
+        """Returns whether a pending reference check on this node may reveal a missing shard on a remaining drive."""
         context, layout = self._context, self._context.layout()
         if len(layout.sets) == 1:
             return False
         leaving = {*nodes, *context.stop_notices.leaving(trio.current_time())}
 
-        def tells_of_a_missing_shard(check: ReferenceCheck) -> bool:
+        def reports_missing_shard(check: ReferenceCheck) -> bool:
             found = layout.find_set(check.set_id)
             positions = found.positions if found is not None else ()
             named = [p for number, p in enumerate(positions) if check.positions >> number & 1]
@@ -214,7 +215,7 @@ class StopGate:
             checks = drive.reference_checks
             if checks is not None and drive.state in ANSWERING:
                 try:
-                    if await checks.has_outgoing(tells_of_a_missing_shard) or (
+                    if await checks.has_outgoing(reports_missing_shard) or (
                         context.node_id not in leaving and await checks.has_undecided()
                     ):
                         return True

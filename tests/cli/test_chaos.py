@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from cli.chaos import faults, report
-from cli.chaos.clients import Felt
+from cli.chaos.clients import ClientStats
 from cli.chaos.records import Records, Wrong, body_of
 from cli.chaos.run import Fault, Verdict
 
@@ -64,10 +64,10 @@ def test_a_key_of_unknown_state_is_not_written_again():
 
 
 def test_the_verdict_names_what_is_lost(capsys):
-    felt = Felt()
-    felt.add("put", 1.5, "")
-    felt.add("get", 2.5, "status 503")
-    verdict = Verdict(7, 60.0, felt, [Fault("kill node", "node 1", 5.0, 8.2, felt)], objects=9)
+    stats = ClientStats()
+    stats.add("put", 1.5, "")
+    stats.add("get", 2.5, "status 503")
+    verdict = Verdict(7, 60.0, stats, [Fault("kill node", "node 1", 5.0, 8.2, stats)], objects=9)
     assert verdict.is_good
     report.show_verdict(verdict)
     shown = capsys.readouterr().out
@@ -83,15 +83,15 @@ def test_the_verdict_names_what_is_lost(capsys):
 
 
 def test_a_store_that_never_becomes_whole_is_no_success():
-    assert not Verdict(1, faults=[Fault("wipe drive", "", 1.0, None, Felt())]).is_good
+    assert not Verdict(1, faults=[Fault("wipe drive", "", 1.0, None, ClientStats())]).is_good
 
 
 def test_a_retry_fails_a_planned_fault_alone():
-    felt = Felt()
-    felt.add("get", 0.2, "", tries=2)
-    assert Verdict(1, faults=[Fault("kill node", "", 1.0, 1.0, felt.copy())]).is_good
+    stats = ClientStats()
+    stats.add("get", 0.2, "", tries=2)
+    assert Verdict(1, faults=[Fault("kill node", "", 1.0, 1.0, stats.copy())]).is_good
     assert not Verdict(
-        1, faults=[Fault("rolling restart", "", 1.0, 1.0, felt.copy(), True)]
+        1, faults=[Fault("rolling restart", "", 1.0, 1.0, stats.copy(), True)]
     ).is_good
 
 

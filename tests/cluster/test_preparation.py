@@ -92,7 +92,7 @@ def test_bootstrap_may_stay_on_the_command_line(machine):
     plan = machine.start(bootstrap=1)
     assert machine.start(bootstrap=1).cluster == plan.cluster
     machine.unmount()
-    assert "does not replace it" in machine.refused(bootstrap=1)
+    assert "will not replace it" in machine.refused(bootstrap=1)
     machine.use_state("state2")
     assert machine.start(bootstrap=1).cluster != plan.cluster
 

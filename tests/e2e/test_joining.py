@@ -105,7 +105,7 @@ def test_a_token_that_lets_nobody_in_is_refused(tmp_path, first, token_file):
     token_file.chmod(0o644)
     short = first.cluster.token(0, "--expires", "1s")
     time.sleep(1.1)
-    for text, says in (("password", "this is no join token"), (short, "has expired")):
+    for text, says in (("password", "this is not a join token"), (short, "has expired")):
         token_file.write_text(text)
         status, log = refused(node)
         assert status == exits.CONFIG

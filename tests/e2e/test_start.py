@@ -96,7 +96,7 @@ def test_a_state_directory_on_a_drive_is_refused(tmp_path):
     node = NodeProcess(tmp_path, 2, "AKSOME", "some-secret-key", ("--state", f"{tmp_path}/drive2"))
     status, log = refused(node)
     assert status == exits.CONFIG
-    assert "lies on a drive" in log
+    assert "is on a drive" in log
 
 
 def test_a_start_that_was_cut_off_is_finished_by_the_next(tmp_path):

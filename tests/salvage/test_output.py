@@ -49,5 +49,8 @@ def test_a_used_directory_and_one_on_a_drive_are_refused(tmp_path):
     with pytest.raises(ConfigError, match="not empty"), open_output(tmp_path, []):
         pass
     drives = [tmp_path / "drive"]
-    with pytest.raises(ConfigError, match="in the drive"), open_output(tmp_path / "link/x", drives):
+    with (
+        pytest.raises(ConfigError, match="inside the drive"),
+        open_output(tmp_path / "link/x", drives),
+    ):
         pass

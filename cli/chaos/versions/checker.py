@@ -1,15 +1,16 @@
 """Checks that the history of one key is linearizable (Herlihy and Wing, 1990). Pure.
 
 This is the search of Wing and Gong (1993) with the cache of Lowe ("Testing for linearizability", 2017). In general its
-time grows exponentially with the number of concurrent operations, and an operation of unknown outcome is concurrent
-with all later ones. These reductions keep histories of thousands of operations cheap, and lose no explanation:
+running time is exponential in the number of concurrent operations, and an operation of unknown outcome is concurrent
+with all later ones. The following reductions keep histories of thousands of operations cheap, without losing any
+linearization:
 
-- An operation that changes nothing is placed as soon as it fits.
-- A version id is never used again. So a deletion by id must follow every operation that saw the version, and can be
-  placed as soon as it does. Batches of deletions then cause no branching.
-- Versions never change their order. So a version is created only after those that a listing shows below it.
-- A write of unknown outcome matters only where somebody saw what it wrote. Equal ones, such as delete markers, are
-  interchangeable, so they are placed in the order in which they started.
+- An operation that changes nothing is linearized as soon as it fits.
+- Version ids are never reused. A deletion by id must therefore follow every operation that saw the version, and can
+  be linearized as soon as it does. Batches of deletions then cause no branching.
+- Versions never change their order, so a version is created only after those that a listing shows below it.
+- A write of unknown outcome matters only if some response showed what it wrote. Equal writes, such as delete markers,
+  are interchangeable, so they are linearized in the order in which they started.
 """
 
 import functools
@@ -32,15 +33,15 @@ from cli.chaos.versions.model import (
 )
 from s3.protocol.version_ids import NULL
 
-MAX_STATES = 200_000  # of one search: about a minute, and some hundred MB
+MAX_STATES = 200_000  # per search: about a minute, and a few hundred MB
 
 
 def find_violation(history: Iterable[KeyOperation], max_states: int = MAX_STATES) -> str | None:
-    """Describe why no order of the operations explains what the clients were told; None: some order does.
+    """Returns a description of the violation, or None if the history is linearizable.
 
-    The key must have been empty before, and clients may delete only ids that a response has shown. The history must
-    end with a complete listing: that is how the checker learns the ids of versions whose responses were lost. A search
-    that exceeds `max_states` counts as a violation.
+    The key must start out empty, and clients may delete only ids that a response has shown. The history must end with a
+    complete listing, from which the checker learns the ids of versions whose responses were lost. A search that exceeds
+    `max_states` counts as a violation.
     """
     search = _Search(_prepare(list(history)))
     pending: list[tuple[int, State]] = [(0, ())]
@@ -61,7 +62,7 @@ def find_violation(history: Iterable[KeyOperation], max_states: int = MAX_STATES
 
 
 def _prepare(history: Sequence[KeyOperation]) -> list[KeyOperation]:
-    """Leave out the operations that cannot matter, and tell writes of unknown outcome which versions they may have hit."""
+    """Drops irrelevant operations, and lists the candidate versions of each write of unknown outcome."""
     seen: dict[tuple[str, Hashable], dict[str, None]] = defaultdict(dict)  # ordered sets of ids
     has_content: dict[str, bool] = defaultdict(bool)  # whether any response showed it
     for operation in history:
@@ -92,7 +93,7 @@ def _prepare(history: Sequence[KeyOperation]) -> list[KeyOperation]:
 
 
 class _Search:
-    """The steps of a search. `done` is a bitmap of the operations that are placed, which are ordered by their ends."""
+    """The steps of a search. Operations are sorted by end time, and `done` is a bitmap of the linearized ones."""
 
     def __init__(self, operations: Sequence[KeyOperation]) -> None:
         self.operations = sorted(operations, key=lambda op: (_deadline(op), op.start))
@@ -122,11 +123,11 @@ class _Search:
                 equals[kind] |= 1 << at
 
     def is_complete(self, done: int) -> bool:
-        """Whether all definite operations are placed."""
+        """Returns whether all definite operations are linearized."""
         return done & self._definite == self._definite
 
     def advance(self, done: int, state: State) -> tuple[int, State]:
-        """Place all operations for which a later position cannot be better."""
+        """Greedily linearizes all operations that cannot benefit from a later position."""
         while not self.is_complete(done):
             before = done
             # A conditional write depends on the current version without showing which one that is.
@@ -141,7 +142,7 @@ class _Search:
         return done, state
 
     def branches(self, done: int, state: State) -> Iterator[tuple[int, State]]:
-        """Yield the results of each write that can come next, the most probable one first."""
+        """Yields the result of each write that can come next, the most probable one first."""
         for at in self._candidates(done):
             op = self.operations[at]
             for after in op.apply(state) if not self._reads >> at & 1 else ():
@@ -149,14 +150,14 @@ class _Search:
                     yield done | 1 << at, after
 
     def _is_in_order(self, state: State, after: State) -> bool:
-        """Whether a version that a write has added, if any, finds its older neighbours in place."""
+        """Returns whether the older neighbours of the version that a write has added, if any, already exist."""
         if len(after) <= len(state):
             return True
         ids = {version.version_id for version in state}
         return ids.issuperset(self._older.get(after[0].version_id, ()))
 
     def _candidates(self, done: int) -> list[int]:
-        """The operations that no other missing operation has to precede."""
+        """Returns the remaining operations that no other remaining operation must precede."""
         return [
             at
             for at in self._open_at(_first_missing(done))
@@ -164,13 +165,13 @@ class _Search:
         ]
 
     def _find_open(self, first: int) -> Sequence[int]:
-        """The operations from `first` on that started before it ended."""
+        """Returns the operations from `first` on that started before it ended."""
         operations, end = self.operations, self.operations[first].end
         return [at for at in range(first, len(operations)) if operations[at].start <= end]
 
 
 def _older_neighbours(operations: Iterable[KeyOperation]) -> Mapping[str, set[str]]:
-    """For each named version, the named versions that some listing shows right below it."""
+    """Maps each version id to the ids that some listing shows directly below it."""
     older: dict[str, set[str]] = defaultdict(set)
     for op in operations:
         if isinstance(op, ListedVersions):

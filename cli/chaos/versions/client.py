@@ -39,7 +39,7 @@ _O = TypeVar("_O", bound=KeyOperation)
 
 
 class KeyHistory:
-    """What all clients have seen of one key. The content of a version is its size, from which its bytes follow."""
+    """The history of one key, as seen by all clients. A version's size identifies it and determines its bytes."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -49,16 +49,16 @@ class KeyHistory:
         self._ticks = count()  # the clients are tasks of one thread, so a counter orders all events
 
     def tick(self) -> int:
-        """The logical time of an event."""
+        """Returns the next logical timestamp."""
         return next(self._ticks)
 
     def body(self, size: int) -> bytes:
-        """The bytes of a version."""
+        """Returns the bytes of the version with this size."""
         return body_of(self.name, (0, size))
 
 
 class KeyClient:
-    """One client of a key in BUCKET. A version id of None names the current version."""
+    """One client of a key in VERSIONS_BUCKET. A version id of None means the current version."""
 
     def __init__(self, key: KeyHistory, send: Send) -> None:
         self._key, self._send, self._path = key, send, f"/{VERSIONS_BUCKET}/{key.name}"
@@ -66,24 +66,24 @@ class KeyClient:
     # -- new versions
 
     async def put(self, size: int) -> None:
-        """PutObject."""
+        """Sends PutObject."""
         await self._create(size, HttpRequest("PUT", self._path, body=self._key.body(size)))
 
     async def insert_marker(self) -> None:
-        """DeleteObject without a version id."""
+        """Sends DeleteObject without a version id."""
         await self._create(MARKER, HttpRequest("DELETE", self._path))
 
     async def copy(self, source: str, size: int) -> None:
-        """CopyObject from a version of the same key: a read and a write, which need not happen at the same moment."""
+        """Sends CopyObject from a version of the same key. Its read and its write need not be atomic."""
         read = self._begin(Read, version_id=source)
         headers = self._copy_source(source) | {"x-amz-tagging-directive": "REPLACE"}
         reply = await self._create(size, HttpRequest("PUT", self._path, headers=headers))
         self._end_read(read, reply, dict, "x-amz-copy-source-version-id")
 
     async def upload(self, size: int, source: str | None, rival: Rival | None) -> None:
-        """A multipart upload of one part, which is copied from `source` if there is one.
+        """Performs a multipart upload of one part, which is copied from `source` if that is given.
 
-        `rival`: a second request for the upload that races with its completion.
+        `rival` selects a second request that races with the completion.
         """
         opened = await self._send(HttpRequest("POST", self._path, "uploads"))
         if opened.status != 200:
@@ -144,14 +144,14 @@ class KeyClient:
     # -- changes of a version
 
     async def remove(self, version_id: str, *, bypass: bool) -> Outcome:
-        """DeleteObject with a version id."""
+        """Sends DeleteObject with a version id."""
         remove = self._begin(Remove, version_id=version_id, bypass=bypass)
         request = HttpRequest("DELETE", self._path, _query(version_id), headers=_bypass(bypass))
         self._end_remove(remove, _outcome(await self._send(request)))
         return remove.outcome
 
     async def remove_batch(self, version_ids: Sequence[str], *, bypass: bool) -> None:
-        """DeleteObjects. Each entry is an operation of its own."""
+        """Sends DeleteObjects. Each entry is recorded as a separate operation."""
         removes = [self._begin(Remove, version_id=name, bypass=bypass) for name in version_ids]
         body = documents.delete_batch(self._key.name, version_ids)
         reply = await self._send(
@@ -169,7 +169,7 @@ class KeyClient:
     async def update(
         self, version_id: str | None, attribute: Attribute, value: Any, *, bypass: bool = False
     ) -> None:
-        """PutObjectTagging, PutObjectAcl, PutObjectRetention or PutObjectLegalHold."""
+        """Sends PutObjectTagging, PutObjectAcl, PutObjectRetention or PutObjectLegalHold."""
         update = self._begin(
             Update, attribute=attribute, value=value, bypass=bypass,
             version_ids=() if version_id is None else (version_id,), is_current=version_id is None,
@@ -190,7 +190,7 @@ class KeyClient:
     # -- reads
 
     async def get(self, version_id: str | None, method: Literal["GET", "HEAD"]) -> None:
-        """GetObject or HeadObject. Both show the lock, too."""
+        """Sends GetObject or HeadObject, which also return the object lock."""
         read = self._begin(Read, version_id=version_id)
         reply = await self._send(HttpRequest(method, self._path, _query(version_id)))
 
@@ -203,19 +203,19 @@ class KeyClient:
         self._end_read(read, reply, fields)
 
     async def get_attribute(self, version_id: str | None, attribute: Attribute) -> None:
-        """GetObjectTagging, GetObjectAcl, GetObjectRetention or GetObjectLegalHold."""
+        """Sends GetObjectTagging, GetObjectAcl, GetObjectRetention or GetObjectLegalHold."""
         read = self._begin(Read, version_id=version_id)
         reply = await self._send(HttpRequest("GET", self._path, _query(version_id, attribute)))
         if b"NoSuchObjectLockConfiguration" in reply.body:
             self._end(
                 read, Outcome.FAILED
-            )  # it has no retention, but the response names no version
+            )  # The version has no retention, but the response does not say which version that is.
         else:
             parse = documents.CODECS[attribute].parse
             self._end_read(read, reply, lambda: {attribute: parse(reply.body)})
 
     async def list(self, limit: int = 1000, after: str | None = None) -> ListedVersions:
-        """One page of ListObjectVersions."""
+        """Fetches one page of ListObjectVersions."""
         listing, name = self._begin(ListedVersions, after=after), self._key.name
         query = f"versions&prefix={name}&max-keys={limit}"
         if after is not None:
@@ -231,7 +231,7 @@ class KeyClient:
         self, read: Read, reply: HttpReply, fields: Callable[[], Mapping[str, Hashable]],
         id_header: str = _VERSION_ID,
     ) -> None:  # fmt: skip
-        """Record what a response says about a version. `fields` parses a successful response."""
+        """Records what a response says about a version. `fields` parses a successful response."""
         if reply.status == 200:
             read.found = reply.headers[id_header], fields()
         elif "x-amz-delete-marker" in reply.headers:
@@ -246,7 +246,7 @@ class KeyClient:
     # -- the history
 
     def _begin(self, kind: Callable[..., _O], **fields: Any) -> _O:
-        """Record an operation before its request is sent. Its outcome is unknown until `_end`."""
+        """Records an operation before its request is sent. Its outcome is unknown until `_end`."""
         operation = kind(start=self._key.tick(), **fields)
         self._key.operations.append(operation)
         return operation
@@ -275,6 +275,6 @@ def _bypass(is_wanted: bool) -> dict[str, str]:
 def _with_body(
     method: str, path: str, query: str, body: bytes, headers: dict[str, str]
 ) -> HttpRequest:
-    """A request with the Content-MD5 that S3 requires for an XML body."""
+    """Builds a request with the Content-MD5 that S3 requires for an XML body."""
     digest = base64.b64encode(hashlib.md5(body, usedforsecurity=False).digest()).decode()
     return HttpRequest(method, path, query, body, headers | {"content-md5": digest})

@@ -8,7 +8,8 @@ from cli.chaos.versions.model import MARKER, Attribute, Outcome
 from s3.protocol.xml import document, element, parse_xml
 
 LOCKED = (
-    "protected by object lock"  # tells this AccessDenied from others, in AWS's message and ours
+    # Distinguishes this AccessDenied from others, both in AWS's message and in ours.
+    "protected by object lock"
 )
 _PUBLIC_GRANTS = {
     "private": set(),
@@ -73,7 +74,7 @@ CODECS: Mapping[Attribute, DocumentCodec] = {
 
 
 def lock_of(headers: Mapping[str, str]) -> Mapping[str, Hashable]:
-    """Parse the retention and the legal hold from the headers of a GET or HEAD."""
+    """Parses the retention and the legal hold from the headers of a GET or HEAD."""
     return {
         "retention": _seconds(headers.get("x-amz-object-lock-retain-until-date")),
         "hold": headers.get("x-amz-object-lock-legal-hold") == "ON",
@@ -81,7 +82,7 @@ def lock_of(headers: Mapping[str, str]) -> Mapping[str, Hashable]:
 
 
 def delete_batch(key: str, version_ids: Sequence[str]) -> bytes:
-    """Write the body of DeleteObjects."""
+    """Builds the body of DeleteObjects."""
     entries = (
         f"<Object>{element('Key', key)}{element('VersionId', n)}</Object>" for n in version_ids
     )
@@ -89,7 +90,7 @@ def delete_batch(key: str, version_ids: Sequence[str]) -> bytes:
 
 
 def parse_deleted(body: bytes) -> dict[str | None, Outcome]:
-    """Parse the response to DeleteObjects: the definite outcomes, by version id."""
+    """Parses the response to DeleteObjects into the definite outcomes, by version id."""
     result = parse_xml(body, "DeleteResult")
     locked = [error for error in result.all("Error") if LOCKED in (error.get("Message") or "")]
     outcomes = {error.get("VersionId"): Outcome.REFUSED for error in locked}
@@ -97,7 +98,7 @@ def parse_deleted(body: bytes) -> dict[str | None, Outcome]:
 
 
 def parse_versions(body: bytes) -> tuple[list[tuple[str, Hashable]], bool]:
-    """Parse a page of ListObjectVersions: the id and content of each entry, and whether it is truncated."""
+    """Parses a page of ListObjectVersions. Returns the id and content of each entry, and whether it is truncated."""
     result = parse_xml(body, "ListVersionsResult")
     entries: list[tuple[str, Hashable]] = [
         (row.get("VersionId") or "", int(row.get("Size") or 0) if row.name == "Version" else MARKER)

@@ -1,4 +1,4 @@
-"""Runs the workload of versioned keys against real nodes, in a thread beside the faults."""
+"""Runs the versioning workload against real nodes, in a background thread."""
 
 import http.client
 import math
@@ -39,7 +39,7 @@ class VersionClients:
         self._error: BaseException | None = None
 
     def start(self) -> None:
-        """Create the bucket and start the clients. Raises StartError."""
+        """Creates the bucket and starts the clients. Raises StartError."""
         reply = trio.run(self._send_with_retries, CREATE_BUCKET)
         if reply.status != 200 and b"BucketAlreadyOwnedByYou" not in reply.body:
             raise StartError(f"cannot create a bucket with object lock: status {reply.status}")
@@ -47,7 +47,7 @@ class VersionClients:
 
     @contextmanager
     def pausing_after(self, seconds: float) -> Iterator[None]:
-        """Let the clients pause if the block takes longer than this, until it ends."""
+        """Pauses the clients for the rest of the block once it has run for `seconds`."""
         self._pause_at = time.monotonic() + seconds
         try:
             yield
@@ -55,14 +55,14 @@ class VersionClients:
             self._pause_at = math.inf
 
     def end(self) -> None:
-        """Stop the clients, and wait for their last requests. Raises the error that stopped them early, if any."""
+        """Stops the clients and waits for their last requests. Raises the error that stopped them early, if any."""
         self._ending.set()
         self._thread.join()
         if self._error is not None:
             raise self._error
 
     def verify(self, directory: Path) -> list[Wrong]:
-        """Find the keys whose history is not linearizable, and write their histories to files in `directory`."""
+        """Returns the keys whose history is not linearizable, and writes those histories to files in `directory`."""
         wrong = trio.run(self.workload.verify, self._send_with_retries)
         names = {one.key for one in wrong}
         for key in self.workload.keys:
@@ -102,7 +102,7 @@ class VersionClients:
         return await self._send(request)
 
     def _send_once(self, endpoints: Sequence[str], request: HttpRequest) -> HttpReply:
-        """Send a request to the first node that accepts a connection."""
+        """Sends a request to the first node that accepts a connection."""
         for endpoint in endpoints:
             try:
                 with closing(ClientConnection(endpoint, self._keys)) as connection:

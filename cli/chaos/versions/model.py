@@ -1,7 +1,7 @@
 """The sequential specification of one key in a versioned bucket, as the S3 API Reference describes it. Pure.
 
-The state of a key is the list of its versions, newest first. An operation records what a client asked and what it was
-told. Its `apply` method says which states it can leave behind if it takes effect, alone, in a given state.
+The state of a key is the list of its versions, newest first. An operation records a request and its response. Its
+`apply` method yields the states that can result if it takes effect atomically in a given state.
 """
 
 import enum
@@ -20,7 +20,7 @@ Attribute: TypeAlias = Literal["tags", "acl", "retention", "hold"]
 
 
 class ModelVersion(NamedTuple):
-    """One version. `content` stands for its bytes; `retention` is its end in GOVERNANCE mode, and never passes."""
+    """One version. `content` identifies its bytes. `retention` is a GOVERNANCE-mode date that never passes."""
 
     version_id: str
     content: Hashable
@@ -35,7 +35,7 @@ Sighting: TypeAlias = tuple[str, Mapping[str, Hashable]]  # a version id, and so
 
 
 class Outcome(enum.StrEnum):
-    """What the client was told."""
+    """The outcome of an operation, as far as the client knows."""
 
     OK = "ok"  # it took effect once, between the request and the response
     REFUSED = "refused"  # a precondition or a lock refused it, at some moment in that interval
@@ -45,7 +45,7 @@ class Outcome(enum.StrEnum):
 
 @attrs.define(kw_only=True, eq=False)
 class KeyOperation(ABC):
-    """`start` and `end` may be in any unit. `end` counts only if the outcome is OK or REFUSED."""
+    """An operation in a history. `start` and `end` may be in any unit; `end` matters only if it is definite."""
 
     start: float
     end: float = math.inf
@@ -53,16 +53,16 @@ class KeyOperation(ABC):
 
     @property
     def is_definite(self) -> bool:
-        """Whether every explanation of the history must include this operation."""
+        """Whether every linearization of the history must include this operation."""
         return self.outcome in {Outcome.OK, Outcome.REFUSED}
 
     @abstractmethod
     def apply(self, state: State) -> Iterator[State]:
-        """Yield the possible next states; nothing if the operation cannot end as it did in this state."""
+        """Yields the possible next states, or nothing if the recorded outcome is impossible in this state."""
 
     @abstractmethod
     def sightings(self) -> Iterator[Sighting]:
-        """Yield the versions that existed when this definite operation took effect, or that it created."""
+        """Yields the versions that this definite operation observed or created."""
 
 
 @attrs.define(kw_only=True, eq=False)
@@ -72,9 +72,10 @@ class Put(KeyOperation):
     content: Hashable
     version_ids: Sequence[
         str
-    ] = ()  # the id that it got; if that is unknown, the checker adds candidates
+    ] = ()  # The id of the new version. If that is unknown, the checker fills in the candidates.
     if_absent: bool = False  # If-None-Match: *
-    modes: frozenset[Versioning] = frozenset({Versioning.ENABLED})  # that the bucket may have had
+    # The versioning states that the bucket may have been in.
+    modes: frozenset[Versioning] = frozenset({Versioning.ENABLED})
 
     def apply(self, state: State) -> Iterator[State]:
         """See KeyOperation."""
@@ -127,13 +128,13 @@ class Remove(KeyOperation):
 
 @attrs.define(kw_only=True, eq=False)
 class Update(KeyOperation):
-    """Sets the tags, the ACL, the retention or the legal hold of a version. A request that finds none is a Read."""
+    """A change of a version's tags, ACL, retention or legal hold. If it finds no version, it is recorded as a Read."""
 
     attribute: Attribute
     value: Any
     version_ids: Sequence[
         str
-    ]  # the version that it changed; the checker narrows this down if that is unknown
+    ]  # The id of the changed version. If that is unknown, the checker fills in the candidates.
     is_current: bool = False  # the request had no version id
     bypass: bool = False  # it may shorten a retention
 

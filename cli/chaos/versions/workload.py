@@ -1,4 +1,4 @@
-"""Chooses what the clients of versioned keys do. `storectl chaos` and the simulator run this same workload.
+"""The versioning workload, which both `storectl chaos` and the simulator run.
 
 All clients work on one key at a time. They add versions until the older ones have moved to spill registers, and then
 delete versions, mostly page by page, until these have moved back. Meanwhile they change and read attributes.
@@ -25,7 +25,7 @@ _WHILE_SHRINKING = {
 _ATTRIBUTES: tuple[Attribute, ...] = get_args(Attribute)
 _METHODS: tuple[Literal["GET", "HEAD"], ...] = ("GET", "HEAD")
 _RIVALS: tuple[Rival | None, ...] = (None, "complete", "abort")
-_SIZE_BASES = (0, 0, 5_000)  # objects that lie in their record, and objects with shards
+_SIZE_BASES = (0, 0, 5_000)  # inline objects, and objects with shards
 _YEAR_2200 = 7_258_118_400  # no wrong clock reaches the end of a retention
 _PAGE_SIZES = (7, 7, 25)  # a long page spans several registers
 # These limits bound the time of the checker for one key.
@@ -39,11 +39,11 @@ class Workload:
         self._rng, self._depth = rng, depth
         self.keys: list[KeyHistory] = []
         self._numbers: Iterator[int] = count(1)
-        self._goal = depth  # the number of versions at which the present phase ends
+        self._goal = depth  # the number of versions at which the current phase ends
         self._is_growing = True
 
     async def step(self, send: Send) -> None:
-        """Do one thing, in one request or a few. Any number of tasks may call this at the same time."""
+        """Performs one random action of one or a few requests. Any number of tasks may call this concurrently."""
         key, rng = self._current_key(), self._rng
         client = KeyClient(key, send)
         weights = self._weights(len(key.known))
@@ -92,7 +92,7 @@ class Workload:
 
     async def _put(self, client: KeyClient, previous: str | None) -> None:
         await client.put(self._new_size())
-        if self._rng.random() < 0.5:  # tags for the current version must not arrive here any more
+        if self._rng.random() < 0.5:  # the previous version must no longer receive tags
             await client.get_attribute(previous, "tags")
 
     async def _remove(self, client: KeyClient, version_id: str) -> None:
@@ -102,7 +102,7 @@ class Workload:
             await client.get(version_id, "HEAD")
 
     async def _remove_page(self, client: KeyClient, after: str | None) -> None:
-        """Delete a page of the listing, as tools do that empty a bucket."""
+        """Deletes a page of the listing, as tools do when they empty a bucket."""
         page = await client.list(self._rng.choice(_PAGE_SIZES), after)
         if page.entries:
             ids = [version_id for version_id, _ in page.entries]
@@ -131,9 +131,10 @@ class Workload:
             await client.get_attribute(version_id, self._rng.choice(_ATTRIBUTES))
 
     async def verify(self, send: Send) -> list[Wrong]:
-        """Read all versions with all attributes once more, and check each key's history.
+        """Reads all versions and their attributes one last time, and checks the history of each key.
 
-        Call it when the clients have stopped and the store is whole. `send` may repeat these requests, which only read.
+        Call it after the clients have stopped and the store has recovered. `send` may retry, since these requests only
+        read.
         """
         wrong = []
         for key in self.keys:
@@ -150,7 +151,7 @@ class Workload:
         return wrong
 
     def count_outcomes(self) -> Counter[Outcome]:
-        """Count the operations of all keys by their outcome."""
+        """Counts the operations on all keys by outcome."""
         return Counter(op.outcome for key in self.keys for op in key.operations)
 
 

@@ -29,7 +29,7 @@ class DriveInfo(AdminResponse, frozen=True):
     path: str  # if its node does not answer, a placeholder that does not begin with "/"
     set: int | None  # null if the drive has no position in an erasure set
     position: int | None
-    state: str  # see "States of a drive" in the operator's guide
+    state: str  # a value of DriveState
     reason: str  # why the drive is not active, and what to do about it
     votes: bool  # it has copied the object metadata of its set, and counts for quorums
     is_complete: bool  # it has received all shards of its position

@@ -84,7 +84,7 @@ class NodeRetirement(AdminResponse, frozen=True):
 
     node: int
     name: str
-    positions: int  # that its drives still have
+    positions: int  # the number of positions that its drives still hold
     is_draining: bool
     is_empty: bool  # the node can be removed
     degraded_sets: list[DegradedSet]

@@ -1,1 +1,1 @@
-"""Gateways: the stateless processes that serve the clients of a node, and what ties them to its storage process."""
+"""Gateways, the stateless processes that serve a node's S3 clients, and their link to the storage process."""

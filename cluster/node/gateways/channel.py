@@ -1,8 +1,8 @@
-"""Connects a gateway with the storage process of its node, over three pairs of unix sockets.
+"""Connects a gateway to the storage process of its node over three Unix socket pairs.
 
-Two carry the same calls and shards as the connections between nodes do, and the third carries control messages. The
-sockets have no names and are inherited, so there is no greeting and nobody else can connect. They are never reopened:
-when one breaks, the gateway ends and is replaced.
+Two pairs carry RPCs and shards, as the connections between nodes do, and the third carries control messages. The
+sockets are anonymous and inherited, so no other process can connect and no greeting is needed. They are never reopened:
+if one breaks, the gateway exits and is replaced.
 """
 
 import socket
@@ -29,7 +29,7 @@ from cluster.transport.mux.pipe import SocketPipe
 from cluster.transport.rpc.calls import Call
 
 SOCKETS_PER_GATEWAY = 3
-# A slow upload holds a stream for each drive. The limit of client connections bounds these, so the link need not.
+# A slow upload holds one stream per drive. The limit on client connections already bounds their number.
 _MAX_STREAMS = 1 << 20
 
 _T = TypeVar("_T")
@@ -37,17 +37,17 @@ _Serve = Callable[[CallStream], Awaitable[None]]
 
 
 class GatewayChannel:
-    """One end of the connections. `run` must be running."""
+    """One end of the channel. `run` must be running."""
 
     def __init__(self, sockets: Sequence[socket.socket], *, is_gateway: bool) -> None:
-        """`sockets`: this end of each of the SOCKETS_PER_GATEWAY pairs. The channel closes them."""
-        self._background: Background  # since `run`
+        """`sockets` holds this end of each of the SOCKETS_PER_GATEWAY pairs. The channel takes ownership of them."""
+        self._background: Background  # set by `run`
         self._serve_control: _Serve
         self._serve_drives: _Serve = trio.aclose_forcefully
         self._control, calls, shards = self._links = [
             MuxLink(
                 SocketPipe(trio.SocketStream(trio.socket.from_stdlib_socket(sock))),
-                partial(self._take_stream, is_control=index == 0),
+                partial(self._accept_stream, is_control=index == 0),
                 dialled=is_gateway,
                 max_streams=_MAX_STREAMS,
             )
@@ -62,13 +62,13 @@ class GatewayChannel:
         emit: Emit,
         serve_drives: _Serve = trio.aclose_forcefully,
     ) -> None:
-        """Serves the other process until it has ended or closed the channel.
+        """Serves the other process until it exits or closes the channel.
 
         Args:
             requests: Decodes its control requests.
-            answer: Makes the reply to one of them.
-            emit: Gets the errors of `answer` and `serve_drives`, which end only their call.
-            serve_drives: Serves a call to the drives; a gateway has none.
+            answer: Returns the reply to a control request.
+            emit: Receives the errors of `answer` and `serve_drives`, which fail only their own RPC.
+            serve_drives: Serves an RPC to the drives. A gateway has none.
         """
 
         async def run_link(link: MuxLink) -> None:
@@ -83,7 +83,7 @@ class GatewayChannel:
                     await call.send_message(msgspec.msgpack.encode(reply), last=True)
                     await call.close()
             finally:
-                await call.abandon()  # noqa: ASYNC102 - shielded in itself
+                await call.abandon()  # noqa: ASYNC102 - shields itself
 
         async with trio.open_nursery() as nursery:
             self._background = Background(nursery, emit)
@@ -91,7 +91,7 @@ class GatewayChannel:
             for link in self._links:
                 nursery.start_soon(run_link, link)
 
-    def _take_stream(self, stream: CallStream, *, is_control: bool) -> None:
+    def _accept_stream(self, stream: CallStream, *, is_control: bool) -> None:
         self._background.start_soon(self._serve, stream, is_control)
 
     async def _serve(self, stream: CallStream, is_control: bool) -> None:
@@ -104,7 +104,7 @@ class GatewayChannel:
             await call.send_message(msgspec.msgpack.encode(request), last=True)
             return replies.decode(await call.receive_message())
         finally:
-            await call.abandon()  # noqa: ASYNC102 - shielded in itself
+            await call.abandon()  # noqa: ASYNC102 - shields itself
 
     async def open_stream(self, traffic: Traffic) -> CallStream:
         """Opens a stream to the drives of the storage process. Raises PeerDownError."""
@@ -112,11 +112,11 @@ class GatewayChannel:
 
 
 class GatewayTransport:
-    """Implements Transport for a gateway: its own node is reached over the channel, the others over the network."""
+    """A gateway's Transport, which reaches its own node over the channel and the others over the network."""
 
     def __init__(self, me: NodeId, channel: GatewayChannel) -> None:
         self._me, self._channel = me, channel
-        self.network: Transport | None = None  # None: the node has no peer port
+        self.network: Transport | None = None  # None if the node has no peer port
 
     async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
         """See Transport."""
@@ -127,11 +127,11 @@ class GatewayTransport:
         return await self.network.open_stream(peer, traffic)
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
-        """See Transport. The channel stays, because it cannot be opened again."""
+        """See Transport. The channel is kept, because it cannot be reopened."""
         if self.network is not None:
             self.network.disconnect_silent(peer, since)
 
     async def serve(self, handler: StreamHandler) -> None:
-        """See Transport. Nobody calls a gateway."""
+        """See Transport. A gateway receives no RPCs from peers."""
         del handler
         await trio.sleep_forever()

@@ -1,8 +1,8 @@
-"""The store as a gateway sees it, for production and for the simulator.
+"""The store as a gateway sees it, for both production and the simulator.
 
-A gateway coordinates requests as any node does, but has no drives and takes no calls. It pings all storage processes,
-its own included, and so knows the state of all drives at first hand. Everything that only its node can know or decide
-comes from its own storage process (cluster.node.gateways.group).
+A gateway coordinates requests as a storage process does, but has no drives and serves no RPCs. It pings all storage
+processes, including its own, and so learns the state of all drives directly. Node-wide state and decisions come from
+its own storage process (cluster.node.gateways.group).
 """
 
 import math
@@ -41,14 +41,14 @@ from cluster.objects.write_counts import WriteCounts
 from cluster.topology.set_usage import find_used_sets, has_unused_sets
 from cluster.transport.base import Transport
 
-# The end of the storage process closes the sockets at once, so its silence only tells that the machine is busy.
+# If the storage process exits, its sockets close at once. Silence therefore only means that the machine is busy.
 _OWN_PING_TIMEOUT_SECONDS = 10.0
 
 AskStorage = Callable[[GatewayRequest], Awaitable[StorageReply]]
 
 
 class GatewayCore(Coordinator):
-    """The parts of a gateway. Start `run`, and pass each state to `apply`, beginning with the first."""
+    """The components of a gateway. Start `run`, and pass every NodeState to `apply`, including the first."""
 
     def __init__(
         self,
@@ -66,14 +66,12 @@ class GatewayCore(Coordinator):
             first.node, decode_layout(first.layout), own=None, transport=transport, runtime=runtime,
             nursery=nursery, settings=settings, writes=writes,
         )  # fmt: skip
-        self.drive_paths: Mapping[
-            DriveId, bytes
-        ] = {}  # of the drives whose shard files it may read
+        self.drive_paths: Mapping[DriveId, bytes] = {}  # drives that may be read directly
         self._state, self._ask_storage = first, ask_storage
         self._files, self._file_calls = FileOps(), RunningCalls()
 
     async def run(self) -> None:
-        """Runs the services of all parts until cancelled."""
+        """Runs the services of all components until cancelled."""
         peers = partial(self.peers.run, self.agreement.wait_changed)
         await keep_all_running(
             {"table": self.table.run, "peers": peers, "gossip": self.gossip.run}, self.runtime.emit
@@ -86,7 +84,7 @@ class GatewayCore(Coordinator):
                 await self.peers.node(node).wait_up()
 
     async def apply(self, state: NodeState) -> GatewayReport:
-        """Takes over the state of the storage process. From now on no request goes by an earlier one."""
+        """Applies a state from the storage process. After this returns, no new request uses an earlier state."""
         self.clock.advance_past(state.hybrid_clock)
         if state.invalidated:
             self.credentials.invalidate(state.invalidated)
@@ -113,7 +111,7 @@ class GatewayCore(Coordinator):
         )
 
     def clock_doubt(self) -> str:
-        """See Coordinator. The verdict of the storage process holds only as long as the clock has not jumped since."""
+        """See Coordinator. The verdict of the storage process is used unless the clock has jumped since."""
         offset_ms = self.runtime.wall_ms() - self.runtime.steady_ms()
         clock = ClockReading(offset_ms, jumped_ms=offset_ms - self._state.clock_offset_ms)
         if abs(clock.jumped_ms) <= MAX_SKEW_MS:
@@ -121,7 +119,7 @@ class GatewayCore(Coordinator):
         return explain_doubt(self.layout, self.me, describe_problem(clock, [clock]))
 
     async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
-        """Leaves the change to the storage process: a layout must be on the node's drives before it is used."""
+        """Delegates to the storage process, because a layout must be durable on the node's drives before it is used."""
         if has_unused_sets(self.layout, set_ids):
             reply = await self._ask_storage(MarkSetsUsed(tuple(set_ids)))
             if not reply.ok or has_unused_sets(self.layout, set_ids):
@@ -155,10 +153,10 @@ class GatewayCore(Coordinator):
 
 
 class _OwnNodeDrive(RemoteDrive):
-    """A drive of the gateway's own node. It is the nearest, and its shard files are read directly.
+    """A drive of the gateway's own node. It is preferred for reads, and its shard files are read directly.
 
-    That needs no coordination, because a shard file never changes and every block is verified. After any error the
-    reader asks the storage process, which records the damage.
+    Direct reads need no coordination, because shard files are immutable and every block is verified. After any error
+    the reader falls back to the storage process, which records the corruption.
     """
 
     open_shard: Callable[[ShardHeader], LocalShard | None]

@@ -1,7 +1,7 @@
-"""Keeps the gateways of a node up to date, and collects their reports. It runs in the storage process.
+"""The storage process's side of the gateways: sends them the node's state, and collects their reports.
 
-Other nodes know nothing of gateways. When they send this node a revocation or the notice of a stop, the storage process
-passes it on to every gateway before it answers.
+Other nodes do not address gateways. When they notify this node, for example of a revoked key or a planned stop, the
+storage process forwards the notification to every gateway before it replies.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -17,14 +17,14 @@ from cluster.node.gateways.messages import GatewayReport, NodeState
 from cluster.transport.base import TransportError
 
 HEARTBEAT_SECONDS = 0.5
-# The lease of access keys: by then a gateway that has not answered reads them again anyway.
+# Equal to the lease on access keys, after which a gateway that has not answered rereads them anyway.
 _SYNC_SECONDS = 2.0
 _HEARTBEAT_TIMEOUT_SECONDS = 4.0
-# Counted, not timed: after the whole machine has stood still, only one heartbeat is late.
+# Misses are counted rather than timed, so that a pause of the whole machine costs only one heartbeat.
 _MISSED_HEARTBEATS = 3
 
 SendState = Callable[[NodeState], Awaitable[GatewayReport]]  # raises TransportError
-# Makes the state for a gateway that has the layout of this epoch, with these invalidated documents.
+# Builds the state for a gateway, given its layout epoch and the invalidated documents.
 DescribeNode = Callable[[int, Sequence[bytes]], NodeState]
 
 
@@ -35,7 +35,7 @@ class _Gateway:
 
 
 class GatewayGroup:
-    """The running gateways of a node. Without any, all methods return at once."""
+    """The running gateways of a node. If there are none, all methods return at once."""
 
     def __init__(self, describe: DescribeNode) -> None:
         self._describe = describe
@@ -63,16 +63,16 @@ class GatewayGroup:
         woken.set()
 
     def count_requests(self) -> int:
-        """Returns the client requests of the running gateways, by their latest reports."""
+        """Returns the total number of client requests in the latest reports of the running gateways."""
         return sum(one.report.requests for one in self._gateways if one.report is not None)
 
     @property
     def are_ready(self) -> bool:
-        """Whether no gateway that serves clients lacks a quorum or the master key, by their latest reports."""
+        """Whether every gateway that has reported so far was ready in its latest report."""
         return all(one.report is None or one.report.is_ready for one in self._gateways)
 
     async def sync(self, invalidated: Sequence[bytes] = ()) -> list[GatewayReport | None]:
-        """Updates all gateways, and waits up to 2 s for their reports. None stands for one that has not answered."""
+        """Updates all gateways, and waits up to 2 s for their reports. A missing report is None."""
         gateways = list(self._gateways)
         reports: list[GatewayReport | None] = [None] * len(gateways)
 
@@ -87,9 +87,9 @@ class GatewayGroup:
         return reports
 
     async def add_outlooks(self, own: StopOutlook, sender: NodeId | None) -> StopOutlook:
-        """Passes the stop notices on to the gateways, and adds their view to that of the storage process.
+        """Forwards the stop notices to the gateways, and merges their views into that of the storage process.
 
-        `sender`: the node whose notice is being answered; None: it has only asked. A gateway that does not answer
+        `sender` is the node whose notice is being answered, or None for a mere query. A gateway that does not answer
         counts as an upload in flight.
         """
         down, uploads, settle = set(own.down), own.uploads, own.settle_ms / 1000

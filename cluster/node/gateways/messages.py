@@ -1,7 +1,7 @@
-"""Defines the control messages between the storage process of a node and its gateways. Pure.
+"""The control messages between a node's storage process and its gateways. Pure.
 
-All these processes are forks of one program, so the messages need no version and are trusted. The storage process sends
-its whole state each time, never a difference, so a gateway that starts late or misses a message needs nothing special.
+All these processes are forks of one program, so the messages are trusted and unversioned. The storage process always
+sends its whole state rather than a delta, so a gateway that starts late or misses a message needs no special handling.
 """
 
 from collections.abc import Mapping
@@ -19,35 +19,35 @@ from cluster.objects.stop_notices import NoticeCopy
 class NodeState:
     """What a coordinator needs from the storage process of its node."""
 
-    number: int  # rises with each message: a state that was overtaken is ignored
+    number: int  # a sequence number; an older state is ignored
     node: NodeId
-    layout: bytes  # in its stored form; empty: the gateway has reported this epoch already
-    master_key: bytes | None = attrs.field(repr=False)  # None: the node does not have it yet
+    layout: bytes  # serialized; empty if the gateway already has this epoch
+    master_key: bytes | None = attrs.field(repr=False)  # None until the node has it
     peers_up: tuple[NodeId, ...]  # the other nodes that answer the storage process
     hybrid_clock: Ballot  # a reading; data ids below the clock of the cluster would count as old
     clock_doubt: str  # see ClockWatch.doubt
-    clock_offset_ms: int  # of the wall clock from the steady clock, when `clock_doubt` was judged
+    clock_offset_ms: int  # wall clock minus steady clock when `clock_doubt` was determined
     notices: tuple[NoticeCopy, ...]
     invalidated: tuple[bytes, ...]  # system documents that have just changed
 
 
 @attrs.frozen(kw_only=True)
 class ProcessState:
-    """What the process of a gateway needs beyond that. The simulator has no use for it."""
+    """What a real gateway process needs in addition to NodeState. The simulator does not use it."""
 
-    config: bytes  # the settings in force, as MessagePack
+    config: bytes  # the current settings, as MessagePack
     reloads: int  # how often SIGHUP has reloaded them
-    refusal: str  # why all requests get 503; empty: they are served
+    refusal: str  # why all requests get 503; empty if they are served
     is_stopping: bool
-    # The node's certificate, its key and the authorities, as PEM; None: it has no peer port.
+    # The node's certificate, key and CAs, as PEM, or None if it has no peer port.
     credentials: tuple[bytes, bytes, tuple[bytes, ...]] | None = attrs.field(repr=False)
     drive_paths: Mapping[DriveId, bytes]  # of the drives whose shard files may be read directly
     clock_error_ms: int  # injected by `storectl chaos`
-    is_cut_off: bool  # the same
+    is_cut_off: bool  # injected by `storectl chaos`
 
 
 class GatewayUpdate(msgspec.Struct, frozen=True):
-    """The only request of the storage process, and its heartbeat. Answered by GatewayReport."""
+    """The storage process's only request, which doubles as its heartbeat. The reply is a GatewayReport."""
 
     node: NodeState
     process: ProcessState
@@ -58,15 +58,15 @@ class GatewayReport(msgspec.Struct, frozen=True, kw_only=True):
 
     epoch: int  # of its layout
     is_ready: bool  # it serves clients, and every set has its write quorum
-    requests: int  # of clients, since it has started
+    requests: int  # client requests since it started
     down: tuple[DriveId, ...]  # the drives of the layout that it cannot use
-    uploads: Mapping[NodeId, int]  # by the sender of a notice: those in flight that began before it
+    uploads: Mapping[NodeId, int]  # by sender of a stop notice: in-flight uploads that predate it
     settle_seconds: Mapping[NodeId, float]  # by sender; see StopNotices.seconds_to_settle
-    all_settle_seconds: float  # the same for all uploads
+    all_settle_seconds: float  # likewise, over all uploads
 
 
 class MarkSetsUsed(msgspec.Struct, frozen=True, tag=True):
-    """Asks the storage process to take new sets into use. Gateways never change the layout themselves."""
+    """A request to mark new sets as used. Gateways never change the layout themselves."""
 
     set_ids: tuple[int, ...]
 
@@ -75,7 +75,7 @@ HealthCheckName: TypeAlias = Literal["ready", "can_write", "can_read", "can_stop
 
 
 class CheckHealth(msgspec.Struct, frozen=True, tag=True):
-    """Asks the storage process for a check of NodeHealth, so that all processes of a node give the same answer."""
+    """A request to run a NodeHealth check, so that all processes of a node give the same answer."""
 
     name: HealthCheckName
 
@@ -84,7 +84,7 @@ GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth
 
 
 class StorageReply(msgspec.Struct, frozen=True):
-    """Answers a request of a gateway."""
+    """The reply to a gateway's request."""
 
     ok: bool
     reason: str = ""

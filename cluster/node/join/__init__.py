@@ -1,1 +1,1 @@
-"""Lets nodes into a cluster: join tokens, the messages of both sides, and the first layout."""
+"""Bootstrapping and joining a cluster: join tokens, the join protocol, and the first layout."""

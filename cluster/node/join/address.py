@@ -1,4 +1,4 @@
-"""Finds the address of a node for its peers, and proves it: a new node listens there, and the seed connects to it."""
+"""Determines a node's peer address, and verifies it: a new node listens there, and the seed connects back."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -20,18 +20,18 @@ def peer_address(config: Config, port: int = 0) -> str:
     """Returns the address at which the other nodes reach this one. Raises ConfigError."""
     if config.peer_address:
         return config.peer_address
-    host, listens = split_address(config.peer_listen)
+    host, listen_port = split_address(config.peer_listen)
     if host in _ANY_HOST:
         raise ConfigError(
-            f"the node listens for peers at {config.peer_listen}, which is no address for others: "
-            "name one by --peer-address"
+            f"the node listens for peers at {config.peer_listen}, which other nodes cannot dial: "
+            "set --peer-address"
         )
-    return f"[{host}]:{port or listens}" if ":" in host else f"{host}:{port or listens}"
+    return f"[{host}]:{port or listen_port}" if ":" in host else f"{host}:{port or listen_port}"
 
 
 @asynccontextmanager
 async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator[int]:
-    """Listens at the node's address, and tells every caller the node's key. Gives the port. Raises ConfigError."""
+    """Listens at the peer address and sends the key fingerprint to each client. Yields the port. Raises ConfigError."""
     host, port = split_address(listen)
     try:
         listeners = await open_listeners(host, port)
@@ -54,22 +54,20 @@ async def listen_for_proof(listen: str, key_fingerprint: bytes) -> AsyncIterator
 
 async def check_address(address_untrusted: str, key_fingerprint: bytes) -> None:
     """Connects to the address. Raises JoinError unless the node with this key listens there."""
-    advice = "name one by --peer-address that the other nodes can reach, and open its port for TCP and UDP"
-    said = b""
+    advice = "set --peer-address to an address that the other nodes can reach, and open its port for TCP and UDP"
+    received = b""
     with trio.move_on_after(_DIAL_SECONDS):
         try:
             host, port = split_address(address_untrusted)
             async with await trio.open_tcp_stream(host, port) as stream:
-                while len(said) < len(key_fingerprint):
-                    piece = await stream.receive_some(len(key_fingerprint) - len(said))
+                while len(received) < len(key_fingerprint):
+                    piece = await stream.receive_some(len(key_fingerprint) - len(received))
                     if not piece:
                         break
-                    said += piece
+                    received += piece
         except (OSError, ValueError, PeerDownError, trio.BrokenResourceError) as error:
             raise JoinError(
                 f"the seed cannot reach the new node at {address_untrusted}: {advice}"
             ) from error
-    if said != key_fingerprint:
-        raise JoinError(
-            f"the seed reaches somebody else, or nobody, at {address_untrusted}: {advice}"
-        )
+    if received != key_fingerprint:
+        raise JoinError(f"the seed does not find the new node at {address_untrusted}: {advice}")

@@ -1,6 +1,6 @@
-"""Defines how an operator wants a node to come into a cluster, and the result: an Admission.
+"""The options with which a node bootstraps or joins a cluster, and the result of doing so: an Admission.
 
-That stays in the state directory until the drives are formatted, so that a start that is cut off goes on where it was.
+The Admission stays in the state directory until the drives are formatted, so that an interrupted start can resume.
 """
 
 from collections.abc import Callable
@@ -23,12 +23,12 @@ BootstrapAdmin = Callable[[JoinServer], AbstractAsyncContextManager[None]]
 
 
 class Admission(msgspec.Struct, frozen=True, array_like=True):
-    """What a new member has to remember until its drives are formatted. It lies in the state directory."""
+    """What a new member must remember until its drives are formatted."""
 
     node: int
-    drives: tuple[bytes, ...]  # in the order of the directories that were named
+    drives: tuple[bytes, ...]  # in the order of the configured directories
     encoded_layout: bytes
-    uses: tuple[TokenUse, ...] = ()  # of the tokens that the first nodes have come with
+    uses: tuple[TokenUse, ...] = ()  # the tokens that were used during bootstrap
 
     @property
     def layout(self) -> Layout:
@@ -37,7 +37,7 @@ class Admission(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def names(self) -> AssignedNames:
-        """The ids and places of the node's drives in the layout."""
+        """The ids that were assigned to the node and its drives."""
         layout = self.layout
         return AssignedNames(
             cluster=layout.cluster, node=NodeId(self.node), code=f"{layout.k}+{layout.m}",
@@ -49,7 +49,7 @@ _ADMISSION = msgspec.msgpack.Decoder(Admission)
 
 
 def read_admission(state: StateDirectory) -> Admission | None:
-    """Reads the node's admission. None: its drives are formatted, or it never joined. Raises ConfigError."""
+    """Reads the Admission. Returns None if the node never joined or has formatted its drives. Raises ConfigError."""
     path = state.path / ADMISSION_FILE
     try:
         return _ADMISSION.decode(path.read_bytes())
@@ -67,7 +67,7 @@ def forget_admission(state: StateDirectory) -> None:
 
 
 def keep_admission(state: StateDirectory, admission: Admission) -> Admission:
-    """Store it until the drives know everything. Returns it."""
+    """Stores the Admission in the state directory, and returns it."""
     write_private(state.path / ADMISSION_FILE, msgspec.msgpack.encode(admission))
     return admission
 
@@ -77,14 +77,14 @@ class JoinOptions:
     """The seeds and the token that the operator gives to a new node."""
 
     seeds: tuple[str, ...]
-    token: str = attrs.field(repr=False)  # empty: there is none, and a restart needs none
+    token: str = attrs.field(repr=False)  # may be empty, since a restart needs none
 
 
 @attrs.frozen(kw_only=True)
 class StartOptions:
-    """The options of one start, beside the settings."""
+    """The options that apply to a single start, as opposed to the settings."""
 
-    bootstrap: int = 0  # form a new store of so many nodes; 0: only where there never was one
+    bootstrap: int = 0  # the value of --bootstrap, or 0 if it was not given
     join: JoinOptions | None = None
     bootstrap_admin: BootstrapAdmin | None = None
 
@@ -95,5 +95,5 @@ class StartOptions:
 
     @property
     def wants_peers(self) -> bool:
-        """Whether the node shall form a cluster with others, or join one."""
+        """Whether the node is to join a cluster, or to bootstrap one with other nodes."""
         return self.join is not None or self.bootstrap > 1

@@ -12,7 +12,7 @@ from cluster.topology.formation import form_pool, interleave, workable_codes
 
 
 class ClusterBootstrap:
-    """The nodes that have come so far. A node that asks again replaces what it said before."""
+    """The nodes that have joined so far. A repeated request from a node replaces its earlier one."""
 
     def __init__(
         self,
@@ -21,15 +21,15 @@ class ClusterBootstrap:
         wanted: int,
         code: str | None,
     ) -> None:
-        """Raises ConfigError if `code` is no erasure code."""
+        """Raises ConfigError if `code` is not a valid erasure code."""
         self._cluster, self._first, self.wanted = cluster, first, wanted
         self._profile = parse_profile(code) if code else None
         self._others: dict[NodeId, BootstrapNode] = {}
-        self.uses: tuple[TokenUse, ...] = ()  # the cluster has to know them: used tokens stay used
+        self.uses: tuple[TokenUse, ...] = ()  # persisted later, so that used tokens stay used
 
     @property
     def present(self) -> int:
-        """The number of nodes that have come."""
+        """The number of nodes that have joined, including the first."""
         return 1 + len(self._others)
 
     def add(self, joining: JoiningNode) -> None:
@@ -38,7 +38,7 @@ class ClusterBootstrap:
         uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
         if node not in self._others and self.present >= self.wanted:
             raise JoinPendingError(
-                f"the first {self.wanted} nodes are there: join when the cluster is formed"
+                f"the first {self.wanted} nodes have joined: this one joins once the cluster is formed"
             )
         self.uses = uses
         self._others[node] = BootstrapNode(joining.entry, joining.drives)
@@ -53,7 +53,7 @@ class ClusterBootstrap:
 def first_layout(
     cluster: ClusterId, nodes: Sequence[BootstrapNode], profile: Profile | None
 ) -> Layout:
-    """The layout of a new cluster; without a profile, with the default one.
+    """Returns the layout of a new cluster. If `profile` is None, the default erasure code is used.
 
     Raises ConfigError if the drives cannot be spread well enough.
     """

@@ -28,23 +28,23 @@ AGAIN_SECONDS = 1.0
 
 
 class JoiningWaits(msgspec.Struct, frozen=True):
-    """Event: the node is not in the cluster yet, and keeps asking."""
+    """Event: the node has not been admitted yet, and keeps retrying."""
 
     reason: str
 
 
 async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime) -> JoinAccepted:
-    """Asks until the node is a member, also while no seed answers. Raises ConfigError if the operator must act."""
+    """Retries until the node is admitted, even while no seed answers. Raises ConfigError if the operator must act."""
     if not join.token:
         raise ConfigError(
             "there is no join token: `storectl node token` prints one on a node of the cluster; "
-            "put it into a file, and name that by --token-file"
+            "save it in a file, and pass that to --token-file"
         )
     try:
         token = decode_token(join.token)
     except TokenError as error:
         raise ConfigError(str(error)) from error
-    told = ""
+    logged = ""
     while True:
         reasons = []
         for seed in join.seeds:
@@ -62,8 +62,8 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
             reasons = [reply.reason]
             break
         reason = "; ".join(reasons)
-        if reason != told:
-            told = reason
+        if reason != logged:
+            logged = reason
             runtime.emit(JoiningWaits(reason))
         await trio.sleep(AGAIN_SECONDS)
 

@@ -93,7 +93,10 @@ async def enter_cluster(
     state: StateDirectory,
     runtime: Runtime,
 ) -> Admission | None:
-    """Forms or joins a cluster, or resumes that. None: this is a restart, or a store of one node. Raises ConfigError."""
+    """Bootstraps or joins a cluster, or resumes doing so. Raises ConfigError.
+
+    Returns None for a restart or a single-node store.
+    """
     known = await runtime.offload(partial(read_admission, state))
     was_joining = state.is_joining and not options.bootstrap
     if known is not None or not (options.wants_peers or was_joining):
@@ -101,18 +104,16 @@ async def enter_cluster(
     clusters = await runtime.offload(partial(find_clusters, config, state, options.bootstrap))
     if clusters:
         if options.join is not None:
-            _refuse_members_of_others(options.join, clusters)
+            _refuse_foreign_drives(options.join, clusters)
         return None  # a restart
     if not options.wants_peers:
-        alone = "" if config.peer_listen else ". For a store of its own: --bootstrap 1"
+        alone = "" if config.peer_listen else ". For a standalone store: --bootstrap 1"
         raise ConfigError(
-            f"this node was on its way into a cluster, and is no member yet ({state.path}): start it as before, "
+            f"this node has not finished joining a cluster ({state.path}): start it as before, "
             f"with --seed or --bootstrap NODES{alone}"
         )
     if not config.peer_listen:
-        raise ConfigError(
-            "nodes talk to each other: name the address for that by --peer-listen HOST:PORT"
-        )
+        raise ConfigError("a node of a cluster needs a peer port: set --peer-listen HOST:PORT")
     if not state.is_joining:
         await runtime.offload(state.archive_former_store)
     if options.join is not None:
@@ -123,7 +124,7 @@ async def enter_cluster(
     )
 
 
-def _refuse_members_of_others(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:
+def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:
     """Raises ConfigError unless one of the drives belongs to the token's cluster."""
     try:
         invited = decode_token(join.token).cluster
@@ -133,7 +134,7 @@ def _refuse_members_of_others(join: JoinOptions, clusters: AbstractSet[ClusterId
         listed = " and ".join(sorted(cluster.hex()[:8] for cluster in clusters))
         raise ConfigError(
             f"these drives belong to cluster {listed}, and the token is for cluster {invited.hex()[:8]}: a node "
-            "joins with empty directories and a new state directory. To take these drives up, start without --seed"
+            "joins with empty directories and a new state directory. To use these drives as they are, start without --seed"
         )
 
 
@@ -145,7 +146,7 @@ async def bootstrap_cluster(
     runtime: Runtime,
     bootstrap_admin: BootstrapAdmin,
 ) -> Admission:
-    """Waits until this many nodes are there, this one included, and lays out their drives. Raises ConfigError."""
+    """Waits until `wanted` nodes, including this one, have joined, and lays out their drives. Raises ConfigError."""
     identity = await runtime.offload(partial(_bootstrap_identity, state, runtime))
     master_key = await runtime.offload(state.read_key)
     name, complete = identity.name, trio.Event()
@@ -172,24 +173,24 @@ async def bootstrap_cluster(
             "with it (--token-file), and with this address as --seed"
         )
 
-        def tell() -> None:
+        def log_progress() -> None:
             runtime.emit(BootstrapWaits(bootstrap.present, wanted, entry.address, advice))
 
         async def admit(joining: JoiningNode) -> Layout:
             before = bootstrap.present
             bootstrap.add(joining)
             if bootstrap.present > before:
-                tell()
+                log_progress()
             if bootstrap.present == wanted:
                 complete.set()
-                raise JoinPendingError("all nodes are there: the cluster is being formed")
+                raise JoinPendingError("all nodes have joined: the cluster is being formed")
             raise JoinPendingError(
-                f"the cluster is formed when {wanted} nodes are there: {bootstrap.present} are"
+                f"the cluster is waiting for more nodes: {bootstrap.present} of {wanted} have joined"
             )
 
         join_server = JoinServer(secrets, runtime, admit)
         async with bootstrap_admin(join_server), trio.open_nursery() as nursery:
-            tell()
+            log_progress()
             nursery.start_soon(transport.serve_joining, join_server.handle)
             nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
             await complete.wait()
@@ -200,7 +201,7 @@ async def bootstrap_cluster(
 
 
 def _bootstrap_identity(state: StateDirectory, runtime: Runtime) -> PeerIdentity:
-    """Makes the identity of a new cluster. It is the same at every try, because tokens name it."""
+    """Creates the identity of a new cluster. A retry reuses it, because tokens that were issued refer to it."""
     if not state.has_key:
         state.write_key(runtime.rng.randbytes(KEY_BYTES))
         runtime.emit(master_key_made(state))
@@ -234,7 +235,7 @@ async def join_cluster(
 
 
 def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:
-    """Makes ids for fresh drives. A node that asks again gives its drives the same ids."""
+    """Derives ids for new drives. They are deterministic, so that a repeated request carries the same ids."""
     return tuple(DriveId(hashlib.sha256(key + str(path).encode()).digest()[:16]) for path in paths)
 
 

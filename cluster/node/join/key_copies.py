@@ -1,7 +1,8 @@
-"""Keeps an encrypted copy of the node's private key on each of its drives, for when its state directory is lost.
+"""Keeps an encrypted copy of the node's private key on each of its drives, in case its state directory is lost.
 
-Peers accept only the key that the layout names, so a node cannot just make another. The copy is encrypted with a secret
-that is derived from the authority's key: a stolen drive does not reveal it, and a removed node does not have the drive.
+Peers accept only the key that the layout pins, so a node cannot simply generate another. The copy is encrypted with a
+secret derived from the CA's key. A stolen drive therefore does not reveal it, and a removed node, which knows the
+secret, does not have the drive.
 """
 
 from collections.abc import Sequence
@@ -35,14 +36,16 @@ KEY_COPY_FILE = "node-key"
 
 
 async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: Runtime) -> None:
-    """Writes the copy to the drives that lack it. A drive that fails or hangs is left out."""
+    """Writes the copy to the drives that lack it, skipping those that fail or hang."""
     secret, key = derive_members_secret(identity.authority.key), identity.credentials.key
-    sealed = seal(KeyPair(access_key=KEY_COPY_FILE, secret_key=key.decode()), secret, runtime.rng)
+    encrypted = seal(
+        KeyPair(access_key=KEY_COPY_FILE, secret_key=key.decode()), secret, runtime.rng
+    )
 
     def write(root: Path) -> None:
         is_mounted = (root / COPIES[0]).exists()
         if is_mounted and _read_copy(secret, root) != key:
-            write_private(root / KEY_COPY_FILE, sealed)
+            write_private(root / KEY_COPY_FILE, encrypted)
 
     await on_all_drives(roots, write)
 
@@ -50,17 +53,17 @@ async def copy_node_key(identity: PeerIdentity, roots: Sequence[Path], runtime: 
 async def restore_node_key(
     state: StateDirectory, layout: Layout, me: NodeId, roots: Sequence[Path], runtime: Runtime
 ) -> None:
-    """Puts the key that peers expect of this node back into the state directory, if it is missing or wrong there.
+    """Restores the node's pinned key from a drive if the key in the state directory is missing or wrong.
 
     Raises:
         ConfigError: No drive has a copy, so all peers would refuse the node.
     """
     authority = await runtime.offload(partial(read_authority, state.path))
     identity = await runtime.offload(partial(read_identity, state.path))
-    is_of_another = identity is not None and identity.name != PeerName(layout.cluster, me)
+    is_foreign = identity is not None and identity.name != PeerName(layout.cluster, me)
     entry = next((entry for entry in layout.nodes if entry.node == me), None)
-    if is_of_another or entry is None or authority is None or not authority.is_intact:
-        return  # the start goes on to report what is wrong
+    if is_foreign or entry is None or authority is None or not authority.is_intact:
+        return  # a later step of startup reports the problem
     pinned = entry.pinned_key(fingerprint(authority.certificate))
     path = state.path / CERTIFICATE_KEY_FILE
     present = await runtime.offload(lambda: read_private(path) if path.exists() else b"")
@@ -73,8 +76,8 @@ async def restore_node_key(
             return
     if len(layout.nodes) > 1:
         raise ConfigError(
-            f"the other nodes know this node by a key that is neither in {path} nor on its drives: name its own state "
-            "directory by --state, or mount its other drives. If the key is lost, stop all nodes, remove the file "
+            f"the other nodes know this node by a key that is neither in {path} nor on its drives: pass its own state "
+            "directory to --state, or mount its other drives. If the key is lost, stop all nodes, remove the file "
             f"{AUTHORITY_FILE} from each state directory, and see `storectl cluster new-authority --help`"
         )
 

@@ -1,4 +1,4 @@
-"""Runs a member's peer port: admits new nodes, keeps its entry in the layout up to date, renews its certificate."""
+"""Runs a member's peer port: admits new nodes, keeps its layout entry up to date, and renews its certificate."""
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -46,15 +46,13 @@ class ClusterMember:
 
     def __init__(self, port: PeerPort, config: Config, state: StateDirectory, core: Core) -> None:
         self.transport, self.identity = port
-        self.join_server: JoinServer | None = (
-            None  # None: the node has not come up, and can let nobody in
-        )
+        self.join_server: JoinServer | None = None  # None until `open` is called
         self._config, self._state = config, state
         self._core, self._runtime = core, core.runtime
         self._opened = trio.Event()
 
     def open(self, master_key: bytes) -> None:
-        """Starts to let new nodes in, with this master key. Called when this node is up, or the key was replaced."""
+        """Enables the join server with this master key. Called after startup, and whenever the key is replaced."""
         secrets = ClusterSecrets(
             cluster=self.identity.name.cluster, authority=self.identity.authority, master_key=master_key
         )  # fmt: skip
@@ -66,17 +64,17 @@ class ClusterMember:
         self.join_server.secrets = secrets
 
     async def serve_joining(self) -> None:
-        """Lets new nodes in, until cancelled."""
+        """Runs the join server until cancelled."""
         await self._opened.wait()
         assert self.join_server is not None
         await self.transport.serve_joining(self.join_server.handle)
 
     async def _admit(self, joining: JoiningNode) -> Layout:
-        """Makes a node a member. Raises TokenError, ClusterError."""
+        """Adds a node to the layout. Raises TokenError or ClusterError."""
         core, entry = self._core, joining.entry
         known = {(node.node, node.fingerprint) for node in core.layout.nodes}
         if (entry.node, entry.fingerprint) in known:
-            # It asks again: the answer was lost, or the cluster has only just been formed.
+            # A repeated request: the reply was lost, or the cluster has only just been formed.
             return core.layout
         if lost := core.describe_lost_quorum(SYSTEM):
             raise UnavailableError(f"{lost}, so no node can join. {LAST_RESORT}")
@@ -84,7 +82,7 @@ class ClusterMember:
 
         def add(layout: Layout) -> Layout:
             assert self.join_server is not None
-            # The layout in force here may have missed the removal that has revoked the token.
+            # Check again, because this node's layout may have missed a removal that revoked the token.
             self.join_server.check_token(joining.token, layout.token_salt)
             return add_node(layout, entry)
 
@@ -116,16 +114,16 @@ async def open_peer_port(
     runtime: Runtime,
     drive_roots: Sequence[Path],
 ) -> AsyncIterator[PeerPort | None]:
-    """Opens the transport to the peers while the block runs. None: the node is alone. Raises ConfigError."""
+    """Opens the peer port for the duration of the block. Yields None if there is none. Raises ConfigError."""
     layout = book.layout()
     if not config.peer_listen:
         if len(layout.nodes) > 1:
             raise ConfigError(
-                "this node has peers: name the address where it listens for them by --peer-listen HOST:PORT"
+                "this node has peers: set the address at which it listens for them with --peer-listen HOST:PORT"
             )
         yield None
         return
-    peer_address(config)  # refuses an address that the layout could not name to other nodes
+    peer_address(config)  # fails early for an address that other nodes could not dial
     await restore_node_key(state, layout, me, drive_roots, runtime)
     identity = await runtime.offload(partial(_find_identity, state, layout, me, runtime))
     await copy_node_key(identity, drive_roots, runtime)
@@ -140,14 +138,14 @@ async def open_peer_port(
 def _find_identity(
     state: StateDirectory, layout: Layout, me: NodeId, runtime: Runtime
 ) -> PeerIdentity:
-    """Reads or makes the node's identity. Blocks. Raises ConfigError."""
+    """Reads or creates the node's identity. Blocking. Raises ConfigError."""
     identity = read_identity(state.path)
     if identity is None:
         name, has_peers = PeerName(layout.cluster, me), len(layout.nodes) > 1
         return recover_identity(state.path, name, runtime.wall_ms(), has_peers=has_peers)
     if (identity.name.cluster, identity.name.node) != (layout.cluster, me):
         raise ConfigError(
-            f"the certificate in {state.path} is that of another node: name the state directory of these drives by --state"
+            f"the certificate in {state.path} belongs to another node: pass the state directory of these drives to --state"
         )
     return identity
 

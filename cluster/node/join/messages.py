@@ -1,4 +1,4 @@
-"""Defines the messages between a new node and a seed: a request and its reply, repeated while that is "wait". Pure."""
+"""The join protocol: one request from a new node and one reply from a seed, repeated while it is JoinPending. Pure."""
 
 from typing import Final
 
@@ -20,20 +20,20 @@ class _JoinMessage(
 
 
 class JoinRequest(_JoinMessage, frozen=True):
-    """A node asks to join. A second request with the same key comes from the same node."""
+    """A request to join. Requests with the same key come from the same node."""
 
     protocol: int
     token: str
     signing_request: bytes  # for its certificate, DER
     address: str  # where peers reach it, host:port
-    machine: str  # nodes that name one machine are lost together
+    machine: str  # the failure domain: nodes of one machine fail together
     drives: tuple[bytes, ...]  # ids of its drives, which hold nothing yet
     now_ms: int  # its clock
     name: str = ""  # the setting node.name
 
 
 class JoinPending(_JoinMessage, frozen=True):
-    """The seed knows the node, but the cluster is not formed yet. The node asks again soon."""
+    """The reply if the node cannot be admitted yet, for example during bootstrap. The node retries soon."""
 
     reason: str
 
@@ -45,14 +45,14 @@ class JoinRefused(_JoinMessage, frozen=True):
 
 
 class JoinAccepted(_JoinMessage, frozen=True):
-    """The node is a member, and gets what every member has."""
+    """The reply to an admitted node, with the secrets that every member holds."""
 
     node: int
     certificate: bytes  # PEM
-    authority: bytes  # the cluster's authority: its certificate, PEM
-    authority_key: bytes  # and its private key, PEM: every member signs certificates
-    master_key: bytes  # opens the access keys that registers hold
-    layout: bytes  # in its stored form
+    authority: bytes  # the CA certificate, PEM
+    authority_key: bytes  # the CA's private key, PEM; every member can sign certificates
+    master_key: bytes  # decrypts the secrets that are stored in registers
+    layout: bytes  # serialized
 
 
 JoinReply = JoinPending | JoinRefused | JoinAccepted
@@ -82,7 +82,7 @@ def decode_request(data_untrusted: bytes) -> JoinRequest:
     if len(drives) > MAX_DRIVES or any(len(text) > _MAX_TEXT for text in texts):
         raise JoinError("the request to join is too long")
     if len(set(drives)) != len(drives) or any(len(drive) != 16 for drive in drives):
-        raise JoinError("the request to join names drives that cannot be")
+        raise JoinError("the request to join has invalid drive ids")
     return request
 
 

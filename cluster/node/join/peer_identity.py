@@ -1,4 +1,4 @@
-"""Reads and writes the files that prove who this node is, and that let it sign for others. Everything here blocks."""
+"""Reads and writes the node's key and certificate, and the cluster's certificate authority (CA). All blocking."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -27,7 +27,7 @@ from cluster.transport.tls.identity import (
 
 
 class PeerIdentity(msgspec.Struct, frozen=True):
-    """A node's certificate, and the authority that has signed it."""
+    """A node's credentials, and the CA that signed them."""
 
     authority: Authority
     credentials: PeerCredentials
@@ -67,7 +67,7 @@ def read_identity(state: Path) -> PeerIdentity | None:
 
 
 def read_authority(state: Path) -> Authority | None:
-    """Reads the authority that signs the cluster's certificates. None: there is no file. Raises ConfigError."""
+    """Reads the cluster's CA. Returns None if the file does not exist. Raises ConfigError."""
     found = StateDirectory(state).read_authority()
     return None if found is None else Authority(*found)
 
@@ -76,7 +76,7 @@ def write_identity(state: Path, authority: Authority, certificate: bytes) -> Pee
     """Stores a certificate for the node's key. Raises ConfigError if the two do not belong together."""
     if read_authority(state) != authority:  # the file may be a read-only mount
         write_private(state / AUTHORITY_FILE, authority.certificate + authority.key)
-    write_private(state / CERTIFICATE_FILE, certificate)  # last: with it there is an identity
+    write_private(state / CERTIFICATE_FILE, certificate)  # written last, as the commit point
     identity = read_identity(state)
     if identity is None:
         raise ConfigError(f"the new certificate in {state} does not match its key or its authority")
@@ -84,15 +84,15 @@ def write_identity(state: Path, authority: Authority, certificate: bytes) -> Pee
 
 
 def make_identity(state: Path, cluster: ClusterId, node: NodeId, now_ms: int) -> PeerIdentity:
-    """Makes the authority of a new cluster, and a certificate for its first node."""
+    """Creates the CA of a new cluster, and a certificate for its first node."""
     return sign_for_itself(state, make_authority(cluster, now_ms), PeerName(cluster, node), now_ms)
 
 
 def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: bool) -> PeerIdentity:
-    """Makes a certificate for a member that has none: it is damaged or lost, or the node has never had peers.
+    """Issues a certificate for a member whose own is damaged or lost, or that has never had a peer port.
 
-    `has_peers`: the cluster has nodes with other state directories, which would not accept a new authority.
-    Raises ConfigError if the authority is missing or damaged then, or if it belongs to another cluster.
+    If `has_peers` is true, other nodes would not accept a new CA, so a missing or damaged one raises ConfigError. So
+    does a CA of another cluster.
     """
     authority, path = read_authority(state), state / AUTHORITY_FILE
     if authority is not None and authority.is_intact:
@@ -106,7 +106,7 @@ def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: boo
         return make_identity(state, name.cluster, name.node, now_ms)
     elif authority is None:
         problem = (
-            f"{path} is missing: name the node's own state directory by --state, or restore it."
+            f"{path} is missing: pass the node's own state directory to --state, or restore it."
         )
     else:
         problem = f"{path} is damaged: remove it, and restore it."
@@ -118,6 +118,6 @@ def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: boo
 
 
 def sign_for_itself(state: Path, authority: Authority, name: PeerName, now_ms: int) -> PeerIdentity:
-    """Signs a new certificate for the node's own key. Every member has the authority, so every member can."""
+    """Issues a new certificate for the node's own key. Any member can, because every member holds the CA's key."""
     certificate = issue_certificate(authority, make_request(read_key(state)), name, now_ms)
     return write_identity(state, authority, certificate)

@@ -1,9 +1,9 @@
-"""Lets a member whose disks were all replaced join its cluster again.
+"""Lets a member rejoin its cluster after all of its disks were replaced.
 
-The votes and promises of a node are stored on its drives, so a node that has lost them all joins as a new member, and
-the old one is replaced like any dead node. Empty drives may also be disks that are not mounted, and --seed and a token
-may stay on a command line for ever. Therefore only a token that no earlier start has seen is taken as the operator's
-decision.
+A node's Paxos promises and votes are stored on its drives. A node that has lost them all therefore joins as a new
+member, and the old member is replaced like any dead node. However, empty drives may merely be unmounted, and --seed and
+a token may stay on a command line indefinitely. So only a token that the previous start has not seen counts as the
+operator's decision to rejoin.
 """
 
 import hashlib
@@ -22,17 +22,17 @@ from cluster.state.secrets import write_private
 class NodeRejoins(msgspec.Struct, frozen=True):
     """Event: all drives of a member are empty, and it joins its cluster as a new node."""
 
-    former: NodeId | None  # None: the state directory was restored, and does not know
+    former: NodeId | None  # None if the state directory was restored from a backup
     advice: str
 
 
 def prepare_rejoin(
     config: Config, state: StateDirectory, token: str, now_ms: int
 ) -> NodeRejoins | None:
-    """Sets the identity of a member aside if all its drives are empty and the token is new. Blocking.
+    """Archives a member's identity if all its drives are empty and the token is new. Blocking.
 
-    The start then goes on as that of a new node. Returns None for every other start, and remembers its token.
-    Raises ConfigError if the token cannot let this node rejoin; nothing is changed then.
+    Startup then continues as for a new node. In every other case this returns None, and remembers the token. If the
+    token is unusable, it raises ConfigError and changes nothing.
     """
     seen, digest = state.path / LAST_TOKEN_FILE, hashlib.sha256(token.encode()).hexdigest().encode()
     if not token or (seen.exists() and seen.read_bytes() == digest):
@@ -42,7 +42,7 @@ def prepare_rejoin(
     paths = [*expand_drives(config.drives), *(record.added if record is not None else ())]
     if was_member and are_drives_unused(paths):
         if not config.peer_listen:
-            return None  # the start is refused, and the token stays new
+            return None  # startup will fail, and the token stays unseen
         _check_token(token, record, state, now_ms)
         former = record.node if record is not None else None
         name = former or "NODE"
@@ -57,7 +57,7 @@ def prepare_rejoin(
 
 
 def _check_token(text: str, record: NodeRecord | None, state: StateDirectory, now_ms: int) -> None:
-    """Checks what can be checked without the seed, before the identity is given up. Raises ConfigError."""
+    """Validates the token as far as possible without a seed, before the identity is archived. Raises ConfigError."""
     try:
         token = decode_token(text)
     except TokenError as error:

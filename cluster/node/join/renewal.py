@@ -14,19 +14,20 @@ from cluster.state.secrets import write_private
 from cluster.transport.peer_transport import PeerTransport
 from cluster.transport.tls.identity import issue_certificate, make_request
 
-CHECK_SECONDS = 3.0  # short, because peers refuse the node until it has followed a corrected clock
+# Short, because after a clock correction peers may refuse the node until it has renewed.
+CHECK_SECONDS = 3.0
 
 
 class CertificateRenewed(msgspec.Struct, frozen=True):
     """Event: the node has signed a new certificate for itself."""
 
-    not_stored: str | None  # why it is in memory only; the next start then renews it again
+    not_stored: str | None  # why it could not be saved; the next start then renews again
 
 
 async def renew_certificate(
     identity: PeerIdentity, state: Path, transport: PeerTransport, runtime: Runtime
 ) -> None:
-    """Keep the transport's certificate valid by this node's wall clock, until cancelled. The key stays the same."""
+    """Keeps the transport's certificate valid by this node's wall clock, until cancelled. The key does not change."""
     credentials = identity.credentials
     while True:
         now_ms = runtime.wall_ms()

@@ -1,4 +1,4 @@
-"""The join server: checks the request of a new node, asks `admit` for a layout, and sends what a member needs."""
+"""The join server: validates a new node's request, has it added to the layout, and sends it the cluster's secrets."""
 
 from collections.abc import Awaitable, Callable
 
@@ -51,7 +51,7 @@ class NodeJoins(msgspec.Struct, frozen=True):
 
 @attrs.frozen(kw_only=True)
 class ClusterSecrets:
-    """The secrets that every member holds. A node that has them can let others in."""
+    """The secrets that every member holds. They suffice to admit other nodes."""
 
     cluster: ClusterId
     authority: Authority
@@ -66,22 +66,22 @@ class BootstrapNode(msgspec.Struct, frozen=True):
 
 
 class JoiningNode(msgspec.Struct, frozen=True, kw_only=True):
-    """A node that asks to join, and whose request is in order."""
+    """A node whose join request has been validated."""
 
-    entry: NodeEntry  # as the layout would name it
+    entry: NodeEntry  # its future entry in the layout
     drives: tuple[DriveId, ...]
     token: Token
 
 
 class JoinPendingError(Exception):
-    """The cluster cannot take the node in now. The node asks again later."""
+    """The cluster cannot admit the node yet. The node retries later."""
 
 
 Admit = Callable[[JoiningNode], Awaitable[Layout]]
 
 
 class JoinServer:
-    """Answers nodes that have no certificate yet. Give `handle` to the transport's serve_joining."""
+    """The server for nodes that have no certificate yet. Pass `handle` to PeerTransport.serve_joining."""
 
     def __init__(
         self,
@@ -90,15 +90,16 @@ class JoinServer:
         admit: Admit,
         token_salt: Callable[[], bytes] = bytes,
     ) -> None:
-        """`admit` returns a layout that names the joining node.
+        """Creates the server.
 
-        It raises JoinPendingError, JoinError, TokenError, ClusterError. `token_salt` returns that of the layout in force.
+        `admit` returns a layout that contains the joining node, or raises JoinPendingError, JoinError, TokenError or
+        ClusterError. `token_salt` returns the salt of the current layout.
         """
         self.secrets, self.admit = secrets, admit
         self._runtime, self._token_salt = runtime, token_salt
 
     def make_token(self, *, uses: int, seconds: float) -> str:
-        """Makes a token that lets `uses` nodes in within `seconds`."""
+        """Creates a token that admits `uses` nodes within `seconds`."""
         token = Token(
             cluster=self.secrets.cluster, authority=fingerprint(self.secrets.authority.certificate),
             token_id=self._runtime.rng.randbytes(8), uses=uses,
@@ -125,7 +126,7 @@ class JoinServer:
         secrets, now_ms = self.secrets, self._runtime.wall_ms()
         token = decode_token(request.token)
         ahead = request.now_ms - now_ms
-        # The clocks come first: by a wrong one, a good token may seem to have expired.
+        # Check the clocks first, because a wrong clock can make a valid token look expired.
         if abs(ahead) > MAX_SKEW_MS:
             raise JoinPendingError(
                 f"the new node's clock is {abs(ahead) / 1000:.0f} s {'ahead of' if ahead > 0 else 'behind'} the seed's: "
@@ -151,5 +152,5 @@ class JoinServer:
 
 
 def node_of(key_fingerprint: bytes) -> NodeId:
-    """Derives the id of a node from its key, so that a node that asks again keeps its id."""
+    """Derives a node's id from its key, so that a repeated request gets the same id."""
     return NodeId(int.from_bytes(key_fingerprint[:4], "big") or 1)

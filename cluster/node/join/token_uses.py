@@ -1,4 +1,4 @@
-"""Stores which nodes have joined with which token, in one document of the cluster."""
+"""Records which nodes have joined with which token, in one system document."""
 
 from collections.abc import Sequence
 
@@ -12,7 +12,7 @@ _USES = msgspec.msgpack.Decoder(tuple[TokenUse, ...])
 
 
 async def use_token(table: Table, token: Token, key: bytes, now_ms: int) -> None:
-    """Notes that the node with this key uses this token; it may do so again. Raises TokenError, UnavailableError."""
+    """Records that the node with this key has used the token. Idempotent. Raises TokenError or UnavailableError."""
     await _document(table).update(lambda uses: use_for(token, key, uses, now_ms))
 
 

@@ -1,10 +1,10 @@
-"""Makes and checks join tokens, which an operator carries from a member to a new node. Pure: `now_ms` is passed in.
+"""Creates and verifies the join tokens that an operator copies to a new node. Pure: `now_ms` is passed in.
 
-    "storectl-" ‖ base64url( version(1) ‖ cluster(16) ‖ authority's fingerprint(32) ‖ id(8) ‖ expires, ms(8) ‖ uses(2) ‖ MAC(16) )
+    "storectl-" ‖ base64url(version(1) ‖ cluster(16) ‖ CA fingerprint(32) ‖ id(8) ‖ expiry, ms(8) ‖ uses(2) ‖ MAC(16))
 
-The MAC's key is derived from the master key and the layout's `token_salt`, so every member can make and check tokens,
-and none has to be stored. The removal of a node changes the salt, which revokes all tokens. What is stored is which keys
-have used a token (see cluster.node.join.token_uses).
+The MAC key is derived from the master key and the layout's `token_salt`, so every member can create and verify tokens
+without storing them. Removing a node changes the salt, which revokes all tokens. Only the uses of a token are stored
+(see cluster.node.join.token_uses).
 """
 
 import base64
@@ -29,15 +29,15 @@ _MAC_BYTES = 16
 
 
 class TokenError(Exception):
-    """The token lets nobody in. The message says why, and what to do."""
+    """The token is invalid. The message says why, and what to do."""
 
 
 @attrs.frozen(kw_only=True)
 class Token:
-    """Lets `uses` new nodes into a cluster until it expires."""
+    """A join token, which admits `uses` new nodes until it expires."""
 
     cluster: ClusterId
-    authority: bytes  # SHA-256 of the certificate of the cluster's authority: who joins compares it with the seed's
+    authority: bytes  # SHA-256 of the CA certificate, by which the join client verifies the seed
     token_id: bytes
     expires_ms: int
     uses: int
@@ -49,7 +49,7 @@ class TokenUse(msgspec.Struct, frozen=True, array_like=True):
 
     token_id: bytes
     expires_ms: int
-    keys: tuple[bytes, ...]  # their fingerprints: an attacker could match a node id of 32 bits
+    keys: tuple[bytes, ...]  # key fingerprints, since an attacker could match a 32-bit node id
 
 
 def sign_token(token: Token, master_key: bytes, salt: bytes) -> Token:
@@ -67,19 +67,19 @@ def encode_token(token: Token) -> str:
 
 
 def decode_token(text_untrusted: str) -> Token:
-    """Decodes a token. Raises TokenError if it is none. `check_token` decides whether it is valid."""
+    """Decodes a token without verifying it (see `check_token`). Raises TokenError if it is malformed."""
     word = text_untrusted.strip()
     if not word.startswith(PREFIX):
         raise TokenError(
-            "this is no join token: make one with `storectl node token` on a node of the cluster"
+            "this is not a join token: make one with `storectl node token` on a node of the cluster"
         )
     body = word.removeprefix(PREFIX)
     try:
         data = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
     except (binascii.Error, ValueError) as error:
-        raise TokenError("the join token is damaged: copy it as a whole") from error
+        raise TokenError("the join token is damaged: copy all of it") from error
     if len(data) != _FIELDS.size + _MAC_BYTES:
-        raise TokenError("the join token is damaged: copy it as a whole")
+        raise TokenError("the join token is damaged: copy all of it")
     version, cluster, authority, token_id, expires_ms, uses = _FIELDS.unpack(data[: _FIELDS.size])
     if version != _VERSION:
         raise TokenError("the join token was made by another version of storectl")
@@ -107,9 +107,9 @@ def check_token(
 def use_for(
     token: Token, key: bytes, uses: Sequence[TokenUse], now_ms: int
 ) -> tuple[TokenUse, ...]:
-    """Notes that the node with this key fingerprint uses the token; it may do so again. Raises TokenError.
+    """Returns `uses` with this key's use of the token added, and expired tokens dropped. Idempotent.
 
-    Expired tokens are forgotten.
+    Raises TokenError if the token is used up.
     """
     keys = next((use.keys for use in uses if use.token_id == token.token_id), ())
     if key in keys:
@@ -121,7 +121,7 @@ def use_for(
 
 
 def merge_uses(some: Sequence[TokenUse], more: Sequence[TokenUse]) -> tuple[TokenUse, ...]:
-    """Merges what two nodes know about the use of tokens."""
+    """Returns the union of two lists of token uses."""
     merged = {use.token_id: use for use in some}
     for use in more:
         before = merged.get(use.token_id, use)
