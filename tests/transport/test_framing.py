@@ -171,7 +171,7 @@ def test_no_call_is_new_twice(numbers):
 def test_a_peer_that_restarts_for_ever_costs_bounded_memory():
     guard = ReplayGuard()
     rng = random.Random(1)
-    for _ in range(100):
+    for _ in range(2 * MAX_STARTS):
         assert guard.is_new(rng.getrandbits(63), 5)
     assert len(guard._starts) == MAX_STARTS
 

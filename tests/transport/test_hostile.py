@@ -82,7 +82,7 @@ def test_nobody_opens_more_streams_than_allowed():
         list(mux.receive(peer.take()))
 
 
-@given(st.binary(min_size=30, max_size=30))
+@given(st.binary(min_size=38, max_size=38))
 def test_a_greeting_is_understood_or_refused(data):
     try:
         hello = unpack_hello(data)
