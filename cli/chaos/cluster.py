@@ -116,7 +116,7 @@ class ChaosCluster:
             time.sleep(0.25)
         return None
 
-    def learn_usual(self) -> None:
+    def record_baseline(self) -> None:
         """Waits until the store is healthy, and records its fault tolerance as the baseline for recovery."""
 
         def has_recovered(status: ClusterStatus) -> bool:
@@ -126,7 +126,7 @@ class ChaosCluster:
         if self.wait(has_recovered) is None:
             raise StartError("the store is unhealthy before any fault was injected")
 
-    def wait_whole(self) -> float | None:
+    def wait_recovered(self) -> float | None:
         """Waits until the store is as healthy as before the faults. Returns the time, or None on timeout."""
 
         def has_recovered(status: ClusterStatus) -> bool:

@@ -75,7 +75,7 @@ class ChaosRun:
             start_cluster(self._cluster.nodes)
             with self._clients() as clients, self._version_clients() as version_clients:
                 time.sleep(_QUIET_SECONDS)
-                self._cluster.learn_usual()
+                self._cluster.record_baseline()
                 begun = time.monotonic()
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
@@ -137,7 +137,7 @@ class ChaosRun:
         ended = time.monotonic()
         # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
         with version_clients.pausing_after(_LOADED_SECONDS):
-            whole = self._cluster.wait_whole()
+            whole = self._cluster.wait_recovered()
         self._say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
         return Fault(
             kind, target, ended - begun, None if whole is None else whole - ended, self._fault_stats.copy(),

@@ -71,10 +71,10 @@ def salvage_command(
     all objects.
     """
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
-    from cli.serve.machine import allow_many_files  # noqa: PLC0415 - slow to load
+    from cli.serve.machine import raise_open_file_limit  # noqa: PLC0415 - slow to load
 
     os.umask(0o077)  # the objects are written decrypted
-    allow_many_files()
+    raise_open_file_limit()
     try:
         summary = salvage(
             expand_drives(drives),

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
-from cli.serve.machine import Machine, calm_collector
+from cli.serve.machine import Machine, tune_garbage_collector
 from cli.serve.shared_state import SharedState
 from cluster.base.supervision import keep_all_running
 from cluster.membership.monitor import PeerChanged
@@ -147,7 +147,7 @@ class _Gateway:
                 certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
             )  # fmt: skip
-            calm_collector()
+            tune_garbage_collector()
             await core.wait_for_peers(_PEERS_SECONDS)
             nursery.start_soon(self._stop_at, signals)
             async with trio.open_nursery() as clients:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-LOOK_SECONDS = 15.0
+IDLE_POLL_SECONDS = 15.0
 _IDLE_SHARE = 0.02  # of a core; background work uses less, a few dozen requests per second more
 _PEER_SHARE = 0.003  # added for each process that this one pings
 _MAX_SHARE = 0.1  # the upper limit of the sum
@@ -22,9 +22,9 @@ async def free_memory_when_idle(drop_caches: Callable[[], None], peers: Callable
     baseline = _resident_bytes()
     while True:
         before = time.process_time()
-        await trio.sleep(LOOK_SECONDS)
+        await trio.sleep(IDLE_POLL_SECONDS)
         share = min(_IDLE_SHARE + peers() * _PEER_SHARE, _MAX_SHARE)
-        is_idle = time.process_time() - before < share * LOOK_SECONDS
+        is_idle = time.process_time() - before < share * IDLE_POLL_SECONDS
         if is_idle and _resident_bytes() > baseline + _GROWTH_BYTES:
             drop_caches()
             _free_unused()

@@ -27,7 +27,7 @@ _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
 _FILES_PER_DRIVE = 32  # for its threads, reopening its index, and the shards of some uploads
 
 
-def share_heaps() -> None:
+def tune_malloc() -> None:
     """Limits glibc's malloc to two arenas, and makes it retain freed memory. Call it before any thread starts.
 
     By default each thread gets its own arena, which never shrinks below its peak and costs a fifth of the node's
@@ -41,7 +41,7 @@ def share_heaps() -> None:
         mallopt(_M_MMAP_THRESHOLD, 1 << 20)
 
 
-def wake_threads_gently() -> None:
+def use_batch_scheduling() -> None:
     """Selects SCHED_BATCH, so that waking a thread does not preempt the waker. New threads inherit the policy.
 
     By default a woken thread takes the core at once, finds the GIL held, and goes back to sleep. The node's CPU share
@@ -52,7 +52,7 @@ def wake_threads_gently() -> None:
             os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
 
 
-def allow_many_files() -> None:
+def raise_open_file_limit() -> None:
     """Raises the soft limit on open files, which is usually 1,024, to the hard limit."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -65,7 +65,7 @@ def files_for_clients(drives: int) -> int:
     return max(1, free - min(free // 2, drives * _FILES_PER_DRIVE))
 
 
-def calm_collector() -> None:
+def tune_garbage_collector() -> None:
     """Makes the cyclic garbage collector run less often, and excludes all existing objects from it.
 
     A page of a listing allocates thousands of objects without cycles, and takes a fifth longer with the default
@@ -76,7 +76,7 @@ def calm_collector() -> None:
     gc.set_threshold(10_000, 5, 20)
 
 
-def hold_standard_streams() -> None:
+def reserve_standard_streams() -> None:
     """Opens /dev/null in place of closed standard streams.
 
     Otherwise the next files opened would get their descriptors, and a library that prints could corrupt a drive's

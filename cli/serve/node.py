@@ -19,8 +19,8 @@ from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.machine import (
     Machine,
-    calm_collector,
     deadline,
+    tune_garbage_collector,
     waiting_tasks,
 )
 from cli.serve.reloading import LiveConfig, receiving_sighup
@@ -187,7 +187,7 @@ class _Running:
             self._announce(node, listeners)
             for listener in listeners:
                 listener.socket.close()
-            calm_collector()
+            tune_garbage_collector()
             await self._is_stopping.wait()
             for one in (admin, *self._s3_servers):
                 one.stop()
@@ -268,7 +268,7 @@ def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
         now=machine.now,
         clock_doubt=node.core.clock_watch.doubt,
         hybrid_ms=lambda: node.core.clock.tick().hlc,
-        is_mine=lambda bucket: node.looks_after(int.from_bytes(bucket.bucket_id[:4], "big")),
+        is_mine=lambda bucket: node.is_assigned(int.from_bytes(bucket.bucket_id[:4], "big")),
         wait_running=node.core.wait_until_expiry_runs,
         emit=machine.emit,
         rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - spreads work, no secrets

@@ -16,11 +16,11 @@ from cli.serve.gateway import run_gateway
 from cli.serve.gateway_pool import SupervisorClient
 from cli.serve.log import open_log
 from cli.serve.machine import (
-    allow_many_files,
-    hold_standard_streams,
-    share_heaps,
+    raise_open_file_limit,
+    reserve_standard_streams,
     system_ms,
-    wake_threads_gently,
+    tune_malloc,
+    use_batch_scheduling,
 )
 from cli.serve.node import serve
 from cli.serve.permissions import check_user, protect_secrets
@@ -51,8 +51,8 @@ def start_node(
 ) -> None:
     """Runs a node until it is stopped."""
     defer_sighup()
-    hold_standard_streams()
-    share_heaps()
+    reserve_standard_streams()
+    tune_malloc()
     with exit_on_error():
         options = _options(bootstrap, seeds, token_file)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
@@ -69,8 +69,8 @@ def start_node(
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # the index holds small objects in plaintext
-        wake_threads_gently()
-        allow_many_files()
+        use_batch_scheduling()
+        raise_open_file_limit()
         if shared.gateways:
             _run_with_gateways(settings, options, shared, extensions)
         else:

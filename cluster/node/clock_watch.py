@@ -69,7 +69,7 @@ class ClockWatch:
         self._file: Path | None = None
         self._stored_ms = 0  # the jump in that file
 
-    async def keep_jumps_in(self, file: Path) -> None:
+    async def persist_jumps_in(self, file: Path) -> None:
         """Persists jumps in this file. A jump from before the restart is restored, unless the clock was set back."""
         self._file = file
         try:

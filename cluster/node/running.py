@@ -138,7 +138,7 @@ class Node:
         refusals = sum(NOT_A_MEMBER in peer.reason for peer in peers)
         return 2 * refusals > len(peers) and not any(peer.is_up for peer in peers)
 
-    def looks_after(self, number: int) -> bool:
+    def is_assigned(self, number: int) -> bool:
         """Returns whether the cluster-wide work item with this number falls to this node, among those that are up."""
         up = sorted(entry.node for entry in self.layout.nodes if self.core.is_up(entry.node))
         return bool(up) and up[number % len(up)] == self.core.me
@@ -377,7 +377,7 @@ class _Start(msgspec.Struct, frozen=True):
 
 async def _open_core(core: Core, state: StateDirectory) -> None:
     await core.agreement.open()
-    await core.clock_watch.keep_jumps_in(state.path / CLOCK_JUMP_FILE)
+    await core.clock_watch.persist_jumps_in(state.path / CLOCK_JUMP_FILE)
 
 
 def _drive_settings(

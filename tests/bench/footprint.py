@@ -4,7 +4,7 @@ import contextlib
 import statistics
 import time
 
-from cli.serve.idle_memory import LOOK_SECONDS
+from cli.serve.idle_memory import IDLE_POLL_SECONDS
 from storectl.testing import running_store
 from tests.bench.measure import cpu_seconds, family, peak_rss_mib, reset_peak_rss
 from tests.bench.report import Row
@@ -17,7 +17,7 @@ def idle(bench):
         _measure_idle(bench, node, "idle.node", "CPU for each second")
         count = 1000 if bench.quick else 20_000
         node.put_many("idle-", count, 100)
-        time.sleep(2 * LOOK_SECONDS)  # until it has given memory back
+        time.sleep(2 * IDLE_POLL_SECONDS)  # until it has given memory back
         _measure_idle(bench, node, "idle.filled", f"the same after {count:,} PUTs")
     with bench.fresh_node(NODE_WORKERS=2) as node:
         _measure_idle(

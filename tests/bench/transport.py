@@ -9,7 +9,7 @@ from random import SystemRandom
 import attrs
 import trio
 
-from cli.serve.machine import share_heaps
+from cli.serve.machine import tune_malloc
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.supervision import TaskFailed
 from cluster.transport.base import PeerDownError, Traffic
@@ -49,7 +49,7 @@ class _Runtime:
 
 def transport(bench):
     """Two processes, a core each: TCP alone, QUIC with small and with jumbo datagrams, and the default of nodes."""
-    share_heaps()  # as nodes do
+    tune_malloc()  # as nodes do
     for name, prefer, size in (
         ("tls", "tcp", 0),
         ("1452", "quic", 1452),
@@ -126,7 +126,7 @@ def open_client(credentials, prefer, addresses):
 
 def _serve(pipe, prefer, credentials):
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-    share_heaps()  # as nodes do
+    tune_malloc()  # as nodes do
 
     async def answer(peer, stream):
         """Each call is answered with as many bytes, a shard with one."""

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from cli.serve import idle_memory
-from cli.serve.idle_memory import LOOK_SECONDS, free_memory_when_idle
+from cli.serve.idle_memory import IDLE_POLL_SECONDS, free_memory_when_idle
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ async def cache(peers, nursery, monkeypatch):
     monkeypatch.setattr(idle_memory, "_GROWTH_BYTES", 16 << 20)
     kept = []
     nursery.start_soon(free_memory_when_idle, kept.clear, lambda: peers)
-    await trio.sleep(LOOK_SECONDS / 2)
+    await trio.sleep(IDLE_POLL_SECONDS / 2)
     return kept
 
 
@@ -31,7 +31,7 @@ def large_buffer():
 
 
 def work(share):
-    busy_until = time.process_time() + LOOK_SECONDS * share
+    busy_until = time.process_time() + IDLE_POLL_SECONDS * share
     while time.process_time() < busy_until:
         pass
 
@@ -40,7 +40,7 @@ def work(share):
 async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_clock):
     cache.append(large_buffer())
     work(0.025)
-    await trio.sleep(LOOK_SECONDS)
+    await trio.sleep(IDLE_POLL_SECONDS)
     assert not cache
 
 
@@ -48,13 +48,13 @@ async def test_the_pings_of_many_workers_do_not_count_as_work(cache, autojump_cl
 async def test_caches_stay_while_the_process_works(cache, share, autojump_clock):
     cache.append(large_buffer())
     work(share)
-    await trio.sleep(LOOK_SECONDS)
+    await trio.sleep(IDLE_POLL_SECONDS)
     assert cache
-    await trio.sleep(LOOK_SECONDS)
+    await trio.sleep(IDLE_POLL_SECONDS)
     assert not cache
 
 
 async def test_small_caches_stay(cache, autojump_clock):
     cache.append("a hot record")
-    await trio.sleep(10 * LOOK_SECONDS)
+    await trio.sleep(10 * IDLE_POLL_SECONDS)
     assert cache

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import trio
 import trio.testing
 
-from cli.serve.machine import BufferedRandom, waiting_tasks, wake_threads_gently
+from cli.serve.machine import BufferedRandom, use_batch_scheduling, waiting_tasks
 
 
 async def test_a_node_that_hangs_can_say_what_its_tasks_wait_for():
@@ -38,7 +38,7 @@ def in_new_thread(work):
 def test_a_policy_that_the_operator_has_chosen_stays():
     def work():
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-        wake_threads_gently()
+        use_batch_scheduling()
         return os.sched_getscheduler(0)
 
     assert in_new_thread(work) == os.SCHED_IDLE

@@ -85,7 +85,9 @@ def write_identity(state: Path, authority: Authority, certificate: bytes) -> Pee
 
 def make_identity(state: Path, cluster: ClusterId, node: NodeId, now_ms: int) -> PeerIdentity:
     """Creates the CA of a new cluster, and a certificate for its first node."""
-    return sign_for_itself(state, make_authority(cluster, now_ms), PeerName(cluster, node), now_ms)
+    return issue_own_certificate(
+        state, make_authority(cluster, now_ms), PeerName(cluster, node), now_ms
+    )
 
 
 def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: bool) -> PeerIdentity:
@@ -97,7 +99,7 @@ def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: boo
     authority, path = read_authority(state), state / AUTHORITY_FILE
     if authority is not None and authority.is_intact:
         if authority.is_of(name.cluster):
-            return sign_for_itself(state, authority, name, now_ms)
+            return issue_own_certificate(state, authority, name, now_ms)
         problem = (
             f"{path} belongs to another cluster than these drives ({name.cluster.hex()[:8]}). "
             f"Move {state} away."
@@ -117,7 +119,9 @@ def recover_identity(state: Path, name: PeerName, now_ms: int, *, has_peers: boo
     )
 
 
-def sign_for_itself(state: Path, authority: Authority, name: PeerName, now_ms: int) -> PeerIdentity:
+def issue_own_certificate(
+    state: Path, authority: Authority, name: PeerName, now_ms: int
+) -> PeerIdentity:
     """Issues a new certificate for the node's own key. Any member can, because every member holds the CA's key."""
     certificate = issue_certificate(authority, make_request(read_key(state)), name, now_ms)
     return write_identity(state, authority, certificate)
