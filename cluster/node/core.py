@@ -85,7 +85,7 @@ class Core(Coordinator):
         self.healing = Healing(
             me, self.agreement, self.table, self.layout_drives, self.peers.is_routable, own, runtime.emit,
             settings.healing, switch.throttle(),
-            count_outages=lambda: settings.is_restart + sum(peer.monitor.detector.outages for peer in self.peers.known()),
+            count_outages=self._count_outages,
         )  # fmt: skip
         completion = Completion(
             me, self.agreement, self.table, self.layout_drives, own, settings.healing
@@ -143,6 +143,11 @@ class Core(Coordinator):
     def clock_doubt(self) -> str:
         """See Coordinator."""
         return self.clock_watch.doubt()
+
+    def _count_outages(self) -> int:
+        """Counts the events that may have lost hints. A new gateway may replace one that has died."""
+        of_peers = sum(peer.monitor.detector.outages for peer in self.peers.known())
+        return self._settings.is_restart + of_peers + self.server.gateway_starts
 
     async def _use_sets(self, set_ids: Sequence[int]) -> tuple[int, ...]:
         return await self._set_usage.use(set_ids)

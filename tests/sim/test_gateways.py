@@ -114,3 +114,18 @@ def test_a_new_gateway_has_the_hybrid_clock_of_its_node_before_any_ping_is_answe
         assert gateway.core.clock.tick() > ahead
 
     in_quiet_world(work)
+
+
+def test_the_replacement_of_a_gateway_speeds_up_anti_entropy_on_all_nodes():
+    """The former gateway may have died before it stored the hints for its last writes."""
+
+    async def work(world, _):
+        counters = [process.core.healing._count_outages for process in world.processes.values()]
+        await trio.sleep(1)
+        before = [count() for count in counters]
+        world.gateways[FIRST, 0].die()
+        world.start_gateway(FIRST, 0)
+        await trio.sleep(3)
+        assert [count() - 1 for count in counters] == before
+
+    in_quiet_world(work)

@@ -97,6 +97,7 @@ class DriveServer:
         self._on_ping, self._is_excluded, self._on_stop = on_ping, is_excluded, on_stop
         self._jumped_ms = jumped_ms
         self.invalidate = invalidate
+        self.gateway_starts = 0  # of all nodes; the first RPC of a gateway is a ping
         self.on_forward: OnForward = _refuse_forward  # until the node serves admin operations
         self._cluster, self._node, self._epoch = cluster, node, epoch
         self._drives, self._clock, self._runtime = drives, clock, runtime
@@ -185,7 +186,10 @@ class DriveServer:
             return refused
         if header.source != peer:
             return CallRefused(Refusal.MALFORMED, f"the header names node {header.source}")
-        if not self._guards.setdefault(peer, ReplayGuard()).is_new(header.start, header.number):
+        guard = self._guards.setdefault(peer, ReplayGuard())
+        if isinstance(message.request, rpc.Ping) and message.request.is_from_gateway:
+            self.gateway_starts += not guard.knows(header.start)
+        if not guard.is_new(header.start, header.number):
             return CallRefused(Refusal.REPEATED, "duplicate RPC")
         is_limited = peer != self._node and not isinstance(message.request, (rpc.Submit, rpc.Ping))
         if is_limited and self._active_calls >= self._settings.max_calls:

@@ -25,6 +25,10 @@ class ReplayGuard:
     def __init__(self) -> None:
         self._starts: OrderedDict[int, _Window] = OrderedDict()
 
+    def knows(self, start: int) -> bool:
+        """Returns whether an RPC of this process has been recorded."""
+        return start in self._starts
+
     def is_new(self, start: int, number: int) -> bool:
         """Records an RPC. Returns False if it was seen before or is older than the window."""
         window = self._starts.get(start)
