@@ -53,7 +53,8 @@ Some members are accepted because they cannot change anything here: `x-amz-reque
 `x-amz-optional-object-attributes`, `x-amz-object-annotation-directive`, and a header whose value is empty or `false`.
 A bucket key and the minimum object size for transitions are stored and reported. As in S3, a copy ignores the metadata
 and the tags of the request unless their directive is `REPLACE`. Unknown headers of GET and HEAD, and unknown query
-parameters, are ignored.
+parameters, are ignored. So are response headers that a client sends back, and the `x-amz-copy-source-*` headers that
+the AWS Common Runtime repeats with the other requests of a multipart copy.
 
 ## Checksums
 
