@@ -58,7 +58,7 @@ class ClusterKeys:
     _table: Table
     _vault: Vault
     _credentials: AccessKeyLookup
-    _directory: Directory
+    _access: Directory
     _runtime: Runtime
     _shares: KeyShares | None = None  # shares of the master key on this node's drives
     # Returns a secret that all members share. It may block.
@@ -100,7 +100,7 @@ class ClusterKeys:
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
-        pair = await self._directory.rotate_root()
+        pair = await self._access.rotate_root()
         await self._save(pair)
         return pair
 
@@ -118,7 +118,7 @@ class ClusterKeys:
             key = self._runtime.rng.randbytes(KEY_BYTES)
             pair = self.given or draw_key_pair(self._runtime.rng)
             await self._escrow(key)
-            await self._directory.write_root(seal(pair, key, self._runtime.rng))
+            await self._access.write_root(seal(pair, key, self._runtime.rng))
             await self._keep(key)
             self._vault.open(key)
             await self._save(pair)
