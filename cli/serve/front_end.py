@@ -17,11 +17,11 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
 from s3.errors import S3Error
+from s3.http.certificate import Certificate
 from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
-from s3.http.tls import Certificate
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
 from s3.request import Context, Credential, Identity
 from s3.service import S3Service, S3ServiceSettings

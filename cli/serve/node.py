@@ -37,8 +37,8 @@ from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
 from ext.api import Extension, connect_consumers
 from s3.buckets.expirer import Expirer, ExpirySettings
+from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
-from s3.http.tls import Certificate
 from s3.protocol.messages import Handler
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)

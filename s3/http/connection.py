@@ -5,8 +5,7 @@ bypass h11, because its writer costs more than the rest of a small GET. Each req
 """
 
 import math
-import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 
 import msgspec
@@ -15,15 +14,13 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.objects.model import Reader
 from s3.http.body import ConnectionBody
+from s3.http.client_socket import ClientSocket
 from s3.http.guard import MAX_HEAD_BYTES, HeadError, parse_head
 from s3.http.lingering import linger
-from s3.http.progress import ClientProgress
 from s3.http.responses import EarlyResponse, response_head
 from s3.protocol.messages import BodyError, EarlyStart, Handler, RequestHead, Response
 
-_RECEIVE_BYTES = 64 * 1024
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
-_IOV = 64
 
 
 class ResponseBroken(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,23 +48,23 @@ class Connection:
 
     def __init__(
         self,
-        sock: trio.socket.SocketType,
+        client: ClientSocket,
         handler: Handler,
         remote: str,
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
     ) -> None:
-        self._sock, self._handler, self._remote, self._emit = sock, handler, remote, emit
+        self._client, self._handler, self._remote, self._emit = client, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
-        self.tls = ""  # see RequestHead
+        self._tls = ""  # see RequestHead
         self._pending = bytearray()  # received but not yet parsed
         self.scope = trio.CancelScope()
         self.requests = 0
         self.busy = False  # a request is being read or answered
         self.closing = False  # the connection ends after the current request
-        self.progress = ClientProgress(sock)
+        self.progress = client.progress
         self.since = trio.current_time()  # when the current phase began
-        self.reading_head = False
+        self.reading_head = False  # or waiting for the TLS handshake, which has the same time limit
         self.is_download = False  # the current or last response is that of a successful GET
         self._head: RequestHead | None = None  # of the current or last request
         self._early: EarlyResponse | None = None
@@ -79,12 +76,17 @@ class Connection:
         It raises only for a bug in the server.
         """
         with self.scope, suppress(BodyError):  # caused by the client
+            self.reading_head = True
+            self._tls = await self._client.handshake()
+            self._begin_phase(busy=False, handling=False)
             try:
                 while not self.closing and self.requests < max_requests:
                     if not await self._serve_one():
-                        return
+                        break
             except HeadError as error:
                 await self._refuse(error)
+        if not self.busy:  # a truncated response must not look complete
+            self._client.announce_end()
 
     async def _serve_one(self) -> bool:
         """Answers one request, and returns whether the connection can be reused."""
@@ -92,7 +94,7 @@ class Connection:
         if raw is None:
             return False
         self.requests += 1
-        head, parser = parse_head(raw, self._remote, self.tls)
+        head, parser = parse_head(raw, self._remote, self._tls)
         self._head = head = self._resolve(head)
         self.is_download = False
         body = ConnectionBody(self, head, parser)
@@ -109,7 +111,7 @@ class Connection:
             if early is not None and early.has_begun:
                 keep = keep and early.is_chunked
                 unsent, self._early_unsent = self._early_unsent, b""
-                await self._send([unsent + early.finish(response)])
+                await self._send(unsent + early.finish(response))
             else:
                 await self._respond(head, response, keep=keep)
         except BodyError:
@@ -123,10 +125,10 @@ class Connection:
             await body.skip()
         self._begin_phase(busy=False, handling=False)
         if not body.is_read:
-            await linger(self._sock)
+            await self._linger()
         elif not (keep or self.closing or isinstance(response.body, bytes)):
             # Megabytes may still be queued, and the kernel would drop them from a closed socket if the client pauses.
-            await linger(self._sock, longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
+            await self._linger(longest=math.inf, quiet=math.inf, most=MAX_HEAD_BYTES)
         return keep
 
     def disconnect_slow_client(self, reason: str) -> None:
@@ -148,9 +150,9 @@ class Connection:
     def keep_client_waiting(self, now: float) -> None:
         """Sends more of an early response, if there is one, without blocking. Errors surface when the response ends."""
         if self._early is not None:
-            with suppress(OSError, BodyError):
+            with suppress(BodyError):
                 unsent = self._early_unsent = self._early_unsent or self._early.more(now)
-                self._early_unsent = unsent[os.write(self._sock.fileno(), unsent) :]
+                self._early_unsent = unsent[self._client.send_some([unsent]) :]
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
         self.busy, self.reading_head = busy, False
@@ -177,14 +179,7 @@ class Connection:
                     "RequestHeaderSectionTooLarge",
                     "the request head is too large or malformed",
                 )
-            # Trio's recv() would first try a read that fails, and add a checkpoint after the one that succeeds.
-            try:
-                await trio.lowlevel.wait_readable(self._sock)
-                data = os.read(self._sock.fileno(), _RECEIVE_BYTES)
-            except BlockingIOError:
-                continue
-            except OSError as error:
-                raise _lost(error) from error
+            data = await self._client.receive()
             if not data:
                 return None
             if not self.busy:
@@ -209,9 +204,7 @@ class Connection:
         count = 0
         self.progress.wait()
         try:
-            count = await self._sock.recv_into(buffer)
-        except OSError as error:
-            raise _lost(error) from error
+            count = await self._client.receive_into(buffer)
         finally:
             self.progress.stop_waiting(count)
         return count
@@ -225,16 +218,14 @@ class Connection:
         data = b""
         self.progress.wait()
         try:
-            data = await self._sock.recv(_RECEIVE_BYTES)
-        except OSError as error:
-            raise _lost(error) from error
+            data = await self._client.receive()
         finally:
             self.progress.stop_waiting(len(data))
         return data
 
     async def send_continue(self) -> None:
         """Sends "100 Continue" to a client that waits for it before it sends its body."""
-        await self._send([_CONTINUE])
+        await self._send(_CONTINUE)
 
     def give_back(self, data: bytes) -> None:
         """Pushes back bytes that were given to the parser but belong to the next request."""
@@ -246,22 +237,23 @@ class Connection:
         body = response.body
         if isinstance(body, bytes):
             start = response_head(head.http_version, response, len(body), keep=keep)
-            await self._send_whole(start if head.method == "HEAD" else start + body)
+            await self._send(start if head.method == "HEAD" else start + body)
             return
         try:
             assert response.length is not None
             start = response_head(head.http_version, response, response.length, keep=keep)
             if head.method == "HEAD":
-                await self._send([start])
+                await self._send(start)
                 return
             left = response.length
             while left:
                 left -= await self._send_some(start, body, left)
                 start = b""
+                await self._client.flush()
                 if left:
-                    await self._wait_writable()
+                    await self._client.wait_writable()
             if start:
-                await self._send([start])
+                await self._send(start)
         finally:
             with trio.CancelScope(shield=True, deadline=trio.current_time() + 5):
                 await body.aclose()
@@ -270,9 +262,14 @@ class Connection:
         response = self._handler.refuse(self._remote, error.status, error.code, str(error))
         assert isinstance(response.body, bytes)
         start = response_head("1.1", response, len(response.body), keep=False)
-        await self._send([start + response.body])
+        await self._send(start + response.body)
         self._begin_phase(busy=False, handling=False)
-        await linger(self._sock)
+        await self._linger()
+
+    async def _linger(self, **limits: float) -> None:
+        self._client.announce_end()
+        await self._client.flush()
+        await linger(self._client.socket, **limits)
 
     async def _send_some(self, start: bytes, body: Reader, left: int) -> int:
         """Sends `start` and as much of the body as the socket accepts now. Returns the number of body bytes sent.
@@ -286,61 +283,30 @@ class Connection:
         if buffers is None or size > left:
             raise ValueError(f"the body has {size} bytes where {left} were announced")
         pending = [memoryview(start), *buffers] if start else list(buffers)
-        # Trio's sendmsg would wait for the client, and repeat the checkpoints of _wait_writable.
-        try:
-            count = os.writev(self._sock.fileno(), pending[:_IOV])
-        except BlockingIOError:
-            count = 0
-        except OSError as error:
-            raise _lost(error) from error
-        self._remove_sent(pending, count)
+        count = self._client.send_some(pending)
+        _remove_sent(pending, count)
         count -= len(start)
         if count < 0:
-            await self._send([pending.pop(0)])
+            await self._send(pending.pop(0))
         body.give_back(pending)
         return max(0, count)
 
-    async def _wait_writable(self) -> None:
-        try:
-            await trio.lowlevel.wait_writable(self._sock)
-        except OSError as error:
-            raise _lost(error) from error
-
-    async def _send_whole(self, data: bytes) -> None:
-        """Sends a complete response, usually without a checkpoint, since the task waits for a request next."""
-        try:
-            count = os.write(self._sock.fileno(), data)
-        except BlockingIOError:
-            count = 0
-        except OSError as error:
-            raise _lost(error) from error
-        self.progress.note_sent(count)
-        if count < len(data):
-            await self._send([memoryview(data)[count:]])
-
-    async def _send(self, buffers: Sequence[bytes | memoryview]) -> None:
-        pending = [memoryview(buffer) for buffer in buffers]
-        while pending:
-            try:
-                count = await self._sock.sendmsg(pending[:_IOV])
-            except OSError as error:
-                raise _lost(error) from error
-            self._remove_sent(pending, count)
-
-    def _remove_sent(self, pending: list[memoryview], count: int) -> None:
-        self.progress.note_sent(count)
-        done, rest = 0, count
-        while done < len(pending) and rest >= len(pending[done]):
-            rest -= len(pending[done])
-            done += 1
-        del pending[:done]
-        if rest:
-            pending[0] = pending[0][rest:]
+    async def _send(self, data: bytes | memoryview) -> None:
+        """Sends all bytes, usually without a checkpoint, since the task waits for the client next."""
+        while (count := self._client.send_some([data])) < len(data):
+            data = memoryview(data)[count:]
+            await self._client.wait_writable()
+        await self._client.flush()
 
 
-def _lost(error: OSError) -> BodyError:
-    """Converts a socket error, which is caused by the client or the network, to a BodyError."""
-    return BodyError(f"the connection is lost: {error}")
+def _remove_sent(pending: list[memoryview], count: int) -> None:
+    done = 0
+    while done < len(pending) and count >= len(pending[done]):
+        count -= len(pending[done])
+        done += 1
+    del pending[:done]
+    if count:
+        pending[0] = pending[0][count:]
 
 
 def _broken(head: RequestHead, response: Response, error: Exception) -> ResponseBroken:

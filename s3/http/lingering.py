@@ -22,7 +22,7 @@ async def linger(
     *,
     longest: float = LONGEST_SECONDS,
     quiet: float = QUIET_SECONDS,
-    most: int = MOST_BYTES,
+    most: float = MOST_BYTES,
 ) -> None:
     """Half-closes the socket, and discards input until the client closes it or a limit is reached.
 

@@ -16,11 +16,12 @@ import trio
 
 from cluster.base.listening import address_group
 from cluster.base.supervision import keep_running, run_isolated
+from s3.http.certificate import Certificate
+from s3.http.client_socket import ClientSocket
 from s3.http.connection import Connection
 from s3.http.connection_counts import ConnectionCounts
-from s3.http.progress import ClientProgress
 from s3.http.proxies import TrustedProxies
-from s3.http.tls import Certificate, plain_pair, relay_tls
+from s3.http.tls import TlsClientSocket
 from s3.protocol.messages import Handler, RequestHead
 
 _ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
@@ -35,7 +36,7 @@ class ServerSettings:
     max_connections: int = 4096
     max_connections_per_address: int = 2048
     max_requests_per_connection: int = 100_000
-    head_seconds: float = 10.0  # from the first byte of a request head to its last
+    head_seconds: float = 10.0  # for a TLS handshake, and from the first to the last byte of a head
     idle_seconds: float = 60.0  # between requests
     upload_pause_seconds: float = 30.0  # a request must transfer `rate_bytes` in each such period
     download_pause_seconds: float = 900.0  # the same for the response to a successful GET
@@ -173,20 +174,15 @@ class HttpServer:
             self._counts.add(group, -1)
             sock.close()
             return not is_full
-        run = self._run
-        if self._certificate is not None:
-            try:
-                ours, theirs = plain_pair()
-            except OSError:  # out of file descriptors
-                self._counts.add(group, -1)
-                sock.close()
-                return False
-            run = partial(self._run_behind_tls, trio.SocketStream(sock), theirs)
-            sock = ours
-        connection = Connection(sock, self._handler, remote, self._emit, self._resolve)
+        client = (
+            ClientSocket(sock)
+            if self._certificate is None
+            else TlsClientSocket(sock, self._certificate.context)
+        )
+        connection = Connection(client, self._handler, remote, self._emit, self._resolve)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
-        connections.start_soon(run, connection, sock, remote)
+        connections.start_soon(self._run, connection, sock, remote)
         return not is_full
 
     def _resolve(self, head: RequestHead) -> RequestHead:
@@ -204,43 +200,15 @@ class HttpServer:
             connection.scope.cancel()
         return bool(several)
 
-    async def _run_behind_tls(
-        self,
-        client: trio.SocketStream,
-        server: trio.SocketStream,
-        connection: Connection,
-        sock: trio.socket.SocketType,
-        remote: str,
-    ) -> None:
-        certificate, is_served = self._certificate, False
-        assert certificate is not None
-
-        async def serve(version: str) -> None:
-            nonlocal is_served
-            is_served, connection.tls = True, version
-            connection.progress = ClientProgress(client.socket)
-            await self._run(connection, sock, remote)
-
-        async def work() -> None:
-            seconds = self._settings.head_seconds
-            await relay_tls(client, server, certificate.context, serve, handshake_seconds=seconds)
-
-        await run_isolated(work, task=f"TLS of {remote}", emit=self._emit)
-        if not is_served:
-            self._forget(connection, sock, remote)
-
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""
         try:
             serve = partial(connection.serve, self._settings.max_requests_per_connection)
             await run_isolated(serve, task=f"the connection of {remote}", emit=self._emit)
         finally:
-            self._forget(connection, sock, remote)
-
-    def _forget(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
-        self._connections.discard(connection)
-        self._counts.add(address_group(remote), -1)
-        sock.close()
+            self._connections.discard(connection)
+            self._counts.add(address_group(remote), -1)
+            sock.close()
 
     async def _sweep(self) -> None:
         while True:

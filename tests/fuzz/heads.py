@@ -10,6 +10,7 @@ import trio
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from s3.http.client_socket import ClientSocket
 from s3.http.connection import Connection
 from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
@@ -55,7 +56,9 @@ def serve_connection(data):
         with theirs, trio.socket.from_stdlib_socket(ours) as sock:
             theirs.sendall(data)
             theirs.shutdown(socket.SHUT_WR)
-            connection = Connection(sock, store, "10.0.0.1", store.events.append, PROXIES.resolve)
+            connection = Connection(
+                ClientSocket(sock), store, "10.0.0.1", store.events.append, PROXIES.resolve
+            )
             await connection.serve(REQUESTS_PER_CONNECTION)
         return all(event.method != "-" for event in store.events if isinstance(event, Answered))
 

@@ -1,9 +1,12 @@
 """The HTTP border: what is refused before it is parsed, and what a connection does with bodies, pipelines and endings."""
 
 import contextlib
+import functools
 import re
 import socket
+import ssl
 import struct
+import time
 
 import h11
 import pytest
@@ -13,6 +16,7 @@ from hypothesis import given, strategies as st
 from cluster.base.errors import UnavailableError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
+from s3.http.certificate import Certificate
 from s3.http.connection import ResponseBroken, SlowClientDisconnected
 from s3.http.connection_counts import ConnectionCounts
 from s3.http.guard import HeadError, check_head, parse_head
@@ -24,6 +28,7 @@ from s3.http.server import (
     ServerSettings,
 )
 from s3.protocol.messages import EarlyStart, Response
+from tests.s3.http.test_tls import make_files
 from tests.waiting import until
 
 GOOD = b"GET /b/k?x=y HTTP/1.1\r\nHost: h\r\nContent-Length: 3\r\n\r\n"
@@ -207,24 +212,46 @@ class Late(Big):
         return await super().next()
 
 
+@pytest.fixture(scope="module", params=["http", "https"])
+def serving(request, tmp_path_factory):
+    """Starts a server. Every test that uses it runs with and without TLS."""
+    if request.param == "http":
+        return functools.partial(_serving, None)
+    directory = tmp_path_factory.mktemp("certificate")
+    make_files(directory)
+    return functools.partial(_serving, directory)
+
+
 @contextlib.asynccontextmanager
-async def serving(**settings):
-    handler = Echo()
-    server = HttpServer(handler, ServerSettings(**settings), emit=handler.events.append)
+async def _serving(directory, **settings):
+    handler, certificate, opened = Echo(), None, []
+    emit = handler.events.append
+    if directory is not None:
+        certificate = Certificate(directory / "cert.pem", directory / "key.pem", emit, time.time)
+        context = ssl.create_default_context(cafile=directory / "cert.pem")
+    server = HttpServer(handler, ServerSettings(**settings), emit=emit, certificate=certificate)
     listeners = await open_listeners("127.0.0.1", 0)
+
+    async def connect():
+        stream = await trio.open_tcp_stream("127.0.0.1", bound_port(listeners))
+        opened.append(stream)
+        if certificate is not None:
+            stream = trio.SSLStream(
+                stream, context, server_hostname="localhost", https_compatible=True
+            )
+            await stream.do_handshake()
+        return stream
+
     async with trio.open_nursery() as nursery:
         await nursery.start(server.serve, listeners)
-
-        opened = []
-
-        async def connect():
-            opened.append(await trio.open_tcp_stream("127.0.0.1", bound_port(listeners)))
-            return opened[-1]
-
         yield connect, server, handler
         for stream in opened:
             stream.socket.close()
         nursery.cancel_scope.cancel()
+
+
+def tcp_of(stream):
+    return getattr(stream, "transport_stream", stream)
 
 
 async def until_closed(stream):
@@ -255,7 +282,7 @@ async def ask(stream, request):
             return response, body
 
 
-async def test_requests_on_one_connection_are_answered_in_order():
+async def test_requests_on_one_connection_are_answered_in_order(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         for n in range(3):
@@ -266,7 +293,7 @@ async def test_requests_on_one_connection_are_answered_in_order():
             assert (b"x-path", b"/%d" % n) in list(response.headers)
 
 
-async def test_pipelined_requests_are_answered_in_order():
+async def test_pipelined_requests_are_answered_in_order(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         one = b"PUT /1 HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\naa"
@@ -285,7 +312,7 @@ async def test_pipelined_requests_are_answered_in_order():
         )
 
 
-async def test_a_client_that_sends_many_requests_at_once_does_not_keep_others_waiting():
+async def test_a_client_that_sends_many_requests_at_once_does_not_keep_others_waiting(serving):
     async with serving() as (connect, _, handler):
         answered = []
 
@@ -301,7 +328,7 @@ async def test_a_client_that_sends_many_requests_at_once_does_not_keep_others_wa
         assert answered.index(b"/one") < 400
 
 
-async def test_continue_is_sent_only_when_the_body_is_wanted():
+async def test_continue_is_sent_only_when_the_body_is_wanted(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         await stream.send_all(
@@ -320,7 +347,7 @@ async def test_continue_is_sent_only_when_the_body_is_wanted():
 
 
 @pytest.mark.parametrize(("path", "status"), [(b"/x", b"200"), (b"/drop", b"403")])
-async def test_continue_is_sent_for_an_empty_body(path, status):
+async def test_continue_is_sent_for_an_empty_body(serving, path, status):
     """Without it botocore misreads the next answer on the connection."""
     async with serving() as (connect, _, _):
         stream = await connect()
@@ -340,7 +367,7 @@ async def test_continue_is_sent_for_an_empty_body(path, status):
         b"PUT /drop HTTP/1.1\r\nContent-Length: 16777216\r\n\r\n",  # no Host: the head is refused
     ],
 )
-async def test_a_client_that_sends_all_before_it_reads_gets_the_refusal(start):
+async def test_a_client_that_sends_all_before_it_reads_gets_the_refusal(serving, start):
     async with serving() as (connect, _, _):
         stream = await connect()
         with trio.fail_after(60):
@@ -352,7 +379,7 @@ async def test_a_client_that_sends_all_before_it_reads_gets_the_refusal(start):
         assert b"Connection: close" in answer
 
 
-async def test_a_little_that_is_left_of_a_body_does_not_cost_the_connection():
+async def test_a_little_that_is_left_of_a_body_does_not_cost_the_connection(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         request = b"PUT /drop HTTP/1.1\r\nHost: h\r\nContent-Length: 50000\r\n\r\n"
@@ -380,7 +407,7 @@ async def test_a_client_that_never_ends_is_given_up(limit):
             nursery.cancel_scope.cancel()
 
 
-async def test_large_bodies_are_streamed():
+async def test_large_bodies_are_streamed(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         _, body = await ask(stream, b"GET /big HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -388,7 +415,7 @@ async def test_large_bodies_are_streamed():
 
 
 @pytest.mark.parametrize("kind", ERRORS)
-async def test_an_error_while_a_response_is_sent_breaks_off_that_connection_only(kind):
+async def test_an_error_while_a_response_is_sent_breaks_off_that_connection_only(serving, kind):
     async with serving() as (connect, _, handler):
         other = await connect()
         await ask(other, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -404,7 +431,7 @@ async def test_an_error_while_a_response_is_sent_breaks_off_that_connection_only
         await ask(other, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
 
 
-async def test_a_bug_in_a_handler_ends_that_connection_only():
+async def test_a_bug_in_a_handler_ends_that_connection_only(serving):
     async with serving() as (connect, _, handler):
         stream = await connect()
         await stream.send_all(b"GET /bug HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -415,8 +442,9 @@ async def test_a_bug_in_a_handler_ends_that_connection_only():
 
 def reset(stream):
     """Close with a TCP reset, as a client that is killed does."""
-    stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    stream.socket.close()
+    sock = tcp_of(stream).socket
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    sock.close()
 
 
 @pytest.mark.parametrize(
@@ -427,7 +455,7 @@ def reset(stream):
         b"PUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 90000\r\n\r\nab",
     ],
 )
-async def test_a_client_that_resets_its_connection_is_nobodys_fault(start):
+async def test_a_client_that_resets_its_connection_is_nobodys_fault(serving, start):
     async with serving() as (connect, _, handler):
         for _ in range(20):
             stream = await connect()
@@ -437,7 +465,7 @@ async def test_a_client_that_resets_its_connection_is_nobodys_fault(start):
         assert not handler.events
 
 
-async def test_head_has_a_length_and_no_body():
+async def test_head_has_a_length_and_no_body(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         await stream.send_all(b"HEAD /big HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n")
@@ -449,17 +477,17 @@ async def test_head_has_a_length_and_no_body():
 @pytest.mark.parametrize(
     "rest", [b"\r\n", b"zz\r\n", b"-1\r\nx\r\n", b"5\r\nab", b"fffffffffffffffffffffff\r\n"]
 )
-async def test_a_malformed_chunked_body_ends_the_connection(rest):
+async def test_a_malformed_chunked_body_ends_the_connection(serving, rest):
     async with serving() as (connect, _, _):
         stream = await connect()
         await stream.send_all(
             b"PUT /x HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n" + rest
         )
-        await stream.send_eof()
+        await tcp_of(stream).send_eof()
         assert b"200 OK" not in await until_closed(stream)
 
 
-async def test_a_bad_head_is_answered_and_ends_the_connection():
+async def test_a_bad_head_is_answered_and_ends_the_connection(serving):
     async with serving() as (connect, _, _):
         stream = await connect()
         await stream.send_all(
@@ -471,7 +499,7 @@ async def test_a_bad_head_is_answered_and_ends_the_connection():
 
 
 @pytest.mark.slow
-async def test_slow_and_idle_clients_are_swept():
+async def test_slow_and_idle_clients_are_swept(serving):
     limits = {
         "head_seconds": 0.2,
         "idle_seconds": 0.2,
@@ -498,7 +526,7 @@ async def paused_download(connect, wish):
 
 
 @pytest.mark.parametrize("wish", [b"keep-alive", b"close"])
-async def test_a_paused_download_outlasts_all_other_time_limits(wish):
+async def test_a_paused_download_outlasts_all_other_time_limits(serving, wish):
     limits = {"idle_seconds": 0.1, "upload_pause_seconds": 0.01, "sweep_seconds": 0.01}
     async with serving(**limits) as (connect, server, handler):
         stream = await paused_download(connect, wish)
@@ -508,7 +536,7 @@ async def test_a_paused_download_outlasts_all_other_time_limits(wish):
         assert handler.events == []
 
 
-async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged():
+async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged(serving):
     limits = {"idle_seconds": 0.1, "download_pause_seconds": 0.02, "sweep_seconds": 0.01}
     async with serving(**limits) as (connect, server, handler):
         await paused_download(connect, b"keep-alive")
@@ -526,7 +554,7 @@ async def test_a_download_that_pauses_for_too_long_is_cut_off_and_logged():
         (b"1.0", rb"Connection: close\r\n\r\n<\?> +result"),
     ],
 )  # fmt: skip
-async def test_a_response_that_starts_early_has_spaces_until_its_result(version, expected):
+async def test_a_response_that_starts_early_has_spaces_until_its_result(serving, version, expected):
     async with serving(sweep_seconds=0.01) as (connect, _, handler):
         stream, handler.gate, received = await connect(), trio.Event(), b""
         await stream.send_all(
@@ -542,7 +570,7 @@ async def test_a_response_that_starts_early_has_spaces_until_its_result(version,
         )
 
 
-async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address():
+async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address(serving):
     async with serving(max_connections_per_address=1, proxies=TrustedProxies(["127.0.0.1"])) as (
         connect,
         _,
@@ -552,7 +580,7 @@ async def test_a_trusted_proxy_has_no_limit_of_connections_for_its_address():
             assert (await ask(stream, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n"))[0].status_code == 200
 
 
-async def test_a_new_connection_takes_the_place_of_the_one_that_was_idle_longest():
+async def test_a_new_connection_takes_the_place_of_the_one_that_was_idle_longest(serving):
     async with serving(max_connections=2) as (connect, _, _):
         kept = [await connect(), await connect()]
         for stream in (*kept, kept[0]):
@@ -590,7 +618,7 @@ async def test_a_new_client_does_not_wait_one_turn_of_all_tasks_for_each_that_ca
     assert turns < 200
 
 
-async def test_a_connection_is_refused_when_all_others_are_at_work():
+async def test_a_connection_is_refused_when_all_others_are_at_work(serving):
     async with serving(max_connections=2, sweep_seconds=0.01) as (connect, _, handler):
         handler.gate = trio.Event()
         working = [await connect(), await connect()]
@@ -606,7 +634,7 @@ async def test_a_connection_is_refused_when_all_others_are_at_work():
             assert b"/2" in await until_closed(stream)
 
 
-async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections():
+async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections(serving):
     async with serving() as (connect, server, handler):
         idle, working = await connect(), await connect()
         await ask(idle, b"GET /1 HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -620,7 +648,7 @@ async def test_stop_lets_requests_in_flight_finish_and_closes_idle_connections()
 
 
 @pytest.mark.slow
-async def test_a_client_is_not_blamed_for_the_servers_time():
+async def test_a_client_is_not_blamed_for_the_servers_time(serving):
     async with serving(download_pause_seconds=0.2, rate_bytes=1 << 20, sweep_seconds=0.01) as (
         connect,
         _,

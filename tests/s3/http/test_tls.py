@@ -4,6 +4,7 @@ import contextlib
 import datetime as dt
 import ssl
 import time
+import tracemalloc
 
 import attrs
 import pytest
@@ -16,9 +17,11 @@ from cryptography.x509.oid import NameOID
 from cluster.base.errors import ConfigError
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import TaskFailed
+from cluster.objects.read.get import ReadyBytes
+from s3.http.certificate import Certificate, CertificateExpires, CertificateRead, CertificateRefused
 from s3.http.server import HttpServer, ServerSettings
-from s3.http.tls import Certificate, CertificateExpires, CertificateRead, CertificateRefused
 from s3.protocol.messages import Response
+from tests.waiting import until
 
 BODY = bytes(range(256)) * 40_000  # 10 MB
 
@@ -52,6 +55,10 @@ class Echo:
     async def handle(self, head, body):
         if head.path == b"/refuse":
             return Response(status=403, body=b"no", close=True)
+        if head.path == b"/large":
+            return Response(status=200, body=ReadyBytes(BODY), length=len(BODY))
+        if head.path == b"/truncated":
+            return Response(status=200, body=ReadyBytes(b"half"), length=8)
         if head.path == b"/tls":
             return Response(status=200, body=head.tls.encode())
         got = bytearray()
@@ -70,15 +77,14 @@ class World:
     events: list
     streams: list = attrs.field(factory=list)
 
-    async def connect(self, *, plain=False):
-        """A client's stream, which ends with the test."""
+    async def connect(self, *, plain=False, version=ssl.TLSVersion.TLSv1_3):
+        """Returns a client's stream, which ends with the test. It fails at an end without close_notify."""
         if plain:
             self.streams.append(await trio.open_tcp_stream("127.0.0.1", self.port))
             return self.streams[-1]
         context = ssl.create_default_context(cafile=str(self.directory / "cert.pem"))
-        stream = await trio.open_ssl_over_tcp_stream(
-            "localhost", self.port, ssl_context=context, https_compatible=True
-        )
+        context.maximum_version = version
+        stream = await trio.open_ssl_over_tcp_stream("localhost", self.port, ssl_context=context)
         self.streams.append(stream)
         return stream
 
@@ -136,14 +142,100 @@ async def test_small_and_large_bodies_over_one_connection(tmp_path):
                 assert await ask(stream, body=body) == (200, body)
 
 
-async def test_a_request_knows_the_version_of_tls(tmp_path):
+@pytest.mark.parametrize(
+    ("version", "name"), [(ssl.TLSVersion.TLSv1_2, b"1.2"), (ssl.TLSVersion.TLSv1_3, b"1.3")]
+)
+async def test_a_request_knows_the_version_of_tls(tmp_path, version, name):
     async with serving(tmp_path) as world:
         with trio.fail_after(60):
-            stream = await world.connect()
-            assert await ask(stream, "/tls") == (
-                200,
-                stream.version().removeprefix("TLSv").encode(),
-            )
+            assert await ask(await world.connect(version=version), "/tls") == (200, name)
+
+
+async def read_all(stream):
+    with trio.fail_after(60):
+        return b"".join([data async for data in stream])
+
+
+@pytest.mark.parametrize(
+    ("sent", "end"),
+    [
+        (b"GET /tls HTTP/1.0\r\n\r\n", b"1.3"),
+        (b"GET /large HTTP/1.0\r\n\r\n", BODY[-100:]),
+        (b"PUT /refuse HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\n", b"no"),
+        (b"GET /tls HTTP/1.1\r\nHost: h\r\n\r\n", b"1.3"),
+    ],
+    ids=["closed", "download", "lingering", "idle"],
+)
+async def test_an_orderly_end_has_close_notify(tmp_path, sent, end):
+    async with serving(tmp_path, idle_seconds=0.3, sweep_seconds=0.05) as world:
+        stream = await world.connect()
+        await stream.send_all(sent)
+        assert (await read_all(stream)).endswith(end)
+
+
+async def test_a_truncated_response_has_no_close_notify(tmp_path):
+    async with serving(tmp_path) as world:
+        stream = await world.connect()
+        await stream.send_all(b"GET /truncated HTTP/1.1\r\nHost: h\r\n\r\n")
+        with pytest.raises(trio.BrokenResourceError):
+            await read_all(stream)
+        await until(lambda: not world.server._connections)
+        world.events.clear()  # the handler's bug
+
+
+async def encrypting_client(world):
+    """Returns a TCP stream after its handshake, and the client's TLS object with its two buffers."""
+    stream, incoming, outgoing = await world.connect(plain=True), ssl.MemoryBIO(), ssl.MemoryBIO()
+    context = ssl.create_default_context(cafile=world.directory / "cert.pem")
+    tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
+    while True:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            tls.do_handshake()
+            return stream, tls, incoming, outgoing
+        await stream.send_all(outgoing.read())
+        incoming.write(await stream.receive_some())
+
+
+@pytest.mark.parametrize(("record_bytes", "segment_bytes"), [(1, 1 << 20), (5000, 97)])
+async def test_records_and_segments_may_have_any_size(tmp_path, record_bytes, segment_bytes):
+    body = BODY[:10_000]
+    sent = (b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 10000\r\n\r\n" + body) * 2
+    async with serving(tmp_path) as world:
+        stream, tls, incoming, outgoing = await encrypting_client(world)
+        for start in range(0, len(sent), record_bytes):
+            tls.write(sent[start : start + record_bytes])
+        while segment := outgoing.read(segment_bytes):
+            await stream.send_all(segment)
+        await stream.send_eof()
+        incoming.write(await read_all(stream))
+        assert b"".join(iter(tls.read, b"")).count(body) == 2
+
+
+async def test_a_forged_record_ends_the_connection(tmp_path):
+    async with serving(tmp_path) as world:
+        stream, tls, incoming, outgoing = await encrypting_client(world)
+        tls.write(b"GET /tls HTTP/1.1\r\nHost: h\r\n\r\n")
+        records = outgoing.read()
+        await stream.send_all(records[:-1] + bytes([records[-1] ^ 1]))
+        incoming.write(await read_all(stream))
+        with pytest.raises(ssl.SSLError, match="BAD_RECORD_MAC"):
+            tls.read()
+
+
+async def test_a_client_that_does_not_read_holds_little_memory(tmp_path):
+    async with serving(tmp_path, stop_seconds=0) as world:
+        stream = await world.connect()
+        await stream.do_handshake()
+        (connection,) = world.server._connections
+        tracemalloc.start()
+        try:
+            await stream.send_all(b"GET /large HTTP/1.1\r\nHost: h\r\n\r\n")
+            await until(lambda: connection.is_download)
+            _, peak = tracemalloc.get_traced_memory()
+        finally:
+            tracemalloc.stop()
+        assert connection.busy
+        assert peak < 256 << 10
 
 
 async def test_an_early_refusal_reaches_a_client_that_is_still_sending(tmp_path):
@@ -153,12 +245,14 @@ async def test_an_early_refusal_reaches_a_client_that_is_still_sending(tmp_path)
 
 
 async def test_a_client_without_tls_or_without_a_word_is_dropped(tmp_path):
-    async with serving(tmp_path, head_seconds=0.3) as world:
+    async with serving(tmp_path, head_seconds=0.3, sweep_seconds=0.05) as world:
         with trio.fail_after(60):
             plain = await world.connect(plain=True)
             await plain.send_all(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n")
             silent = await world.connect(plain=True)
-            for stream in (plain, silent):
+            stalled = await world.connect(plain=True)
+            await stalled.send_all(b"\x16\x03\x01\x02\x00\x01")  # the start of a ClientHello
+            for stream in (plain, silent, stalled):
                 with contextlib.suppress(trio.BrokenResourceError):
                     while await stream.receive_some():
                         pass
@@ -170,6 +264,8 @@ async def test_a_stop_ends_idle_connections_at_once(tmp_path):
     async with serving(tmp_path) as world:
         stream = await world.connect()
         assert await ask(stream, body=b"x") == (200, b"x")
+        await world.connect(plain=True)  # its handshake never begins
+        await until(lambda: len(world.server._connections) == 2)
         begun = trio.current_time()
     assert trio.current_time() < begun + 5
 

@@ -1,0 +1,125 @@
+"""Loads the TLS certificate of the S3 endpoint, and reloads it when its files change."""
+
+import datetime as dt
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import trio
+from cryptography import x509
+
+from cluster.base.errors import ConfigError
+
+_POLL_SECONDS = 10.0  # between checks of the certificate files
+_WARN_DAYS = 14
+
+
+class CertificateRead(msgspec.Struct, frozen=True):
+    """Event: a new certificate is in use."""
+
+    path: str
+    expires: str
+
+
+class CertificateRefused(msgspec.Struct, frozen=True):
+    """Event: the certificate files have changed but cannot be used, so the previous certificate stays in use."""
+
+    path: str
+    reason: str
+
+
+class CertificateExpires(msgspec.Struct, frozen=True):
+    """Event, emitted once a day: the certificate expires soon, or has expired."""
+
+    path: str
+    days: int
+
+
+class _Loaded(msgspec.Struct, frozen=True):
+    context: ssl.SSLContext
+    expires: dt.datetime
+
+
+class Certificate:
+    """The certificate of the S3 endpoint. `watch` reads its files again when they change."""
+
+    def __init__(
+        self,
+        certificate: Path,
+        key: Path,
+        emit: Callable[[object], None],
+        now: Callable[[], float],
+    ) -> None:
+        """`now` returns seconds since 1970. Raises ConfigError if the files cannot be used."""
+        self._certificate, self._key = certificate, key
+        self._emit, self._now = emit, now
+        self._reading = trio.Lock()
+        self._seen: tuple[tuple[int, int, int], ...] | None = self._stat_files()
+        self._loaded = self._load()
+
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The TLS context for new connections."""
+        return self._loaded.context
+
+    async def watch(self) -> None:
+        """Polls the files for changes, and warns before the certificate expires. Runs until it is cancelled."""
+        warned: dt.date | None = None
+        while True:
+            today = dt.datetime.fromtimestamp(self._now(), dt.UTC)
+            left = (self._loaded.expires - today).days
+            if left < _WARN_DAYS and warned != today.date():
+                warned = today.date()
+                self._emit(CertificateExpires(str(self._certificate), left))
+            await trio.sleep(_POLL_SECONDS)
+            async with self._reading:
+                await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
+
+    async def reload(self, certificate: Path, key: Path) -> None:
+        """Reads these files now, and watches them from now on. If they cannot be used, the former certificate stays."""
+        async with self._reading:
+            self._certificate, self._key, self._seen = certificate, key, None
+            await trio.to_thread.run_sync(self._refresh, abandon_on_cancel=True)
+
+    def _refresh(self) -> None:
+        stats = self._stat_files()
+        if stats == self._seen:
+            return
+        self._seen = stats
+        try:
+            self._loaded = self._load()
+        except ConfigError as error:
+            self._emit(CertificateRefused(str(self._certificate), str(error)))
+        else:
+            self._emit(CertificateRead(str(self._certificate), str(self._loaded.expires)))
+
+    def _stat_files(self) -> tuple[tuple[int, int, int], ...]:
+        found = []
+        for path in (self._certificate, self._key):
+            with suppress(OSError):
+                stat = path.stat()
+                found.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
+        return tuple(found)
+
+    def _load(self) -> _Loaded:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.options |= ssl.OP_NO_RENEGOTIATION
+        context.set_alpn_protocols(["http/1.1"])
+        try:
+            certificate = x509.load_pem_x509_certificate(self._certificate.read_bytes())
+            context.load_cert_chain(self._certificate, self._key, password=_refuse_password)
+        except OSError as error:  # ssl.SSLError, too
+            path = error.filename or f"{self._certificate} and {self._key}"
+            raise ConfigError(
+                f"s3.tls_certificate, s3.tls_key: {path}: {error.strerror}"
+            ) from error
+        except ValueError as error:
+            raise ConfigError(f"s3.tls_certificate: {self._certificate}: {error}") from error
+        return _Loaded(context, certificate.not_valid_after_utc)
+
+
+def _refuse_password() -> bytes:
+    raise ValueError("the key has a passphrase: storectl needs one without")

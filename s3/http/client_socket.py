@@ -1,0 +1,79 @@
+"""The socket of one HTTP client. tls.py has the subclass for HTTPS."""
+
+import os
+from collections.abc import Sequence
+
+import trio
+
+from s3.http.progress import ClientProgress
+from s3.protocol.messages import BodyError
+
+RECEIVE_BYTES = 64 * 1024
+_MAX_BUFFERS = 64  # in one system call
+
+
+class ClientSocket:
+    """Sends and receives the bytes of HTTP, and counts the sent ones in `progress`.
+
+    Failures are caused by the client or the network, so all methods raise them as BodyError. A cancelled call loses no
+    bytes.
+    """
+
+    def __init__(self, sock: trio.socket.SocketType) -> None:
+        self.socket = sock
+        self.progress = ClientProgress(sock)
+
+    async def handshake(self) -> str:
+        """Prepares the connection for requests. Returns the TLS version, such as "1.3", or "" for plain HTTP."""
+        return ""
+
+    async def receive(self) -> bytes:
+        """Returns up to RECEIVE_BYTES, or b"" at the end of the stream. It holds no buffer while it waits."""
+        # Trio's recv() would first try a read that fails, and add a checkpoint after the one that succeeds.
+        while True:
+            await trio.lowlevel.wait_readable(self.socket)
+            data = self._read()
+            if data is not None:
+                return data
+
+    async def receive_into(self, buffer: memoryview) -> int:
+        """Receives directly into the buffer. Returns the count, or 0 at the end of the stream."""
+        try:
+            return await self.socket.recv_into(buffer)
+        except OSError as error:
+            raise connection_lost(error) from error
+
+    def send_some(self, buffers: Sequence[bytes | memoryview]) -> int:
+        """Accepts as many bytes as it can without waiting, and returns their count. `flush` must follow."""
+        try:
+            count = os.writev(self.socket.fileno(), buffers[:_MAX_BUFFERS])
+        except BlockingIOError:
+            return 0
+        except OSError as error:
+            raise connection_lost(error) from error
+        self.progress.note_sent(count)
+        return count
+
+    async def flush(self) -> None:
+        """Waits until the kernel has all accepted bytes. It is not a checkpoint if the kernel has them already."""
+
+    async def wait_writable(self) -> None:
+        """Waits until the kernel can take more bytes."""
+        await trio.lowlevel.wait_writable(self.socket)
+
+    def announce_end(self) -> None:
+        """Tells the client that no bytes follow, if the protocol has a message for that. It never waits or fails."""
+
+    def _read(self) -> bytes | None:
+        """Reads what the kernel has. Returns None if that is nothing, and b"" at the end of the stream."""
+        try:
+            return os.read(self.socket.fileno(), RECEIVE_BYTES)
+        except BlockingIOError:
+            return None
+        except OSError as error:
+            raise connection_lost(error) from error
+
+
+def connection_lost(error: OSError) -> BodyError:
+    """Converts an error of the socket or of TLS to a BodyError."""
+    return BodyError(f"the connection is lost: {error}")
