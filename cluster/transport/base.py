@@ -47,10 +47,6 @@ class StreamBrokenError(TransportError):
     """The stream or its connection broke. The peer may have executed the RPC."""
 
 
-class CallCancelledError(TransportError):
-    """The peer cancelled the RPC."""
-
-
 Blob = bytes | bytearray | memoryview
 Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
 
@@ -58,9 +54,9 @@ Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
 class CallStream(HalfCloseableStream):
     """A stream to a peer, with two fast paths that avoid a task switch for latency-critical messages."""
 
-    def send_now(self, data: bytes) -> bool:
-        """Sends without waiting. Returns False, and sends nothing, if the send queue is full."""
-        del data
+    def send_now(self, data: bytes, *, close: bool = False) -> bool:
+        """Sends all of `data` at once, and with `close` closes the stream. Returns False if `send_all` must be used."""
+        del data, close
         return False
 
     async def deliver(self, take: Take) -> None:

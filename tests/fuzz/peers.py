@@ -23,7 +23,7 @@ from cluster.transport.mux.frames import Kind, Mux, MuxError
 from cluster.transport.quic.connection import MutualTlsConnection
 from cluster.transport.quic.listener import QuicListener
 from cluster.transport.quic.path import MIN_DATAGRAM
-from cluster.transport.rpc.framing import Data, Framing, FramingError
+from cluster.transport.rpc.framing import FrameReader, FramingError, frame_message
 from cluster.transport.tls.identity import PeerName, make_authority
 from tests.drives.remote.test_register_codec import HEADER, REPLIES, REQUESTS
 from tests.drives.remote.test_server_fuzz import requests
@@ -47,24 +47,15 @@ def _decode_whole_and_cut(decode, data, error):
 
 
 def call_frame_seeds():
-    sender = Framing()
-    yield (
-        sender.message(b"hello")
-        + b"hello"
-        + sender.data(4)
-        + b"body"
-        + sender.grant(9)
-        + sender.end()
-    )
-    yield sender.cancel("why")
+    yield frame_message(b"hello") + frame_message(b"") + frame_message(b"world")
 
 
 def receive_call_frames(data):
     def decode(pieces):
-        receiver, seen = Framing(), []
+        reader, seen = FrameReader(), []
         for piece in pieces:
-            for event in receiver.receive(piece):
-                seen += bytes(event.payload) if isinstance(event, Data) else [event]
+            reader.feed(piece)
+            seen += iter(reader.take_message, None)
         return seen
 
     return _decode_whole_and_cut(decode, data, FramingError)
@@ -124,7 +115,8 @@ def rpc_seeds():
 def decode_rpc(data):
     """Decodes the input as a request, as a reply, and as a message of a shard upload."""
     with suppress(WireError):
-        for call in getattr(rpc.REQUESTS.decode(data).request, "operations", ()):
+        request = rpc.REQUESTS.decode(data).request
+        for call in request.operations if isinstance(request, rpc.Submit) else ():
             unpack_request(call.request)
         return True
     with suppress(WireError):

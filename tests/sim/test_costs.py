@@ -55,21 +55,33 @@ def costs(work, seed):
 
 
 # What goes to other nodes on behalf of operations; all else is healing, pings and heartbeats.
-COUNTED = {"Prepare", "Accept", "Learn", "Query", "Scan", "ReadBody", "OpenStage", "ReadBlocks"}
+COUNTED = {
+    "Prepare",
+    "Accept",
+    "Learn",
+    "Query",
+    "Scan",
+    "ReadBody",
+    "OpenStage",
+    "ReadBlocks",
+    "WriteShard",
+}
 
 
 def counting(monkeypatch):
     """Calls to other nodes from now on, by what they ask: one for all drives of the node."""
-    calls, encode = Counter(), RemoteNode._encode
+    calls, encode = Counter(), RemoteNode.encode
 
     def counted(self, word, seconds):
         kinds = {type(word).__name__}
         if isinstance(word, rpc.Submit):
             kinds = {type(unpack_request(o.request)).__name__ for o in word.operations}
+        elif isinstance(word, rpc.TransferShards):
+            kinds = {type(operation).__name__ for operation in word.operations}
         calls.update(kinds & COUNTED)
         return encode(self, word, seconds)
 
-    monkeypatch.setattr(RemoteNode, "_encode", counted)
+    monkeypatch.setattr(RemoteNode, "encode", counted)
     return calls
 
 
@@ -134,7 +146,7 @@ CALLS = {
     "bucket": {"Query": 1},
     "get 1 MB": {"ReadBlocks": 2},  # four shards, two of them from here
     # A stream for each shard. All drives are asked for promises: there is time for them.
-    "put 1 MB": {"OpenStage": 4, **WRITE, "Prepare": 2},
+    "put 1 MB": {"WriteShard": 2, **WRITE, "Prepare": 2},
 }
 
 

@@ -7,9 +7,9 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.transport.base import Traffic
+from cluster.transport.base import StreamBrokenError, Traffic
+from cluster.transport.mux.frames import REPLY_WINDOW, STREAM_WINDOW
 from cluster.transport.rpc.calls import Call
-from cluster.transport.rpc.framing import INITIAL_CREDIT
 from tests.transport.networks import ONE, TWO, over_all_transports
 
 
@@ -79,7 +79,7 @@ async def test_a_peer_that_stops_reading_stops_its_writer_and_nobody_else(nodes)
     stuck = [await nodes.connect(Traffic.SHARDS) for _ in range(4)]
     async with trio.open_nursery() as nursery:
         for ours, _ in stuck:
-            nursery.start_soon(ours.send_all, bytes(INITIAL_CREDIT))
+            nursery.start_soon(ours.send_all, bytes(STREAM_WINDOW))
         ours, theirs = await nodes.connect(Traffic.SHARDS)
         await ours.send_all(b"still")
         assert await theirs.receive_some() == b"still"
@@ -187,21 +187,23 @@ async def test_a_delivery_ends_with_its_connection(nodes):
 
 
 @over_all_transports
-async def test_a_body_may_be_larger_than_the_credit_with_which_its_call_begins(nodes):
+async def test_a_body_may_be_larger_than_the_window_of_its_stream(nodes):
     """Both sides would wait for each other if the reader kept back credit that the rest needs."""
-    body = Random(2).randbytes(5 * INITIAL_CREDIT // 2)
+    body = Random(2).randbytes(REPLY_WINDOW + 1000)
     ours, theirs = map(Call, await nodes.connect(Traffic.SHARDS))
 
     async def send():
-        for _ in range(2):
-            assert await theirs.send_body(b"a body", [body[:7], body[7:]])
+        await theirs.send(b"a body", [body[:7], body[7:]])
+        await theirs.send(b"the end", last=True)
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(send)
-        for _ in range(2):
-            assert await ours.receive_message() == b"a body"
-            got = bytearray(len(body))
-            await ours.receive_body(memoryview(got))
-            assert got == body
+        assert await ours.receive_message() == b"a body"
+        got = memoryview(bytearray(len(body)))
+        await ours.receive_body([got[:100], got[100:]])
+        assert got == body
+        assert await ours.receive_message() == b"the end"
+        with pytest.raises(StreamBrokenError, match="closed"):
+            await ours.wait_ended()
     for call in (ours, theirs):
         await call.abandon()

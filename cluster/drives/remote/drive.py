@@ -2,13 +2,12 @@
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from functools import partial
+from itertools import accumulate, pairwise
 from typing import NoReturn, TypeVar
 
 import trio
 
 from cluster.base.ids import DataId, DriveId
-from cluster.base.wire import MAX_TIMEOUT_MS
 from cluster.drives.drive import (
     FULL,
     STAGING,
@@ -22,13 +21,13 @@ from cluster.drives.drive import (
 )
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.drives.remote.transfers import WRITE_SECONDS, transfer_shard
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.rpc.calls import Call
 
-_STAGE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
 _FAILURE_SECONDS = 1.0  # time to wait for the peer's reason for ending a stage
 _ReplyT = TypeVar("_ReplyT", rpc.Stored, rpc.Blocks, rpc.Digests, rpc.Size, rpc.Status)
 
@@ -77,21 +76,15 @@ class RemoteDrive:
         buffer: memoryview | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
-        node = self._node
-        request = rpc.ReadBlocks(self._drive_id, rpc.pack_shard(header), first, tuple(lengths))
-        with trio.move_on_after(node.settings.call_seconds):
-            try:
-                async with node.open_call(request, seconds=node.settings.call_seconds) as call:
-                    reply = _check_reply(node, self._drive_id, await node.receive(call), rpc.Blocks)
-                    if reply.lengths != request.lengths:
-                        raise DriveError("the reply does not match the requested blocks")
-                    size = sum(lengths)
-                    body = memoryview(bytearray(size)) if buffer is None else buffer[:size]
-                    await call.receive_body(body)
-            except CALL_ERRORS as error:
-                raise DriveError(str(error)) from error
-            return _check_blocks(header, first, reply, body)
-        raise DriveError(f"node {node.name} did not answer in time")
+        if buffer is None:
+            blocks = [memoryview(bytearray(length)) for length in lengths]
+        else:
+            blocks = [buffer[at:end] for at, end in pairwise(accumulate(lengths, initial=0))]
+        read = rpc.ReadBlocks(self._drive_id, rpc.pack_shard(header), first, tuple(lengths))
+        result = await transfer_shard(self._node, read, blocks)
+        reply = _check_reply(self._node, self._drive_id, result, rpc.Blocks)
+        rpc.check_block_crcs(header, first, blocks, reply.crcs)
+        return blocks
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
@@ -146,7 +139,7 @@ class RemoteDrive:
 
 
 def _check_reply(
-    node: RemoteNode, drive: DriveId, reply: rpc.NodeReply, kind: type[_ReplyT]
+    node: RemoteNode, drive: DriveId, reply: rpc.NodeReply | rpc.ShardResult, kind: type[_ReplyT]
 ) -> _ReplyT:
     """Returns the reply if it has the expected type, or raises DriveError. Also records the drive's state."""
     if isinstance(reply, rpc.DriveFailure):
@@ -158,17 +151,8 @@ def _check_reply(
     return reply
 
 
-def _check_blocks(
-    header: ShardHeader, first: int, reply: rpc.Blocks, body: memoryview
-) -> Sequence[memoryview]:
-    blocks = rpc.cut_blocks(header, first, reply.lengths, reply.crcs, body)
-    if len(blocks) != len(reply.lengths):
-        raise DriveError("blocks without a checksum")
-    return blocks
-
-
 class _RemoteStage:
-    """The Stage implementation of a RemoteDrive. Its RPC starts with the first block."""
+    """The Stage implementation of a RemoteDrive. A shard that arrives in several writes has an RPC of its own."""
 
     def __init__(
         self, node: RemoteNode, drive: DriveId, header: ShardHeader, size_hint: int
@@ -196,19 +180,29 @@ class _RemoteStage:
         for run in _split_runs(blocks):
             crcs = rpc.block_crcs(self._header, self._written, run)
             announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
-            if not await call.send_body(rpc.STAGES.encode(announcement), run):
-                await self._raise_failure(call)
+            await call.send(rpc.STAGES.encode(announcement), run)
             self._written += len(run)
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
         """See Stage."""
+        if self._call is None and not self._is_over and len(list(_split_runs(last))) == 1:
+            await self._write_whole(digests, last)
+            return
         async with self._use_call() as call:
             await self._send(call, last)
-            await call.send_message(rpc.STAGES.encode(rpc.StageClose(digests)), last=True)
+            await call.send(rpc.STAGES.encode(rpc.StageClose(digests)))
             reply = await self._node.receive(call)
             _check_reply(self._node, self._drive, reply, rpc.Stored)
-            self._is_over = True
-            await call.close()
+        await self._abandon()
+
+    async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
+        self._is_over = True
+        write = rpc.WriteShard(
+            self._drive, rpc.pack_shard(self._header), self._size_hint, tuple(map(len, blocks)),
+            rpc.block_crcs(self._header, 0, blocks), digests,
+        )  # fmt: skip
+        result = await transfer_shard(self._node, write, blocks)
+        _check_reply(self._node, self._drive, result, rpc.Stored)
 
     def abort(self) -> None:
         """See Stage."""
@@ -218,7 +212,7 @@ class _RemoteStage:
         call = self._call
         # A method that is still running is being cancelled, and resets the stream itself.
         if call is not None and not self._is_busy:
-            self._node.spawn(partial(call.cancel, "aborted"))
+            self._node.spawn(call.abandon)
 
     @asynccontextmanager
     async def _use_call(self, *, confirm: bool = False) -> AsyncIterator[Call]:
@@ -233,9 +227,7 @@ class _RemoteStage:
             if self._call is None:
                 shard = rpc.pack_shard(self._header)
                 request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
-                self._call = await self._node.begin_call(
-                    request, seconds=_STAGE_SECONDS, last=False
-                )
+                self._call = await self._node.begin_call(request, seconds=WRITE_SECONDS)
             try:
                 # Writes are not acknowledged before the close, so only the failure detector can notice a dead peer
                 # here.

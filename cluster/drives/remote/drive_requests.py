@@ -4,17 +4,20 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
+import trio
 
 from cluster.base.ids import DataId, DriveId
+from cluster.base.supervision import run_together
 from cluster.base.wire import CallRefused, Header, WireError
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import fit_page, pack_reply, unpack_request
-from cluster.erasure.shard_format import ShardHeader
 from cluster.register.messages import Failed, Page, Reply, ignore_reply
 from cluster.transport.mux.stream import Waiter
 from cluster.transport.rpc.calls import Call
-from cluster.transport.rpc.framing import MAX_MESSAGE, Message
+from cluster.transport.rpc.framing import MAX_MESSAGE
+
+NO_SUCH_DRIVE = rpc.DriveFailure(rpc.FailureKind.FAILED, "the node has no such drive", None)
 
 
 class Caller(msgspec.Struct, frozen=True):
@@ -27,16 +30,17 @@ class Caller(msgspec.Struct, frozen=True):
         """Encodes a reply with its header."""
         return rpc.REPLIES.encode(rpc.ReplyMessage(self.header(), reply))
 
-    async def reply(self, reply: rpc.NodeReply, *, last: bool = False) -> None:
-        """Sends one reply."""
-        await self.call.send_message(self.encode(reply), last=last)
+    async def reply(
+        self, reply: rpc.NodeReply, body: Sequence[memoryview] = (), *, last: bool = False
+    ) -> None:
+        """Sends one reply and the body that it announces. With `last`, the stream is then closed."""
+        await self.call.send(self.encode(reply), body, last=last)
 
     async def answer(self, answers: Sequence[rpc.Answer]) -> None:
         """Sends the answers to register operations, split into several messages if they do not fit into one."""
         message = self.encode(rpc.Answers(tuple(answers)))
         if len(message) <= MAX_MESSAGE:
-            if not self.call.send_message_now(message):
-                await self.call.send_message(message)
+            await self.call.send(message)
         elif len(answers) > 1:
             half = len(answers) // 2
             await self.answer(answers[:half])
@@ -106,14 +110,12 @@ _SimpleRequest = (
 
 
 async def serve_drive_request(
-    caller: Caller, drive: Drive, request: rpc.OpenStage | rpc.ReadBlocks | _SimpleRequest
+    caller: Caller, drive: Drive, request: rpc.OpenStage | _SimpleRequest
 ) -> None:
     """Executes a request on one drive and sends the reply. Raises WireError, FramingError or TransportError."""
     try:
         if isinstance(request, rpc.OpenStage):
             await _write_shard(caller, drive, request)
-        elif isinstance(request, rpc.ReadBlocks):
-            await _read_blocks(caller, drive, request)
         else:
             async with caller.call.while_wanted():
                 reply = await _answer_simple(drive, request)
@@ -140,51 +142,88 @@ async def _answer_simple(drive: Drive, request: _SimpleRequest) -> rpc.NodeReply
             return rpc.pack_status(await drive.status())
 
 
-async def _read_blocks(caller: Caller, drive: Drive, request: rpc.ReadBlocks) -> None:
-    header = request.shard.header
-    if sum(request.lengths) > rpc.MAX_READ:
-        raise WireError(f"a read of {sum(request.lengths)} bytes")
-    async with caller.call.while_wanted():
-        blocks = await drive.read_blocks(header, request.first, request.lengths)
-    crcs = rpc.block_crcs(header, request.first, blocks)
-    lengths = tuple(map(len, blocks))
-    reply = caller.encode(rpc.Blocks(drive.state, lengths, crcs))
-    await caller.call.send_body(reply, blocks, last=True)
+async def serve_transfers(
+    caller: Caller, drives: Mapping[DriveId, Drive], request: rpc.TransferShards
+) -> None:
+    """Executes the operations concurrently, and sends each result as soon as it is known.
+
+    Raises WireError or FramingError. It also raises TransportError when the stream ends, even after the last result.
+    """
+    operations, call = request.operations, caller.call
+    if not rpc.fit_one_transfer(operations):
+        raise WireError(f"{len(operations)} shard operations exceed the limits of one RPC")
+    bodies = [
+        await _receive_blocks(call, one.lengths) if isinstance(one, rpc.WriteShard) else []
+        for one in operations
+    ]
+    sending, left = trio.Lock(), len(operations)
+
+    async def serve(index: int) -> None:
+        nonlocal left
+        operation = operations[index]
+        result, blocks = await _transfer(
+            drives.get(DriveId(operation.drive)), operation, bodies[index]
+        )
+        try:
+            sending.acquire_nowait()
+        except trio.WouldBlock:
+            await sending.acquire()
+        try:
+            left -= 1
+            await caller.reply(rpc.Transferred(index, result), blocks, last=not left)
+        finally:
+            sending.release()
+
+    await run_together(call.wait_ended, *(partial(serve, index) for index in range(left)))
+
+
+async def _transfer(
+    drive: Drive | None, operation: rpc.ShardOperation, body: Sequence[memoryview]
+) -> tuple[rpc.ShardResult, Sequence[memoryview]]:
+    """Executes one operation, and returns its result and the blocks that were read."""
+    if drive is None:
+        return NO_SUCH_DRIVE, ()
+    header = operation.shard.header
+    try:
+        if isinstance(operation, rpc.ReadBlocks):
+            blocks = await drive.read_blocks(header, operation.first, operation.lengths)
+            crcs = rpc.block_crcs(header, operation.first, blocks)
+            return rpc.Blocks(drive.state, tuple(map(len, blocks)), crcs), blocks
+        rpc.check_block_crcs(header, 0, body, operation.crcs)
+        stage = drive.open_stage(header, operation.size_hint)
+        try:
+            await stage.close(operation.digests, body)
+        finally:
+            stage.abort()
+    except DriveError as error:
+        return rpc.pack_error(error, drive.state), ()
+    return rpc.Stored(drive.state), ()
 
 
 async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
-    header, written = request.shard.header, 0
+    """Writes a shard as it arrives. Nothing is received during a write, so a slow drive slows its sender down."""
+    header, written, call = request.shard.header, 0, caller.call
     stage = drive.open_stage(header, request.size_hint)
     try:
         if request.confirm:
             await caller.reply(rpc.Stored(drive.state))
-        while True:
-            event = await caller.call.receive()
-            if not isinstance(event, Message):
-                return  # the stream ended without StageClose, so the shard is discarded
-            message = rpc.STAGES.decode(event.payload)
-            if isinstance(message, rpc.StageClose):
-                async with caller.call.while_wanted():
-                    await stage.close(message.digests)
-                await caller.reply(rpc.Stored(drive.state), last=True)
-                return
-            await stage.write(await _receive_blocks(caller.call, header, written, message))
-            await caller.call.grant(sum(message.lengths))
-            written += len(message.lengths)
+        while isinstance(run := rpc.STAGES.decode(await call.receive_message()), rpc.StageBlocks):
+            if sum(run.lengths) > rpc.MAX_RUN:
+                raise WireError(f"{len(run.lengths)} blocks of {sum(run.lengths)} bytes")
+            blocks = await _receive_blocks(call, run.lengths)
+            rpc.check_block_crcs(header, written, blocks, run.crcs)
+            await stage.write(blocks)
+            written += len(blocks)
+            del blocks  # a slow client may take a long time to send the next ones
+        async with call.while_wanted():
+            await stage.close(run.digests)
+        await caller.reply(rpc.Stored(drive.state), last=True)
     finally:
         stage.abort()
 
 
-async def _receive_blocks(
-    call: Call, header: ShardHeader, first: int, announced: rpc.StageBlocks
-) -> list[memoryview]:
-    """Receives the blocks that a message has announced.
-
-    No flow-control credit is granted here, because the sender must get it only after the blocks are written.
-    """
-    size = sum(announced.lengths)
-    if size > rpc.MAX_RUN or len(announced.crcs) != len(announced.lengths):
-        raise WireError(f"{len(announced.lengths)} blocks of {size} bytes")
-    body = memoryview(bytearray(size))
-    await call.receive_body(body, grant=False)
-    return rpc.cut_blocks(header, first, announced.lengths, announced.crcs, body)
+async def _receive_blocks(call: Call, lengths: Sequence[int]) -> list[memoryview]:
+    # A single large buffer would be fresh memory, whose page faults cost more than receiving the bytes.
+    blocks = [memoryview(bytearray(length)) for length in lengths]
+    await call.receive_body(blocks)
+    return blocks

@@ -39,11 +39,13 @@ from cluster.drives.remote.register_codec import MAX_ROW, ReplyTwin, RequestTwin
 from cluster.erasure.shard_format import ShardHeader, block_crc
 from cluster.membership.gossip import Rumors
 from cluster.register.remote_bodies import ReferenceCheck
+from cluster.transport.base import Traffic
 from cluster.transport.rpc.framing import MAX_MESSAGE
 
 MAX_BLOCK = 256 << 10  # bytes of one block
-MAX_RUN = 512 << 10  # bytes per StageBlocks; the flow-control window holds two runs
-MAX_READ = 16 << 20
+MAX_RUN = 1 << 20  # bytes written by one StageBlocks or TransferShards
+MAX_READ = 16 << 20  # bytes read by one TransferShards
+MAX_TRANSFERS = 32  # operations per TransferShards
 MAX_BLOCKS = 4096
 MAX_OPERATIONS = 1024  # register operations per message
 MAX_NAMES = 256  # document names per message
@@ -94,18 +96,12 @@ def block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob]) -> tuple
     )
 
 
-def cut_blocks(
-    header: ShardHeader, first: int, lengths: Sequence[int], crcs: Sequence[bytes], body: memoryview
-) -> list[memoryview]:
-    """Splits received bytes into blocks and verifies their CRCs. Raises DriveError on a mismatch."""
-    blocks, at = [], 0
-    for number, (length, crc) in enumerate(zip(lengths, crcs, strict=False), first):
-        block = body[at : at + length]
-        if block_crc(header.data_id, header.position, number, block) != crc:
-            raise DriveError(f"block {number} was corrupted in transit")
-        blocks.append(block)
-        at += length
-    return blocks
+def check_block_crcs(
+    header: ShardHeader, first: int, blocks: Sequence[Blob], crcs: tuple[bytes, ...]
+) -> None:
+    """Verifies received blocks, starting at block number `first`. Raises DriveError on a mismatch."""
+    if block_crcs(header, first, blocks) != crcs:
+        raise DriveError("a block was corrupted in transit")
 
 
 def pack_shard(header: ShardHeader) -> ShardName:
@@ -145,13 +141,40 @@ class OpenStage(Wire, frozen=True, tag=2):
     confirm: bool = False  # requests an early Stored once the drive has reserved space
 
 
-class ReadBlocks(Wire, frozen=True, tag=3):
-    """A request for blocks of a shard. It is answered by Blocks, followed by their bytes."""
+class ReadBlocks(Wire, frozen=True, tag=1):
+    """An operation that reads blocks of a shard. Its result is Blocks, followed by their bytes."""
 
     drive: Bytes16
     shard: ShardName
     first: Uint32
     lengths: _Lengths
+
+
+class WriteShard(Wire, frozen=True, tag=2):
+    """An operation that writes a whole shard. Its result is Stored, once the shard is durable."""
+
+    drive: Bytes16
+    shard: ShardName
+    size_hint: Uint63
+    lengths: _Lengths
+    crcs: _Crcs
+    digests: _Bytes
+
+
+ShardOperation = ReadBlocks | WriteShard
+
+
+class TransferShards(Wire, frozen=True, tag=3):
+    """Operations on several drives, followed by the blocks of all writes. Each is answered by one Transferred."""
+
+    operations: Annotated[tuple[ShardOperation, ...], msgspec.Meta(min_length=1)]
+
+
+def fit_one_transfer(operations: Sequence[ShardOperation]) -> bool:
+    """Returns whether the operations are within the limits of one TransferShards."""
+    read = sum(sum(one.lengths) for one in operations if isinstance(one, ReadBlocks))
+    written = sum(sum(one.lengths) for one in operations if isinstance(one, WriteShard))
+    return len(operations) <= MAX_TRANSFERS and read <= MAX_READ and written <= MAX_RUN
 
 
 class ReadDigests(Wire, frozen=True, tag=4):
@@ -364,6 +387,16 @@ class DriveFailure(Wire, frozen=True, tag=8):
     state: DriveState | None  # None: the node has no such drive
 
 
+ShardResult = Stored | Blocks | DriveFailure
+
+
+class Transferred(Wire, frozen=True, tag=10):
+    """The result of one operation of a TransferShards. Results are sent in the order in which they complete."""
+
+    index: Uint16
+    result: ShardResult
+
+
 def pack_error(error: DriveError, state: DriveState) -> DriveFailure:
     """Converts a DriveError to its wire form."""
     kind = next(kind for kind, known in ERRORS.items() if isinstance(error, known))
@@ -392,13 +425,10 @@ class Forwarded(Wire, frozen=True, tag=20):
     epoch: Uint63  # of the node's layout after the operation
 
 
-# Requests with large payloads in either direction, which use the connection for shard traffic.
-BULK = (OpenStage, ReadBlocks)
-
 # Requests that each use a stream of their own.
 SingleRequest = (
     OpenStage
-    | ReadBlocks
+    | TransferShards
     | ReadDigests
     | StatShard
     | ReportBadShard
@@ -415,7 +445,7 @@ NodeReply = (
     CallRefused
     | Answers
     | Stored
-    | Blocks
+    | Transferred
     | Digests
     | Size
     | Status
@@ -425,6 +455,11 @@ NodeReply = (
     | StopOutlook
     | Forwarded
 )
+
+
+def traffic_of(request: NodeRequest) -> Traffic:
+    """Returns the connection that a request uses. Large payloads in either direction have one of their own."""
+    return Traffic.SHARDS if isinstance(request, OpenStage | TransferShards) else Traffic.CALLS
 
 
 class RequestMessage(Wire, frozen=True):

@@ -175,30 +175,32 @@ class RemoteNode:
     @asynccontextmanager
     async def open_call(self, request: rpc.NodeRequest, *, seconds: float) -> AsyncIterator[Call]:
         """Sends a request without a payload, and yields the RPC for receiving replies. Raises CALL_ERRORS."""
-        call = await self.begin_call(request, seconds=seconds, last=True)
+        call = await self.begin_call(request, seconds=seconds)
         try:
             yield call
         finally:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
-    async def begin_call(self, request: rpc.NodeRequest, *, seconds: float, last: bool) -> Call:
+    async def begin_call(self, request: rpc.NodeRequest, *, seconds: float) -> Call:
         """Sends a request and returns the open RPC, which the caller must end. Raises CALL_ERRORS."""
-        message = self._encode(request, seconds)
-        call = await self._open(Traffic.SHARDS if isinstance(request, rpc.BULK) else Traffic.CALLS)
+        message = self.encode(request, seconds)
+        call = await self.open(rpc.traffic_of(request))
         try:
-            await call.send_message(message, last=last)
+            await call.send(message)
         except BaseException:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
             raise
         return call
 
-    def _encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
+    def encode(self, request: rpc.NodeRequest, seconds: float) -> bytes:
+        """Encodes a request with a new header and a timeout of `seconds`. Raises TooLargeError."""
         message = rpc.REQUESTS.encode(rpc.RequestMessage(self._header(seconds), request))
         if len(message) > MAX_MESSAGE:
             raise TooLargeError(f"a request of {len(message)} bytes")
         return message
 
-    async def _open(self, traffic: Traffic) -> Call:
+    async def open(self, traffic: Traffic) -> Call:
+        """Opens the stream for an RPC, which the caller must end. Raises PeerDownError."""
         try:
             return Call(await self._transport.open_stream(self.peer, traffic))
         except PeerDownError as error:
@@ -251,10 +253,12 @@ class RemoteNode:
             start=me.start, number=next(self._numbers), timeout_ms=int(seconds * 1000),
         )  # fmt: skip
 
-    def spawn(self, work: Callable[[], object]) -> None:
-        """Runs an async function in the background, or does nothing if `run` is not running."""
-        if self._nursery is not None and not self._nursery.cancel_scope.cancel_called:
-            self._nursery.start_soon(work)  # type: ignore[arg-type]
+    def spawn(self, work: Callable[[], object]) -> bool:
+        """Runs an async function in the background. Returns False, and does nothing, if `run` is not running."""
+        if self._nursery is None or self._nursery.cancel_scope.cancel_called:
+            return False
+        self._nursery.start_soon(work)  # type: ignore[arg-type]
+        return True
 
     # -- register operations
 
@@ -289,7 +293,7 @@ class RemoteNode:
 
     async def _exchange(self) -> None:
         """Sends operations and receives their answers on one stream, until it breaks. Raises CALL_ERRORS."""
-        call = await self._open(Traffic.CALLS)
+        call = await self.open(Traffic.CALLS)
         try:
             await run_together(partial(self._send, call), partial(call.deliver, self._take_answers))
         finally:
@@ -312,7 +316,7 @@ class RemoteNode:
     async def _send_some(self, call: Call, operations: Sequence[rpc.RegisterCall]) -> None:
         """Sends operations in one message, or in several if they do not fit."""
         try:
-            message = self._encode(rpc.Submit(tuple(operations)), self.settings.call_seconds)
+            message = self.encode(rpc.Submit(tuple(operations)), self.settings.call_seconds)
         except TooLargeError as error:
             half = len(operations) // 2
             if half:
@@ -321,8 +325,7 @@ class RemoteNode:
             else:
                 self._operations.fail(str(error), operations)
         else:
-            if not call.send_message_now(message):
-                await call.send_message(message)
+            await call.send(message)
 
     def _take_answers(self, message: bytes) -> None:
         reply = self._decode(message)
@@ -340,7 +343,7 @@ class RemoteNode:
             if not isinstance(pong, rpc.Pong):
                 raise WireError(f"{type(pong).__name__} is not a valid reply to a ping")
         except PeerDownError:
-            return  # `_open` has marked the peer down
+            return  # `open` has marked the peer down
         except CALL_ERRORS as error:
             self._mark_down(f"node {self.name} does not answer: {error}")
             return

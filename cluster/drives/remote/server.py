@@ -25,7 +25,13 @@ from cluster.base.wire import (
 )
 from cluster.drives.hosted_drive import HostedDrive
 from cluster.drives.remote import messages as rpc
-from cluster.drives.remote.drive_requests import Caller, RegisterAnswers, serve_drive_request
+from cluster.drives.remote.drive_requests import (
+    NO_SUCH_DRIVE,
+    Caller,
+    RegisterAnswers,
+    serve_drive_request,
+    serve_transfers,
+)
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
 from cluster.membership.gossip import Rumors
 from cluster.transport.base import CallStream, TransportError
@@ -126,7 +132,6 @@ class DriveServer:
         refused = self._refuse(peer, message)
         if refused is not None:
             await caller.reply(refused, last=True)
-            await call.close()
             return
         request = message.request
         if isinstance(request, rpc.Submit):
@@ -138,13 +143,10 @@ class DriveServer:
         )
         self._active_calls += is_counted
         try:
-            with trio.move_on_after(message.header.timeout_ms / 1000) as scope:
+            with trio.move_on_after(message.header.timeout_ms / 1000):
                 await self._serve(peer, caller, request, message.header.epoch)
-                await call.close()
         finally:
             self._active_calls -= is_counted
-        if scope.cancelled_caught:
-            await call.cancel("the caller's deadline has passed")
 
     async def _serve_registers(self, peer: NodeId, caller: Caller, submit: rpc.Submit) -> None:
         """Serves a peer's register operations, one batch after another, until the peer ends the stream."""
@@ -169,7 +171,6 @@ class DriveServer:
                 answers.refuse(error.refused)
 
         await run_together(listen, answers.run)
-        await caller.call.close()
 
     def _refuse(self, peer: NodeId, message: rpc.RequestMessage) -> CallRefused | None:
         """Returns the reason for refusing an RPC, or None if it may be served."""
@@ -221,13 +222,12 @@ class DriveServer:
             if self.invalidate is not None:
                 await self.invalidate(request.names)
             await caller.reply(rpc.Invalidated(), last=True)
+        elif isinstance(request, rpc.TransferShards):
+            await serve_transfers(caller, self._drives(), request)
         else:
             drive = self._drives().get(DriveId(request.drive))
             if drive is None:
-                failure = rpc.DriveFailure(
-                    rpc.FailureKind.FAILED, "the node has no such drive", None
-                )
-                await caller.reply(failure, last=True)
+                await caller.reply(NO_SUCH_DRIVE, last=True)
             else:
                 await serve_drive_request(caller, drive, request)
 

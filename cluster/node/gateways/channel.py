@@ -80,8 +80,7 @@ class GatewayChannel:
             try:
                 with suppress(TransportError):  # the caller no longer waits
                     reply = await answer(requests.decode(await call.receive_message()))
-                    await call.send_message(msgspec.msgpack.encode(reply), last=True)
-                    await call.close()
+                    await call.send(msgspec.msgpack.encode(reply), last=True)
             finally:
                 await call.abandon()  # noqa: ASYNC102 - shields itself
 
@@ -101,7 +100,7 @@ class GatewayChannel:
         """Sends a control request, and waits for its reply without a deadline. Raises TransportError."""
         call = Call(await self._control.open_stream())
         try:
-            await call.send_message(msgspec.msgpack.encode(request), last=True)
+            await call.send(msgspec.msgpack.encode(request))
             return replies.decode(await call.receive_message())
         finally:
             await call.abandon()  # noqa: ASYNC102 - shields itself

@@ -15,7 +15,9 @@ from typing import Final, NamedTuple
 import attrs
 
 MUX_HEADER_BYTES: Final = 8
-STREAM_WINDOW: Final = 1 << 20
+STREAM_WINDOW: Final = 1 << 20  # for bytes from the side that opened the stream
+# The window for the other direction holds two shards of a chunk, so that reading them takes one round trip.
+REPLY_WINDOW: Final = 3 << 20
 MAX_PAYLOAD: Final = STREAM_WINDOW  # so that one write of a stream is one frame
 LINK_WINDOW: Final = 32 << 20
 MAX_STREAMS: Final = 1024  # concurrent streams that each side may open
@@ -98,7 +100,7 @@ class Mux:
         assert self.may_open
         number, self._next = self._next, self._next + 2
         self._ours += 1
-        self._flows[number] = _Flow(STREAM_WINDOW, STREAM_WINDOW)
+        self._flows[number] = _Flow(STREAM_WINDOW, REPLY_WINDOW)
         self._enqueue(Kind.OPEN, number)
         return number
 
@@ -130,7 +132,8 @@ class Mux:
         self._return_credit(self._link, _LINK, count, LINK_WINDOW)
         flow = self._flows.get(stream)
         if flow is not None and not flow.has_peer_ended:
-            self._return_credit(flow, stream, count, STREAM_WINDOW)
+            window = REPLY_WINDOW if self._is_ours(stream) else STREAM_WINDOW
+            self._return_credit(flow, stream, count, window)
 
     def ping(self) -> None:
         """Queues a PING."""
@@ -228,7 +231,7 @@ class Mux:
             if flow.granted < 0 or flow.has_peer_ended:
                 raise MuxError("more bytes than the stream was granted")
         elif kind is Kind.CREDIT:
-            _add_credit(flow, payload, STREAM_WINDOW)
+            _add_credit(flow, payload, STREAM_WINDOW if self._is_ours(stream) else REPLY_WINDOW)
         elif kind is Kind.END:
             flow.has_peer_ended = True
         else:
@@ -241,7 +244,7 @@ class Mux:
             raise MuxError(f"more than {self._max_streams} streams at once")
         self._theirs += 1
         self._highest = stream
-        self._flows[stream] = _Flow(STREAM_WINDOW, STREAM_WINDOW)
+        self._flows[stream] = _Flow(REPLY_WINDOW, STREAM_WINDOW)
 
 
 def _check_header(word: int, stream: int) -> tuple[Kind, int]:

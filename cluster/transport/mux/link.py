@@ -177,11 +177,9 @@ class MuxLink:
             self._starved[stream.number] = stream
         return capacity
 
-    def send(
-        self, stream: PeerStream, data: memoryview, *, end: bool, at_once: bool = False
-    ) -> None:
+    def send(self, stream: PeerStream, data: memoryview, *, end: bool) -> None:
         """See Carrier."""
-        at_once = at_once or self._mux.queued + len(data) >= _SMALL_BYTES
+        at_once = self._mux.queued + len(data) >= _SMALL_BYTES
         if not at_once or self.is_cut or not self._pipe.is_ready:
             data = _immutable(data)  # it stays queued, and the caller may reuse its buffer
         self._mux.data(stream.number, data)
@@ -189,6 +187,15 @@ class MuxLink:
             self._mux.end(stream.number)
         if at_once:
             self._flush()
+        if self._mux.queued:
+            self._send_soon()
+
+    def send_now(self, stream: PeerStream, data: bytes, *, close: bool) -> None:
+        """See Carrier."""
+        self._mux.data(stream.number, memoryview(data))
+        if close:
+            self._forget(stream, Kind.CLOSE)
+        self._flush()
         if self._mux.queued:
             self._send_soon()
 
@@ -208,10 +215,15 @@ class MuxLink:
         self._drop(stream, Kind.RESET)
 
     def _drop(self, stream: PeerStream, kind: Kind) -> None:
-        if self._streams.pop(stream.number, None) is not None:
+        if self._forget(stream, kind):
+            self._writer.wake()  # without marking the queue as urgent
+
+    def _forget(self, stream: PeerStream, kind: Kind) -> bool:
+        is_known = self._streams.pop(stream.number, None) is not None
+        if is_known:
             self._mux.close(stream.number, kind=kind)
             self._free_slot()
-            self._writer.wake()  # without marking the queue as urgent
+        return is_known
 
 
 def _immutable(data: memoryview) -> memoryview:

@@ -18,13 +18,12 @@ class Carrier(Protocol):
         """Returns how many bytes the stream may send now. If none, its `wake_sender` is called when that changes."""
         ...
 
-    def send(
-        self, stream: "PeerStream", data: memoryview, *, end: bool, at_once: bool = False
-    ) -> None:
-        """Copies and sends at most `capacity` bytes.
+    def send(self, stream: "PeerStream", data: memoryview, *, end: bool) -> None:
+        """Copies and sends at most `capacity` bytes. `end` half-closes the stream after them."""
+        ...
 
-        `end` half-closes the stream after them. `at_once` sends them without waiting for the writes of other streams.
-        """
+    def send_now(self, stream: "PeerStream", data: bytes, *, close: bool) -> None:
+        """Sends at most `capacity` bytes without waiting for other streams. With `close`, the same write closes it."""
         ...
 
     def consumed(self, stream: "PeerStream", count: int) -> None:
@@ -150,12 +149,14 @@ class PeerStream(CallStream):
         finally:
             self._is_sending = False
 
-    def send_now(self, data: bytes) -> bool:
+    def send_now(self, data: bytes, *, close: bool = False) -> bool:
         """See CallStream."""
         if self._is_sending or len(data) > self._carrier.capacity(self):
             return False
         self._check_sender()
-        self._carrier.send(self, memoryview(data), end=False, at_once=True)
+        self._carrier.send_now(self, data, close=close)
+        if close:
+            self._mark_closed()
         return True
 
     async def wait_send_all_might_not_block(self) -> None:
@@ -222,7 +223,10 @@ class PeerStream(CallStream):
         self._begin_receiving()
         try:
             while self._received:
-                if take(self._pop_received(READ_BYTES)):
+                data = self._received.popleft()
+                self._unread -= len(data)
+                self._carrier.consumed(self, len(data))
+                if take(data):
                     return
             self._callback, self._callback_done = take, False
             while not (self.is_closed or self.broken or self.peer_has_ended or self._failure):
@@ -267,15 +271,18 @@ class PeerStream(CallStream):
         if self.is_closed:
             await trio.lowlevel.checkpoint()
             return
-        self.is_closed = True
-        self._received.clear()
-        unread, self._unread = self._unread, 0
-        self._sender.wake()
-        self._receiver.wake()
-        self._carrier.consumed(self, unread)
+        self._mark_closed()
         try:
             await trio.lowlevel.checkpoint()
         except trio.Cancelled:
             self._carrier.reset_stream(self)
             raise
         self._carrier.close_stream(self)
+
+    def _mark_closed(self) -> None:
+        self.is_closed = True
+        self._received.clear()
+        unread, self._unread = self._unread, 0
+        self._sender.wake()
+        self._receiver.wake()
+        self._carrier.consumed(self, unread)

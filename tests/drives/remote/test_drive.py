@@ -194,11 +194,11 @@ async def give_up_after(seconds, call, *args):
 
 @between_two_nodes()
 async def test_nonsense_ends_its_call_and_nothing_else(pair):
-    for nonsense in (b"GET / HTTP/1.1\r\n\r\n", bytes(100), b"\x01\x01\0\0\0\0\0\x01\xff"):
+    for nonsense in (b"GET / HTTP/1.1\r\n\r\n", bytes(100), b"\x01\0\0\0\x01\xff"):
         stream = await pair.network.transport(HERE).open_stream(THERE)
         await stream.send_all(nonsense)
         with pytest.raises(StreamBrokenError):
-            await Call(stream).receive()
+            await Call(stream).receive_message()
     assert sum(isinstance(event, CallMalformed) for event in pair.there.events) == 3
     assert isinstance(await ask(pair.drives[0]), Value)
 
@@ -208,7 +208,7 @@ async def test_a_caller_that_says_nothing_is_let_go(pair):
     stream = await pair.network.transport(HERE).open_stream(THERE)
     begun = trio.current_time()
     with pytest.raises(StreamBrokenError):
-        await Call(stream).receive()
+        await Call(stream).receive_message()
     assert trio.current_time() - begun == pytest.approx(5, abs=0.1)
 
 

@@ -15,7 +15,7 @@ from cluster.drives.remote.server import DriveServer
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import TransportError
 from cluster.transport.rpc.calls import Call
-from cluster.transport.rpc.framing import FramingError, Message
+from cluster.transport.rpc.framing import FramingError
 from tests.contracts.benches import LocalBench, MemoryBench
 from tests.drives.remote.test_register_codec import REQUESTS, ROW
 from tests.sim.network import LinkSettings, SimNetwork
@@ -58,7 +58,10 @@ def requests(drive, rng):
         tuple(rpc.RegisterCall(((drive, 0),), pack_request(r)) for r in rng.sample(REQUESTS, 2))
     )
     yield rpc.OpenStage(drive, shard, 100)
-    yield rpc.ReadBlocks(drive, shard, 0, (10, 65536))
+    write = rpc.WriteShard(
+        drive, shard, 100, (10,), rpc.block_crcs(shard.header, 0, [bytes(10)]), bytes(16)
+    )
+    yield rpc.TransferShards((write, rpc.ReadBlocks(drive, shard, 0, (10, 65536))))
     yield rpc.ReadDigests(drive, shard, 3)
     yield rpc.StatShard(drive, shard.data_id, 0)
     yield rpc.ReportBadShard(drive, shard, "why")
@@ -78,21 +81,24 @@ async def call_at_random(network, drive, number, rng, heard):
         whole[1] = [tag, *bend(whole[1], rng)[1:]]
     call = Call(await network.transport(NodeId(1)).open_stream(NodeId(2)))
     try:
-        await call.send_message(msgspec.msgpack.encode(whole))
+        await call.send(
+            msgspec.msgpack.encode(whole), [bytes(10)] * isinstance(word, rpc.TransferShards)
+        )
         if isinstance(word, rpc.OpenStage):
             for _ in range(rng.randint(0, 3)):
                 body = rng.randbytes(rng.choice([0, 1, 70_000]))
                 order = rpc.StageBlocks((len(body),), (rng.randbytes(4),))
-                await call.send_body(rpc.STAGES.encode(order), [body])
+                await call.send(rpc.STAGES.encode(order), [body])
             if rng.random() < 0.5:
-                await call.send_message(rpc.STAGES.encode(rpc.StageClose(rng.randbytes(16))))
-        if not isinstance(word, rpc.Submit):
-            await call.end()
+                await call.send(rpc.STAGES.encode(rpc.StageClose(rng.randbytes(16))))
         with trio.move_on_after(2):
             while True:
-                event = await call.receive()
-                if isinstance(event, Message):
-                    heard.add(type(rpc.REPLIES.decode(event.payload).reply))
+                reply = rpc.REPLIES.decode(await call.receive_message()).reply
+                if isinstance(reply, rpc.Transferred):
+                    reply = reply.result
+                if isinstance(reply, rpc.Blocks):
+                    await call.receive_body([memoryview(bytearray(sum(reply.lengths)))])
+                heard.add(type(reply))
     except (TransportError, FramingError):
         pass
     finally:
