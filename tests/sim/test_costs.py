@@ -146,7 +146,7 @@ CALLS = {
     "bucket": {"Query": 1},
     "get 1 MB": {"ReadBlocks": 2},  # four shards, two of them from here
     # A stream for each shard. All drives are asked for promises: there is time for them.
-    "put 1 MB": {"WriteShard": 2, **WRITE, "Prepare": 2},
+    "put 1 MB": {"OpenStage": 4, **WRITE, "Prepare": 2},
 }
 
 

@@ -28,6 +28,9 @@ from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
 MOST_COMBINATIONS = 500
+# Up to this many bytes are decoded on the Trio thread, since the decoder holds the GIL in a worker thread too. A chunk
+# that needs no decoding is always verified there, because hashing it costs about as much as a thread hop.
+_INLINE_BYTES = 1 << 20
 Plain = list[list[memoryview]]  # for each stripe, the buffers that make up its plaintext
 
 
@@ -153,7 +156,7 @@ class ChunkRead:
         k = self._piece.part.k
         await self._gather(k)
         work = partial(self._assemble, sorted(self._got)[:k])
-        small = sum(self._lengths) * k <= SMALL_WORK
+        small = sum(self._lengths) * k <= _INLINE_BYTES or all(p in self._got for p in range(k))
         plain = work() if small else await self._context.runtime.offload(work)
         if plain is None:
             plain = await self._search()

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError, DriveState, ShardMissingError
+from cluster.drives.remote import messages as rpc
 from cluster.register.messages import (
     Failed,
     Value,
@@ -49,6 +50,59 @@ async def test_a_drive_that_fails_is_known_by_the_next_ping(pair):
 
 
 # -- shards
+
+
+@between_two_nodes()
+async def test_shards_of_a_chunk_share_one_rpc_and_a_hung_drive_delays_no_other(pair):
+    blocks, done, requests = [bytes([7]) * 65536, b"rest"], [], []
+    encode = pair.node.encode
+
+    def counting(request, seconds):
+        if isinstance(request, rpc.TransferShards):
+            requests.append(request)
+        return encode(request, seconds)
+
+    pair.node.encode = counting
+
+    async def write(drive):
+        await drive.open_stage(header(), 0).close(bytes(32), blocks)
+        done.append(drive)
+
+    async def read(drive):
+        assert await drive.read_blocks(header(), 0, [65536, 4]) == blocks
+        done.append(drive)
+
+    for operation in (write, read):
+        done.clear()
+        pair.bare[0].faults.hung = True
+        with trio.move_on_after(1.1):
+            async with trio.open_nursery() as nursery:
+                for drive in pair.drives:
+                    nursery.start_soon(operation, drive)
+                await trio.sleep(1)
+                assert done == [pair.drives[1]]
+        await trio.sleep(1)
+        assert pair.server._active_calls == 0
+    assert len(requests) == 2
+    assert all(len(request.operations) == 2 for request in requests)
+
+
+@between_two_nodes()
+async def test_an_operation_that_fails_or_is_cancelled_does_not_affect_its_rpc(pair):
+    await stage(pair.drives[1], header(), [b"bytes"])
+    pair.bare[1].faults.read_seconds = 1.0
+
+    async def read_missing(seconds):
+        with trio.move_on_after(seconds), pytest.raises(ShardMissingError):
+            await pair.drives[0].read_blocks(header(), 0, [5])
+
+    async def read():
+        assert await pair.drives[1].read_blocks(header(), 0, [5]) == [b"bytes"]
+
+    for seconds in (10, 0):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read_missing, seconds)
+            nursery.start_soon(read)
 
 
 @between_two_nodes(links=LinkSettings(window=STREAM_WINDOW))
@@ -143,6 +197,8 @@ async def test_a_block_that_is_damaged_on_its_way_is_never_stored_nor_served(pai
     link.send = damage
     with pytest.raises(DriveError, match="corrupted in transit"):
         await stage(pair.drives[0], header(2), blocks)
+    with pytest.raises(DriveError, match="corrupted in transit"):
+        await pair.drives[0].open_stage(header(3), 0).close(bytes(32), blocks)
     assert len(pair.bare[0].disk.shards) == 1
     link.send, back = send, pair.network.link(THERE, HERE)
     send = back.send
