@@ -109,8 +109,13 @@ e2e: $(STAMP) clients debian-packages
 interop: $(STAMP) .cache/interop/bin/tofu
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
-bench: $(STAMP)
-	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(BENCH)
+.cache/minio/bin/minio:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
+	  minio-server=2025.01.20.14.49.07
+
+# BASE=COMMIT compares with another commit, and PEER=minio with MinIO. BENCH= takes options and the names of cases.
+bench: $(STAMP) $(if $(filter minio,$(PEER)),.cache/minio/bin/minio)
+	@$(BIN)/python -m tests.bench $(BASE:%=--base=%) $(PEER:%=--peer=%) $(BENCH)
 
 .venv/.fuzzer: tests/fuzz/requirements.txt $(STAMP)
 	@echo "installing the fuzzer"

@@ -1,12 +1,14 @@
 """One JSON line a row, then a table of figures, aims and verdicts; or, with --base, the ratios of two commits.
 
-With the project's first version as the base, it shows all floors of speed and memory that the project has promised.
+With the project's first version as the base, it shows all floors of speed and memory that the project has promised; with
+671d32b, the limits on the CPU time of HTTPS and of a cluster. With --peer, it compares storectl with another store.
 
 Every case has nodes of its own. The exit status is 1 where a case could not be run to its end; a missed aim is a
 finding.
 """
 
 import argparse
+import itertools
 import json
 import os
 import shutil
@@ -24,13 +26,16 @@ from tests.bench import (
     footprint,
     gateways,
     heavy,
+    minio,
     paired,
     permissions,
     repair,
     transport,
+    versus,
 )
-from tests.bench.aims import FIRST_VERSION, FLOORS
+from tests.bench.aims import CPU_AIMS, CPU_LIMITS, FIRST_VERSION, FLOORS, FORMER_DATA_PATH
 from tests.bench.baselines import measure_baselines
+from tests.bench.chart import draw_chart
 from tests.bench.core import Bench
 from tests.bench.measure import OtherWork
 from tests.bench.report import Row, table
@@ -41,6 +46,7 @@ CASES = {
     "index": cases.index,
     "middle": cases.middle,
     "large": cases.large,
+    "https": cases.https,
     "streamed": cases.streamed,
     "list": cases.listing,
     "memory": cases.memory,
@@ -69,6 +75,7 @@ COMPARED = [
     "streamed",
     "list",
 ]  # what shows most changes in ten minutes
+WITH_CPU_LIMITS = ["https", "cluster", "middle"]
 WITH_OWN_FLOORS = ["gateways", "list", "memory"]  # which need no other commit
 
 
@@ -76,21 +83,33 @@ def main(arguments):
     """The exit status."""
     parser = argparse.ArgumentParser(prog="python -m tests.bench", description=__doc__)
     parser.add_argument("--quick", action="store_true", help="less of everything")
-    parser.add_argument("--base", metavar="COMMIT", help="compare with that commit, in turn")
-    parser.add_argument("--minutes", type=float, default=10, help="for --base (default: 10)")
-    parser.add_argument("cases", nargs="*", metavar="case", help=" ".join(CASES))
+    other = parser.add_mutually_exclusive_group()
+    other.add_argument("--base", metavar="COMMIT", help="compare with that commit, in turn")
+    other.add_argument("--peer", choices=["minio"], help="compare with that store, in turn")
+    parser.add_argument("--minutes", type=float, default=10, help="of a comparison (default: 10)")
+    parser.add_argument("--pairs", type=int, help="run so many pairs, however long that takes")
+    parser.add_argument("--chart", type=Path, default=Path(".cache/minio.svg"), help="for --peer")
+    names = f"{' '.join(CASES)}; with --peer: {' '.join(versus.SETUPS)}"
+    parser.add_argument("cases", nargs="*", metavar="case", help=names)
     options = parser.parse_args(arguments)
-    unknown = [name for name in options.cases if name not in CASES]
+    known = versus.SETUPS if options.peer else CASES
+    unknown = [name for name in options.cases if name not in known]
     if unknown:
-        parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(CASES)}")
+        parser.error(f"unknown: {' '.join(unknown)}. There are {' '.join(known)}")
+    if options.peer:
+        minio.enter_network_namespace()
     # A terminated run must remove its gigabytes, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     SCRATCH.mkdir(parents=True, exist_ok=True)
     scratch = Path(tempfile.mkdtemp(dir=SCRATCH)).absolute()
     try:
+        pairs = _count_pairs(options.pairs, options.minutes)
+        if options.peer:
+            bench = Bench(scratch, {}, options.quick, seconds=0.3 if options.quick else 3.0)
+            return _compare_with_minio(options.cases or list(known), bench, pairs, options.chart)
         if options.base is not None:
-            chosen = options.cases or COMPARED
-            status = _compare(chosen, scratch, commit=options.base, minutes=options.minutes)
+            usual = WITH_CPU_LIMITS if options.base.startswith(FORMER_DATA_PATH) else COMPARED
+            status = _compare(options.cases or usual, scratch, options.base, pairs)
             if options.base.startswith(FIRST_VERSION) and not options.cases:
                 status |= _run(WITH_OWN_FLOORS, scratch, quick=options.quick)
             return status
@@ -117,28 +136,62 @@ def _run(chosen, scratch, *, quick):
     return 1 if failed else 0
 
 
-def _compare(chosen, scratch, *, commit, minutes):
-    """Run each case on both commits, one right after the other and each first in turn; once, and as often as time allows."""
+def _count_pairs(wanted, minutes):
+    """Yields 1, 2, … up to `wanted`. If that is None, it goes on while another pair fits into the time."""
     began = time.monotonic()
+    for number in itertools.count(1):
+        yield number
+        is_late = (time.monotonic() - began) * (1 + 1 / number) >= minutes * 60
+        if is_late if wanted is None else number >= wanted:
+            return
+
+
+def _compare_with_minio(chosen, bench, pairs, chart):
+    """Runs each setup on both stores, one right after the other and each first in turn."""
+    samples, has_failed, others = [], False, OtherWork()
+    for number in pairs:
+        for setup in (versus.SETUPS[name] for name in chosen):
+            order = versus.SERVERS if number % 2 else versus.SERVERS[::-1]
+            try:
+                samples += [x for one in order for x in versus.measure_server(bench, one, setup)]
+            except Exception:  # the other setups are still of interest
+                has_failed = True
+                traceback.print_exc()
+    cells = versus.compare(samples)
+    caption = (
+        f"MinIO {minio.release()}. Six drives, 4+2, synced writes. All nodes and the load share {versus.CORES} cores. "
+        f"Medians of {number} pairs."
+    )
+    chart.write_text(draw_chart(cells, caption))
+    print(f"\n{caption} Other programs had {others.share():.0%} of the processors' time.\n")
+    print(f"{versus.cells_table(cells)}\n\nThe chart is in {chart}")
+    return 1 if has_failed else 0
+
+
+def _compare(chosen, scratch, commit, pairs):
+    """Runs each case on both commits, one right after the other and each first in turn."""
     source = scratch / "base"
     name = paired.check_out(commit, source)
     pins = paired.other_pins(*(Path(at, paired.REQUIREMENTS).read_text() for at in (source, ".")))
     if pins:
-        print(f"{name} asks for {', '.join(pins)}: it runs with this environment's versions")
+        print(f"{name} needs {', '.join(pins)}, which are installed for this run", flush=True)
+        paired.install_pins(source, pins)
     base, failed, found = _baselines(scratch, 1.0), [], []
     others = OtherWork()
     order = [("base", source), ("here", None)]
-    while not found or (time.monotonic() - began) * (1 + 1 / len(found)) < minutes * 60:
+    for number in pairs:
         rows = {"base": {}, "here": {}}
         order.reverse()  # what the first run leaves to the disk must not always meet the same side
         for case in chosen:
             for side, its_source in order:
-                print(f"pair {len(found) + 1}: {case}, {side}", flush=True)
+                print(f"pair {number}: {case}, {side}", flush=True)
                 bench = Bench(scratch, base, quick=True, seconds=2.0, source=its_source)
                 failed += run_cases(bench, [case])
                 rows[side] |= {row.row: row for row in bench.rows}
         found.append(paired.Pair(**rows))
-    summary = paired.summary(found, FLOORS if name.startswith(FIRST_VERSION) else {})
+    floors = FLOORS if name.startswith(FIRST_VERSION) else {}
+    cpu_limits = CPU_LIMITS | CPU_AIMS if name.startswith(FORMER_DATA_PATH) else {}
+    summary = paired.summary(found, floors, cpu_limits)
     print(f"\nbase: {name}. {paired.legend(len(found), others.share())}\n\n{summary}")
     return 1 if failed else 0
 

@@ -24,6 +24,10 @@ AIMS: Mapping[str, Aim] = {
     "large.get-1m": {"ratio": 0.6},
     "large.put-16m": {"ratio": 0.8},
     "large.get-16m": {"ratio": 0.6},
+    "https.put-1m": {},
+    "https.get-1m": {},
+    "https.put-16m": {},
+    "https.get-16m": {},
     "streamed.put-1m": {},
     "list.page": _PAGE,
     "list.first": {"ratio": 0.334},
@@ -73,6 +77,8 @@ AIMS: Mapping[str, Aim] = {
     "transport.mixed-default": _BESIDE_SHARDS,
     "cluster.put-4k": {"ratio": 0.5},
     "cluster.get-4k": {"ratio": 0.6},
+    "cluster.put-1m": {},
+    "cluster.get-1m": {},
     "cluster.put-16m": {"ratio": 0.6},
     "cluster.get-16m": {"ratio": 0.5},
     "written-4k.put": {"disk_kib": 100},
@@ -92,6 +98,23 @@ FLOORS: Mapping[str, float] = {
     "large.get-16m": 1.25,
     "list.page": 1.3,
     "list.delete": 1.5,
+}
+
+# The most CPU time for each request, as ratios to that of the last commit with the former data path.
+FORMER_DATA_PATH = "671d32b"
+CPU_LIMITS: Mapping[str, float] = {
+    "https.get-1m": 0.65,
+    "https.get-16m": 0.65,
+    "cluster.get-1m": 0.55,
+    "cluster.get-16m": 0.65,
+    "cluster.put-1m": 0.65,
+    "cluster.put-16m": 0.8,
+}
+CPU_AIMS: Mapping[str, float] = {  # hoped for, but not promised
+    "https.put-1m": 0.7,
+    "middle.put": 0.7,
+    "cluster.put-4k": 1.0,
+    "cluster.get-4k": 1.0,
 }
 
 

@@ -84,6 +84,18 @@ def large(bench):
             )  # fmt: skip
 
 
+def https(bench):
+    """Bodies of 1 and 16 MiB over TLS."""
+    with bench.fresh_node(room=coded(356 * MIB), tls=True) as node:
+        for mib, count, clients in ((1, 100, 8), (16, 16, 4)):
+            loads = node.put_and_get(f"{mib}m-", count, mib * MIB, clients)
+            for method, measured in zip(("PUT", "GET"), loads, strict=True):
+                bench.report(
+                    f"https.{method.lower()}-{mib}m", f"{method} {mib} MiB over HTTPS, {clients} clients",
+                    measured, size=mib * MIB,
+                )  # fmt: skip
+
+
 def streamed(bench):
     """1 MiB in signed chunks, with a checksum in the trailer."""
     with bench.fresh_node(room=coded(100 * MIB)) as node:

@@ -13,7 +13,7 @@ SMALL, LARGE = 4 * KIB, 16 * MIB
 def cluster(bench):
     """The ratio is what one node spends on an operation, to what three spend."""
     small, large = (1500, 12) if bench.quick else (6000, 32)
-    room = coded(large * LARGE)
+    room = 2 * coded(large * LARGE)
     with bench.fresh_node(room=room) as node:
         alone = _measure(node, small, large)
     with bench.fresh_cluster(room=room) as nodes:
@@ -36,11 +36,10 @@ def _measure(node, small, large):
     found = {}
     for name, what, size, count, clients in (
         ("4k", "4 KiB", SMALL, small, 24),
+        ("1m", "1 MiB", MIB, 10 * large, 9),
         ("16m", "16 MiB", LARGE, large, 6),
     ):
-        put = node.put_many(f"{name}-", count, size, clients)
+        put, again = node.put_and_get(f"{name}-", count, size, clients)
         found[f"put-{name}"] = f"PUT {what}, {clients} clients", size, put
-        gets = [node.request("GET", f"/bench/{name}-{n}") for n in range(min(count, 1000))]
-        again = node.get_again(gets, clients)
         found[f"get-{name}"] = f"GET {what}, {clients} clients", size, again
     return found

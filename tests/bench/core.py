@@ -8,6 +8,7 @@ import os
 import secrets
 import shutil
 import tempfile
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -29,6 +30,7 @@ from tests.e2e.client import Client
 from tests.e2e.cluster import Place, running_cluster
 from tests.e2e.forking import ROOT as HERE
 from tests.e2e.node import NO_RESERVE, NodeProcess
+from tests.s3.http.test_tls import make_files
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 DRIVES = 6
@@ -64,6 +66,7 @@ class LoadedNode:
     directory: Path
     seconds: float
     peers: Sequence[NodeProcess] = ()  # other nodes, which take their part of the load
+    load_processes: int = 1
 
     def request(self, method, path, **more):
         """A signed request for `measure`."""
@@ -104,6 +107,14 @@ class LoadedNode:
         )
         return measured
 
+    def put_and_get(self, prefix, count, size, clients):
+        """Measures the PUTs of `count` objects, and then GETs of up to 1,000 of them that have been read before."""
+        put = self.put_many(prefix, count, size, clients)
+        gets = [self.request("GET", f"/bench/{prefix}{n}") for n in range(min(count, 1000))]
+        # Only the first GET of an object reads the disk, so a faster server would have a smaller share of those.
+        self.measure([gets[c::clients] for c in range(clients)], seconds=ALL)
+        return put, self.get_again(gets, clients)
+
     def get_again(self, requests, clients, **more):
         """Ask these requests over and over."""
         return self.measure([itertools.cycle(requests[c::clients]) for c in range(clients)], **more)
@@ -124,9 +135,12 @@ class LoadedNode:
             batches,
             seconds=seconds or self.seconds,
             is_head=is_head,
+            processes=self.load_processes,
         )
         assert result.operations, "nothing was answered"
-        assert result.errors == 0, f"{result.errors} answers were errors"
+        if result.errors:
+            logs = "\n".join(f"{node.log}:\n{node.log.read_text()[-2000:]}" for node in nodes)
+            raise AssertionError(f"errors, by status: {dict(Counter(result.errors))}\n{logs}")
         return Measured(
             result,
             (total(cpu_seconds) - cpu) / result.operations,
@@ -151,18 +165,18 @@ class Bench:
     )  # of all fresh nodes, so that one load can go to several
 
     @contextlib.contextmanager
-    def fresh_node(self, room=0, **settings):
+    def fresh_node(self, room=0, *, tls=False, **settings):
         """A node on new directories, so that a case's memory and disk are its own; nothing of it is left afterwards.
 
         `room`: bytes that the case will have on the disk at once. `settings`: STORECTL_…, without the prefix. Raises
         NoSpaceError.
         """
-        directory = self._make_directory(room)
+        directory = self.make_scratch(room)
         node = NodeProcess(
             directory,
             DRIVES,
             *self.keys,
-            settings={**NO_RESERVE, **{f"STORECTL_{n}": str(v) for n, v in settings.items()}},
+            settings=_environment(directory, settings, tls=tls),
             source=self.source or HERE,
         )
         try:
@@ -178,13 +192,13 @@ class Bench:
             shutil.rmtree(directory)
 
     @contextlib.contextmanager
-    def fresh_cluster(self, room=0):
+    def fresh_cluster(self, room=0, *, tls=False, workers=1):
         """Three nodes that share the drives of one. See fresh_node."""
-        directory = self._make_directory(room)
-        place = Place(source=self.source or HERE)
+        directory = self.make_scratch(room)
+        place = Place(source=self.source or HERE, settings=_environment(directory, {}, tls=tls))
         try:
             with running_cluster(
-                directory, drives=DRIVES // 3, place_of=lambda _: place
+                directory, drives=DRIVES // 3, workers=workers, place_of=lambda _: place
             ) as cluster:
                 first, *peers = cluster.nodes
                 loaded = LoadedNode(first, directory, self.seconds, peers)
@@ -193,7 +207,8 @@ class Bench:
         finally:
             shutil.rmtree(directory)
 
-    def _make_directory(self, room):
+    def make_scratch(self, room):
+        """Returns a new directory for `room` bytes, which the caller must remove. Raises NoSpaceError."""
         wanted, free = room + RESERVE_BYTES, free_bytes(self.scratch)
         if free < wanted:
             raise NoSpaceError(
@@ -227,3 +242,12 @@ class Bench:
         """Print a row, and keep it for the table."""
         self.rows.append(row)
         print(json_line(row), flush=True)
+
+
+def _environment(directory, settings, *, tls):
+    """Returns the variables for these settings. With `tls` it makes a certificate in the directory."""
+    if tls:
+        make_files(directory)
+        files = {"S3_TLS_CERTIFICATE": directory / "cert.pem", "S3_TLS_KEY": directory / "key.pem"}
+        settings = settings | files
+    return NO_RESERVE | {f"STORECTL_{name}": str(value) for name, value in settings.items()}

@@ -6,23 +6,16 @@ request is measured in CPU time, so two cores are enough to tell what a larger m
 
 import contextlib
 import hashlib
-import http.client
 import os
 import signal
-import ssl
-import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from pathlib import Path
 
 from cli.serve.supervisor import GATEWAY_NAME, STORAGE_NAME, find_children
 from tests.bench.core import KIB, MIB, coded
-from tests.bench.load import signed
 from tests.bench.measure import cpu_seconds, main_thread_seconds, tcp_connections
 from tests.bench.report import Row
 from tests.e2e.client import Client
-from tests.s3.http.test_tls import make_files
 
 WORKERS = 3  # the fewest with which the storage process serves no client
 CLIENTS = 6  # for bodies
@@ -31,7 +24,7 @@ CLIENTS = 6  # for bodies
 def gateways(bench):
     """Small objects over HTTP from 32 clients, and bodies over HTTPS."""
     small, volume = (2000, 192 * MIB) if bench.quick else (10_000, 768 * MIB)
-    with bench.fresh_node(coded(2 * volume), NODE_WORKERS=WORKERS) as loaded:
+    with bench.fresh_node(NODE_WORKERS=WORKERS) as loaded:
         measure = partial(_measure_share, bench, loaded.node)
         measure(
             "put-4k",
@@ -50,13 +43,14 @@ def gateways(bench):
                 lambda batches=batches: loaded.measure(batches, seconds=600).result.operations,
             )
         _replace_gateways(bench, loaded.node)
-        with tempfile.TemporaryDirectory() as directory:
-            _restart_with_tls(loaded.node, Path(directory))
-            for mib in (1, 16):
-                paths = [f"/bench/large-{mib}-{number}" for number in range(volume // (mib * MIB))]
-                for method, body in (("PUT", os.urandom(mib * MIB)), ("GET", b"")):
-                    load = partial(_send_over_tls, loaded.node, method, paths, body)
-                    measure(f"{method.lower()}-{mib}m", f"{method} {mib} MiB over HTTPS", load)
+    with bench.fresh_node(coded(2 * volume), tls=True, NODE_WORKERS=WORKERS) as loaded:
+        for mib in (1, 16):
+            paths = [f"/bench/large-{mib}-{number}" for number in range(volume // (mib * MIB))]
+            for method, body in (("PUT", os.urandom(mib * MIB)), ("GET", b"")):
+                _measure_share(
+                    bench, loaded.node, f"{method.lower()}-{mib}m", f"{method} {mib} MiB over HTTPS",
+                    partial(_send_all, loaded, method, paths, body),
+                )  # fmt: skip
 
 
 def _measure_share(bench, node, name, case, load):
@@ -85,37 +79,11 @@ def _measure_share(bench, node, name, case, load):
     )  # fmt: skip
 
 
-def _restart_with_tls(node, directory):
-    make_files(directory)
-    node.stop()
-    node.settings = node.settings | {
-        "STORECTL_S3_TLS_CERTIFICATE": str(directory / "cert.pem"),
-        "STORECTL_S3_TLS_KEY": str(directory / "key.pem"),
-    }
-    node.start()
-
-
-def _send_over_tls(node, method, paths, body):
-    keys, digest = (node.access_key, node.secret_key), hashlib.sha256(body).hexdigest()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-
-    def send(own_paths):
-        connection = http.client.HTTPSConnection(
-            node.endpoint.removeprefix("https://"), context=context
-        )
-        with contextlib.closing(connection):
-            for path in own_paths:
-                for piece in signed(node.endpoint, keys, method, path, body, digest=digest):
-                    connection.send(piece)
-                with http.client.HTTPResponse(connection.sock) as answer:
-                    answer.begin()
-                    assert answer.status == 200, answer.read()
-                    answer.read()
-
-    with ThreadPoolExecutor(CLIENTS) as pool:
-        list(pool.map(send, (paths[client::CLIENTS] for client in range(CLIENTS))))
-    return len(paths)
+def _send_all(loaded, method, paths, body):
+    digest = hashlib.sha256(body).hexdigest()
+    requests = [loaded.request(method, path, body=body, digest=digest) for path in paths]
+    batches = [requests[client::CLIENTS] for client in range(CLIENTS)]
+    return loaded.measure(batches, seconds=600).result.operations
 
 
 def _replace_gateways(bench, node):

@@ -136,4 +136,4 @@ def _metered(loaded, work):
         process_bytes(pid) - own,
         peak_rss_mib(pid),
     )
-    return value, lambda seconds: Measured(Result(1, seconds, [seconds], 0), *costs)
+    return value, lambda seconds: Measured(Result(1, seconds, [seconds], []), *costs)

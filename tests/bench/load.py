@@ -1,11 +1,13 @@
 """The load generator: processes with raw sockets, keep-alive, requests signed in advance, so that the server is what is measured."""
 
+import contextlib
 import datetime as dt
 import hashlib
 import itertools
 import multiprocessing
 import selectors
 import socket
+import ssl
 import time
 import urllib.parse
 
@@ -13,18 +15,19 @@ import attrs
 
 from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
+from tests.e2e.client import trusting_context
 
 GRACE_SECONDS = 60.0  # for the answers that are under way when the time is over
 
 
 @attrs.frozen
 class Result:
-    """Of one run: operations, seconds, sorted latencies in seconds, bytes received."""
+    """Of one run: operations, seconds, sorted latencies in seconds, and the statuses of errors."""
 
     operations: int
     seconds: float
     latencies: list
-    errors: int
+    errors: list
 
     @property
     def rate(self):
@@ -63,8 +66,8 @@ def signed(endpoint, keys, method, path, body=b"", query="", headers=(), digest=
 class _Client:
     """One connection, one request at a time."""
 
-    def __init__(self, address, requests, is_head):
-        self.sock = socket.create_connection(address)
+    def __init__(self, url, requests, is_head):
+        self.sock = socket.create_connection((url.hostname, url.port))
         self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.sock.setblocking(False)
         self.requests, self.is_head = requests, is_head
@@ -110,11 +113,37 @@ class _Client:
         return self.status if self.left <= 0 else 0
 
 
+class _TlsClient(_Client):
+    """A client of an https:// endpoint. Like most real clients, it makes a system call for each TLS record."""
+
+    def __init__(self, url, requests, is_head):
+        super().__init__(url, requests, is_head)
+        self.sock.settimeout(GRACE_SECONDS)
+        self.sock = trusting_context().wrap_socket(self.sock)
+        self.sock.setblocking(False)
+
+    def flush(self):
+        with contextlib.suppress(ssl.SSLWantWriteError):
+            while self.out:
+                self.out[0] = self.out[0][self.sock.send(self.out[0]) :]
+                if not self.out[0]:
+                    del self.out[0]
+        return not self.out
+
+    def receive(self):
+        with contextlib.suppress(ssl.SSLWantReadError):
+            while not (status := super().receive()):
+                pass
+            return status
+        return 0
+
+
 def _worker(batches, is_head, seconds, pipe):
     pipe.recv()
-    clients = [_Client(address, iter(batch), is_head) for address, batch in batches]
+    kinds = {"http": _Client, "https": _TlsClient}
+    clients = [kinds[url.scheme](url, iter(batch), is_head) for url, batch in batches]
     selector = selectors.DefaultSelector()
-    latencies, errors = [], 0
+    latencies, errors = [], []
     deadline = time.perf_counter() + seconds
 
     def start(client):
@@ -140,7 +169,8 @@ def _worker(batches, is_head, seconds, pipe):
                 selector.modify(client.sock, selectors.EVENT_READ, client)
             if events & selectors.EVENT_READ and (status := client.receive()):
                 latencies.append(time.perf_counter() - client.began)
-                errors += status >= 300
+                if status >= 300:
+                    errors.append(status)
                 if time.perf_counter() > deadline or not start(client):
                     selector.unregister(client.sock)
                     active -= 1
@@ -155,8 +185,7 @@ def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
     Raises EOFError where a worker died: the server hung up, or fell silent.
     """
     urls = [urllib.parse.urlsplit(endpoint) for endpoint in endpoints]
-    addresses = itertools.cycle([(url.hostname, url.port) for url in urls])
-    batches = list(zip(addresses, batches, strict=False))
+    batches = list(zip(itertools.cycle(urls), batches, strict=False))
     workers = []
     for number in range(processes):
         ours, theirs = multiprocessing.Pipe()
@@ -171,7 +200,7 @@ def run_load(endpoints, batches, *, seconds, is_head=False, processes=1):
     began = time.perf_counter()
     for _, pipe in workers:
         pipe.send("go")
-    latencies, errors = [], 0
+    latencies, errors = [], []
     for process, pipe in workers:
         some, bad = pipe.recv()
         latencies += some

@@ -8,12 +8,14 @@ import io
 import re
 import statistics
 import subprocess
+import sys
 import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import attrs
 
+from tests.bench.aims import CPU_AIMS
 from tests.bench.report import Row
 
 REQUIREMENTS = "requirements.txt"
@@ -46,6 +48,15 @@ def other_pins(theirs: str, ours: str) -> list[str]:
     return sorted(set(_PIN.findall(theirs)) - set(_PIN.findall(ours)))
 
 
+def install_pins(source: Path, pins: Sequence[str]) -> None:
+    """Installs these dependencies of a checkout into its directory, where its server finds them first."""
+    entries = re.split(r"(?m)^(?=\S)", (source / REQUIREMENTS).read_text())  # each with its hashes
+    chosen = "".join(entry for entry in entries if set(_PIN.findall(entry)) & set(pins))
+    pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "install"]
+    options = ["--require-hashes", "--no-deps", f"--target={source}", "--requirement=/dev/stdin"]
+    subprocess.run([*pip, *options], input=chosen, text=True, check=True)
+
+
 @attrs.frozen
 class Pair:
     """The rows of one case, run on both commits one right after the other."""
@@ -63,10 +74,12 @@ def legend(pairs: int, others: float) -> str:
     )
 
 
-def summary(pairs: Sequence[Pair], floors: Mapping[str, float]) -> str:
+def summary(
+    pairs: Sequence[Pair], floors: Mapping[str, float], cpu_limits: Mapping[str, float]
+) -> str:
     """What all pairs say, as Markdown: a line for each row that some pair has on both sides.
 
-    `floors`: the least ratios of the rates, by row.
+    `floors` has the least ratios of the rates, and `cpu_limits` the highest ratios of CPU time, by row.
     """
     lines = [
         "| case | ops/s base | here | ratio | least … most | CPU µs/op base | here | ratio | least … most | floor |",
@@ -76,7 +89,10 @@ def summary(pairs: Sequence[Pair], floors: Mapping[str, float]) -> str:
         both = [(p.base[name], p.here[name]) for p in pairs if name in p.base and name in p.here]
         if both and not any(row.error for rows in both for row in rows):
             cells = [cell for column in ("ops", "cpu_us") for cell in _compared(both, column)]
-            cells.append(_against_floor(both, floors[name]) if name in floors else "")
+            if name in cpu_limits:
+                cells.append(_against_cpu_limit(both, cpu_limits[name], is_aim=name in CPU_AIMS))
+            else:
+                cells.append(_against_floor(both, floors[name]) if name in floors else "")
             lines.append(f"| {case} | " + " | ".join(cells) + " |")
     failures = {
         f"{row.case} failed on {side}: {row.error}": None
@@ -93,7 +109,7 @@ def _compared(both: Sequence[tuple[Row, Row]], column: str) -> list[str]:
     if not all(base and here for base, here in figures):  # not measured, or below a clock tick
         return ["", "", "", ""]
     ratios = [here / base for base, here in figures]
-    medians = [_figure(statistics.median(side)) for side in zip(*figures, strict=True)]
+    medians = [format_figure(statistics.median(side)) for side in zip(*figures, strict=True)]
     return [*medians, f"{statistics.median(ratios):.2f}", f"{min(ratios):.2f} … {max(ratios):.2f}"]
 
 
@@ -102,5 +118,11 @@ def _against_floor(both: Sequence[tuple[Row, Row]], floor: float) -> str:
     return f"{floor:g}: {'reached' if ratio >= floor else 'missed'}"
 
 
-def _figure(value: float) -> str:
+def _against_cpu_limit(both: Sequence[tuple[Row, Row]], limit: float, *, is_aim: bool) -> str:
+    ratio = statistics.median(here.cpu_us / base.cpu_us for base, here in both)
+    return f"CPU ≤ {limit:g}{' (aim)' * is_aim}: {'reached' if ratio <= limit else 'missed'}"
+
+
+def format_figure(value: float) -> str:
+    """Formats a figure with at least three significant digits."""
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"

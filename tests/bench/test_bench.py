@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,8 @@ import pytest
 import cli
 from s3.signatures.sigv4 import signing_key
 from tests.bench.__main__ import CASES, main, run_cases
-from tests.bench.aims import AIMS, FLOORS, aim_text
+from tests.bench.aims import AIMS, CPU_AIMS, CPU_LIMITS, FLOORS, aim_text
+from tests.bench.chart import draw_chart
 from tests.bench.chunked import ChunkedBody
 from tests.bench.core import KIB, MIB, Bench, NoSpaceError
 from tests.bench.fill import body_of, key_of
@@ -25,6 +27,7 @@ from tests.bench.measure import written_bytes
 from tests.bench.paired import REQUIREMENTS, Pair, check_out, other_pins, summary
 from tests.bench.report import COLUMNS, Row, json_line, table
 from tests.bench.stream import get_stream, put_stream
+from tests.bench.versus import Sample, cells_table, compare
 from tests.e2e.client import Client
 from tests.s3.signatures.test_signed_trailer import CHECKSUM, DATA, SCOPE, SECRET, SEED, TRAILER
 
@@ -71,7 +74,7 @@ def test_a_case_that_failed_still_names_its_aims():
 
 def test_every_case_has_aims_and_every_aim_a_case_and_known_columns():
     assert {name.partition(".")[0] for name in AIMS} == set(CASES)
-    assert FLOORS.keys() <= AIMS.keys()
+    assert {*FLOORS, *CPU_LIMITS, *CPU_AIMS} <= AIMS.keys()
     assert {column for aim in AIMS.values() for column in aim} <= set(COLUMNS)
     assert aim_text("middle.put") == "none set"
 
@@ -150,19 +153,36 @@ def test_pairs_are_compared_one_by_one():
         of_pair((10, 50), (10, 50)),
         of_pair((100, 50), (150, 60)),
     ]
-    *_, line = summary(pairs, {}).splitlines()
+    *_, line = summary(pairs, {}, {}).splitlines()
     assert line == "| PUT | 100 | 150 | 1.50 | 1.00 … 2.00 | 50 | 50 | 1.00 | 0.80 … 1.20 |  |"
-    assert summary(pairs, {"middle.put": 1.5}).endswith("| 1.5: reached |")
-    assert summary(pairs, {"middle.put": 1.51}).endswith("| 1.51: missed |")
+    assert summary(pairs, {"middle.put": 1.5}, {}).endswith("| 1.5: reached |")
+    assert summary(pairs, {"middle.put": 1.51}, {}).endswith("| 1.51: missed |")
+    assert summary(pairs, {}, {"middle.put": 1}).endswith("| CPU ≤ 1 (aim): reached |")
+    assert summary(pairs, {}, {"middle.put": 0.99}).endswith("| CPU ≤ 0.99 (aim): missed |")
+
+
+def test_the_comparison_with_minio_shows_wins_and_losses():
+    rates = {"PUT": [(100, 200), (50, 200), (300, 300)], "GET": [(400, 100)]}
+    cells = compare(
+        Sample(server, "one node", request, ops, 1, 2, 3)
+        for request, pairs in rates.items()
+        for pair in pairs
+        for server, ops in zip(("storectl", "MinIO"), pair, strict=True)
+    )
+    assert "| one node | PUT | 0.50 | 0.25 … 1.00 | 100 | 200 | 1 | 1 |" in cells_table(cells)
+    chart = ET.fromstring(draw_chart(cells, "a < b"))
+    assert {"0.50×", "4.00×", "400 / 100", "a < b"} <= set(chart.itertext())
+    loss, win = ({n: int(bar.get(n)) for n in ("x", "width")} for bar in chart.findall("*/{*}rect"))
+    assert (loss["x"] + loss["width"], 2 * loss["width"]) == (win["x"], win["width"])
 
 
 def test_a_run_that_failed_is_told_and_no_ratio():
     good = of_pair((1, 1), (1, 1))
     failed = {"middle": Row(row="middle", case="middle", error="EOFError: gone")}
-    *_, line, _, told = summary([good, Pair(failed, good.here)], {}).splitlines()
+    *_, line, _, told = summary([good, Pair(failed, good.here)], {}, {}).splitlines()
     assert line.startswith("| PUT | 1 | 1 | 1.00 |")
     assert told == "middle failed on base: EOFError: gone"
-    assert "PUT" not in summary([Pair(failed, good.here)], {})
+    assert "PUT" not in summary([Pair(failed, good.here)], {}, {})
 
 
 def test_other_versions_of_dependencies_are_named():
@@ -191,7 +211,7 @@ def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
     gateway.write_text(text)
     check_out("HEAD", tmp_path / "base")
     bench = Bench(tmp_path, {}, True, 0.1, source=tmp_path / "base")
-    with bench.fresh_node() as node:
+    with bench.fresh_node(tls=True) as node:
         client = Client(node.node.endpoint, node.node.access_key, node.node.secret_key)
         _, headers, _ = client.ask("GET", "/bench")
         client.close()

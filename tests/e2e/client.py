@@ -4,6 +4,7 @@ import datetime as dt
 import hashlib
 import http.client
 import re
+import ssl
 import urllib.parse
 from collections.abc import Mapping
 
@@ -12,13 +13,28 @@ from s3.protocol.messages import Headers, RequestHead
 from s3.signatures.sigv4 import sign_request
 
 
+def trusting_context() -> ssl.SSLContext:
+    """Returns a client's TLS context that accepts any certificate."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
+
+
+def connect_to(endpoint: str, timeout: float) -> http.client.HTTPConnection:
+    """Returns a connection to an http:// or https:// URL."""
+    url = urllib.parse.urlsplit(endpoint)
+    if url.scheme == "https":
+        return http.client.HTTPSConnection(url.netloc, timeout=timeout, context=trusting_context())
+    return http.client.HTTPConnection(url.netloc, timeout=timeout)
+
+
 class Client:
     """One connection to a node."""
 
     def __init__(self, endpoint: str, access_key: str, secret_key: str) -> None:
         self.host = urllib.parse.urlsplit(endpoint).netloc
         self.keys = {"access_key": access_key, "secret": secret_key}
-        self.connection = http.client.HTTPConnection(self.host, timeout=120)
+        self.connection = connect_to(endpoint, timeout=120)
 
     def close(self) -> None:
         self.connection.close()

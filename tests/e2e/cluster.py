@@ -8,13 +8,13 @@ import random
 import secrets
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import attrs
 
-from tests.e2e.client import Client
-from tests.e2e.node import NodeProcess
+from tests.e2e.client import Client, connect_to
+from tests.e2e.node import NO_RESERVE, NodeProcess
 
 READY_SECONDS = 120.0
 
@@ -59,8 +59,7 @@ def use_transport(monkeypatch, transport: str) -> str:
 def is_ready(node: NodeProcess) -> bool:
     """What the node says of itself."""
     try:
-        host = node.endpoint.removeprefix("http://")
-        with contextlib.closing(http.client.HTTPConnection(host, timeout=5)) as connection:
+        with contextlib.closing(connect_to(node.endpoint, timeout=5)) as connection:
             connection.request("GET", "/-/ready")
             return connection.getresponse().status == 200
     except (OSError, http.client.HTTPException):
@@ -74,6 +73,7 @@ class Place:
     host: str = "127.0.0.1"
     wrapper: tuple[str, ...] = ()
     source: Path | None = None
+    settings: Mapping[str, str] = NO_RESERVE
 
     def node(
         self, root: Path, drives: int, keys: tuple[str, str], port: int, *arguments: str
@@ -81,7 +81,7 @@ class Place:
         """A node with new drives, which is not started. Its peers reach it at `port`."""
         node = NodeProcess(
             root, drives, *keys, (f"--peer-listen={self.host}:{port}", *arguments),
-            host=self.host, wrapper=self.wrapper, source=self.source,
+            host=self.host, wrapper=self.wrapper, source=self.source, settings=self.settings,
         )  # fmt: skip
         for number in range(1, drives + 1):
             node.drive(number).mkdir(parents=True)

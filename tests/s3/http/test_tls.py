@@ -2,6 +2,7 @@
 
 import contextlib
 import datetime as dt
+import ipaddress
 import ssl
 import time
 import tracemalloc
@@ -26,15 +27,16 @@ from tests.waiting import until
 BODY = bytes(range(256)) * 40_000  # 10 MB
 
 
-def make_files(directory, name="localhost", days=90):
+def make_files(directory, name="localhost", days=90, address="127.0.0.1"):
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     now = dt.datetime.fromtimestamp(time.time(), dt.UTC)
+    hosts = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address(address))]
     certificate = (
         x509.CertificateBuilder().subject_name(subject).issuer_name(subject).public_key(key.public_key())
         .serial_number(x509.random_serial_number()).not_valid_before(now - dt.timedelta(days=1))
         .not_valid_after(now + dt.timedelta(days=days))
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(hosts), critical=False)
         .sign(key, hashes.SHA256())
     )  # fmt: skip
     (directory / "key.pem").write_bytes(

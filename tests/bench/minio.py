@@ -1,0 +1,111 @@
+"""Runs MinIO for a comparison: six drives, 4+2, and otherwise its defaults, with which it syncs its writes."""
+
+import contextlib
+import http.client
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import attrs
+
+from tests.bench.core import DRIVES, LoadedNode
+from tests.e2e.client import Client
+from tests.e2e.cluster import READY_SECONDS, free_port
+from tests.s3.http.test_tls import make_files
+
+PROGRAM = Path(".cache/minio/bin/minio")  # `make bench PEER=minio` installs it
+ADDRESS = "198.18.0.1"  # of the range for benchmarks (RFC 2544)
+_SETTINGS = {
+    "MINIO_STORAGE_CLASS_STANDARD": "EC:2",
+    "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",  # or it refuses drives on the root file system
+    "MINIO_BROWSER": "off",
+    "MINIO_UPDATE": "off",
+}
+
+
+def enter_network_namespace():
+    """Restarts this program in a network namespace that has ADDRESS, unless the address is there already.
+
+    The nodes of a MinIO cluster refuse loopback addresses. The namespace ends with the program, and needs no root.
+    """
+    with socket.socket() as probe, contextlib.suppress(OSError):
+        probe.bind((ADDRESS, 0))
+        return
+    script = f'PATH=$PATH:/usr/sbin; ip link set lo up && ip address add {ADDRESS}/32 dev lo && exec "$@"'
+    as_root = ["--map-root-user"] if os.geteuid() else []
+    command = ["sh", "-c", script, "sh", sys.executable, *sys.orig_argv[1:]]
+    os.execvp("unshare", ["unshare", "--net", *as_root, *command])
+
+
+def release():
+    """Returns the name of the installed release."""
+    return subprocess.check_output([PROGRAM, "--version"], text=True).split()[2]
+
+
+@attrs.frozen
+class MinioProcess:
+    """One node, with the attributes that LoadedNode needs."""
+
+    process: subprocess.Popen
+    endpoint: str
+    access_key: str
+    secret_key: str
+    log: Path
+
+    def wait_ready(self, root):
+        """Creates the bucket, and waits until a PUT through this node reaches all drives below `root`.
+
+        MinIO reports itself as healthy with a quorum of drives, when writes may still fail or skip the others.
+        """
+        deadline = time.monotonic() + READY_SECONDS
+        while self.process.poll() is None and time.monotonic() < deadline:
+            client = Client(self.endpoint, self.access_key, self.secret_key)
+            path = f"/bench/probe-{time.monotonic_ns()}"
+            with (
+                contextlib.suppress(OSError, http.client.HTTPException),
+                contextlib.closing(client),
+            ):
+                client.ask("PUT", "/bench")
+                client.ask("PUT", path, b"probe")
+            if len(list(root.glob(f"drive*{path}"))) == DRIVES:
+                return
+            time.sleep(0.2)
+        raise AssertionError(f"MinIO did not start:\n{self.log.read_text()}")
+
+
+@contextlib.contextmanager
+def fresh_minio(bench, *, nodes, tls, room):
+    """Yields a LoadedNode for a new MinIO store. See Bench.fresh_node."""
+    with contextlib.ExitStack() as stack:
+        root = bench.make_scratch(room)
+        stack.callback(shutil.rmtree, root)
+        certificates = root / "certificates"
+        certificates.mkdir()
+        if tls:
+            make_files(certificates, address=ADDRESS)
+            (certificates / "cert.pem").rename(certificates / "public.crt")
+            (certificates / "key.pem").rename(certificates / "private.key")
+        addresses = [f"{ADDRESS}:{free_port()}" for _ in range(nodes)]
+        endpoints = [f"{'https' if tls else 'http'}://{address}" for address in addresses]
+        drives = [f"{root}/drive{number}" for number in range(DRIVES)]
+        if nodes > 1:
+            drives = [endpoints[number % nodes] + path for number, path in enumerate(drives)]
+        keys = dict(zip(("MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"), bench.keys, strict=True))
+        servers = []
+        for address, endpoint in zip(addresses, endpoints, strict=True):
+            log = root / f"log-{len(servers)}.txt"
+            with log.open("wb") as output:
+                process = subprocess.Popen(
+                    [PROGRAM, "server", f"--address={address}", f"--certs-dir={certificates}", *drives],
+                    env=os.environ | _SETTINGS | keys, stdin=subprocess.DEVNULL, stdout=output, stderr=output,
+                )  # fmt: skip
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            servers.append(MinioProcess(process, endpoint, *bench.keys, log))
+        for server in servers:
+            server.wait_ready(root)
+        yield LoadedNode(servers[0], root, bench.seconds, servers[1:])
