@@ -161,7 +161,8 @@ class Config:
     head_seconds: float = _setting(
         "s3.head_seconds",
         10.0,
-        "The time within which a request's headers must be complete, counted from their first byte.",
+        "The time within which a request's headers must be complete, counted from their first byte."
+        " A TLS handshake has the same limit.",
         least=1,
     )
     idle_seconds: float = _setting(
