@@ -16,7 +16,13 @@ import trio
 
 from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
+from cluster.objects.model import Bucket
 from s3.authorization.access import RequestAccess
+from s3.authorization.cached_buckets import (
+    CACHED_BUCKET_OPERATIONS,
+    MAX_REPLAYED_BYTES,
+    run_on_cached_bucket,
+)
 from s3.authorization.facts import RequestFacts
 from s3.authorization.reauthorization import ReauthorizedBody
 from s3.browsers.cross_origin import CorsHandler
@@ -118,6 +124,8 @@ class S3Service:
         self._rng = rng
         self._emit = emit
         self._operations = {one.name: one for one in (*S3_OPERATIONS, *operations)}
+        # A replaced operation may answer without a round for its key.
+        self._use_cached_bucket = CACHED_BUCKET_OPERATIONS - {one.name for one in operations}
         self._router = S3Router(self._operations.values())
         self._not_in_version_2 = self._router.subresources - sigv2.SIGNED_PARAMETERS
 
@@ -244,27 +252,39 @@ class S3Service:
         operation = self._operations[route.operation]
         refuse_unsupported(head, operation.accepts)
         target = operation.target_of(route)
-        facts = RequestFacts(
-            identity=identity, verified=verified, head=head, region=context.region, received=now, now=now
-        )  # fmt: skip
-        access = RequestAccess(context, self._bucket_lookup, facts, target)
         start_early = partial(self._start_early, head, body, route.bucket, request_id)
-        if body.length != 0:
-            body = ReauthorizedBody(body, access, self._credentials, credential)
-        request = S3Request(
-            head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
-            target=target, access=access, start_early=start_early,
-        )  # fmt: skip
-        try:
-            handler = await operation.authorize(context, request, access)
-            # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
-            if route.bucket is not None and access.has_granted:
-                limits.bucket.check(route.bucket, trio.current_time())
-            return await handler()
-        except ClusterError as error:
-            if access.must_conceal(error, target):
-                raise S3Error("AccessDenied") from None
-            raise
+
+        def new_access(cached: Bucket | None) -> RequestAccess:
+            facts = RequestFacts(
+                identity=identity, verified=verified, head=head, region=context.region, received=now, now=context.now()
+            )  # fmt: skip
+            return RequestAccess(context, self._bucket_lookup, facts, target, cached)
+
+        async def run(access: RequestAccess, body: RequestBody) -> Response:
+            if body.length != 0:
+                body = ReauthorizedBody(body, access, self._credentials, credential)
+            request = S3Request(
+                head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
+                target=target, access=access, start_early=start_early,
+            )  # fmt: skip
+            try:
+                handler = await operation.authorize(context, request, access)
+                # Only authorized requests count. Otherwise anyone could exhaust the rate limit of a private bucket.
+                if route.bucket is not None and access.has_granted and not trace.is_counted:
+                    limits.bucket.check(route.bucket, trio.current_time())
+                    trace.is_counted = True
+                return await handler()
+            except ClusterError as error:
+                if access.must_conceal(error, target):
+                    raise S3Error("AccessDenied") from None
+                raise
+
+        is_short = body.length is not None and body.length <= MAX_REPLAYED_BYTES
+        if is_short and operation.name in self._use_cached_bucket:
+            cached = context.objects.cached_bucket(target.bucket)
+            if cached is not None:
+                return await run_on_cached_bucket(cached, body, new_access, run)
+        return await run(new_access(None), body)
 
     async def _start_early(
         self, head: RequestHead, body: RequestBody, bucket: str | None, request_id: str,
@@ -342,6 +362,7 @@ class _Trace:
     route: Route = NOWHERE
     identity: Identity | None = None
     reason: str = ""  # why the request has failed
+    is_counted: bool = False  # against the rate limit of its bucket
 
 
 def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:

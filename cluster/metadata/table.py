@@ -28,6 +28,7 @@ from cluster.metadata.members import DrivesOf, Members, MembersOf, members_under
 from cluster.metadata.queries import BodySearch, QuorumQuery
 from cluster.metadata.rounds import RoundTimer
 from cluster.metadata.write_locks import ProcessLocks, WriteLocks
+from cluster.register.eras import any_revision
 from cluster.register.keys import system_row
 from cluster.register.messages import Prepare, Query, ReadBody, Request
 from cluster.register.mutations import Mutation, Precondition, PutVersion
@@ -43,6 +44,10 @@ class RegisterRef(msgspec.Struct, frozen=True):
     row: RowKey
     set_id: int
     bucket_epoch: int = 0
+
+    def validated(self) -> "RegisterRef":
+        """Returns the address for the rest of a request, once a quorum has validated its cached bucket record."""
+        return RegisterRef(self.row, self.set_id, any_revision(self.bucket_epoch))
 
 
 class Reading(msgspec.Struct, frozen=True):

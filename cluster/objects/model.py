@@ -95,6 +95,7 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None  # None: its objects are not counted
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
+    is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
 
     @property
     def names_versions(self) -> bool:
@@ -295,6 +296,15 @@ class Objects(Protocol):
         """Returns this process's cached copy of a bucket, which may be stale, or None."""
         ...
 
+    def cached_bucket(self, name: str) -> Bucket | None:
+        """Returns a cached copy of a bucket that the quorum round of a key can validate, or None (ADR 33).
+
+        It may be passed to `get`, `check` and `put`. If the bucket has been changed or deleted, they raise
+        StaleBucketError and have no effect. The copy is proved to be current only by their success, or by the
+        NotFoundError of `get`. The result is None if there is no such copy, or if `get_bucket` needs no round.
+        """
+        ...
+
     async def list_buckets(self) -> Sequence[Bucket]:
         """Lists all buckets, sorted by name."""
         ...
@@ -316,9 +326,10 @@ class Objects(Protocol):
         ...
 
     async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
-        """Replaces the attributes of a bucket with `change(attributes)`. Raises UnavailableError.
+        """Replaces the attributes of a bucket with `change(attributes)`.
 
-        `change` is called again after each conflicting write.
+        `change` is called again after each conflicting write. Raises UnavailableError, also if one of the bucket's
+        placement sets has no write quorum.
         """
         ...
 

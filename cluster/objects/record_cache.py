@@ -102,6 +102,10 @@ class RecordCache:
             if self._shared.get(ref.row) is own:
                 del self._shared[ref.row]
 
+    def is_local(self, ref: RegisterRef) -> bool:
+        """Returns whether the write counters validate cached copies of a register, so that no drive is asked."""
+        return self._counters_of(ref) is not None
+
     def clear(self) -> None:
         """Drops all entries."""
         self._left += sum(_cost_of(*item) for item in self._entries.items())

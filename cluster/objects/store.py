@@ -143,6 +143,12 @@ class ObjectStore:
         """See Objects."""
         return self._buckets.find_known(name)
 
+    def cached_bucket(self, name: str) -> Bucket | None:
+        """See Objects."""
+        bucket = self._buckets.find_cached(name)
+        self.requests += bucket is not None
+        return bucket
+
     async def list_buckets(self) -> Sequence[Bucket]:
         """See Objects."""
         return await self._buckets.list()

@@ -11,7 +11,11 @@ PREPAREs and reads of earlier eras. No request that knows the bucket can succeed
 An ACCEPT whose promises were given in an earlier era still succeeds, so that writes to other buckets are not
 interrupted. A floor refuses the ballots that may have been promised for the deleted bucket (cluster.healing.gc.fences).
 
-In messages and fences, both numbers are packed into one integer: era (30 bits) ‖ epoch (32 bits).
+The lowest bits of an epoch are its revision, which rises with every change of the bucket (ADR 33). A request that uses
+a cached record carries that record's revision, so a fence at the next one refuses it. All other requests carry the
+highest revision, and are not interrupted by such a fence. When the revision overflows, the fence refuses them too.
+
+In messages and fences, the numbers are packed into one integer: era (26 bits) ‖ epoch (30 bits ‖ 6 bits of revision).
 """
 
 from collections.abc import Mapping
@@ -22,13 +26,29 @@ from cluster.base.ids import SYSTEM_BUCKET, BucketId
 EVERY_BUCKET = BucketId(b"\xff" * 16)
 # Passes the fences. Healing uses it, because it only rewrites states that were accepted before.
 ANY_EPOCH = (1 << 62) - 1
-_EPOCH_BITS = 32
+_EPOCH_BITS = 36
 _EPOCHS = (1 << _EPOCH_BITS) - 1
+_REVISIONS = (1 << 6) - 1
 
 
 def pack_bucket_epoch(era: int, epoch: int) -> int:
     """Packs the bucket's epoch together with the era that a request read before it looked the bucket up."""
     return era << _EPOCH_BITS | epoch
+
+
+def any_revision(epoch: int) -> int:
+    """Returns the epoch, packed or not, for a request that does not depend on a cached record."""
+    return epoch | _REVISIONS
+
+
+def next_bucket_epoch(epoch: int) -> int:
+    """Returns the lowest epoch whose fence refuses all requests of `epoch`, whatever their revision."""
+    return any_revision(epoch) + 1
+
+
+def refuses_only_revision(fence: int, asked: int) -> bool:
+    """Returns whether a fence refuses the packed epoch `asked`, but would pass it with the highest revision."""
+    return asked & _EPOCHS < fence <= any_revision(asked & _EPOCHS)
 
 
 def find_fence(

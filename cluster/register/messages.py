@@ -178,6 +178,8 @@ class Fence(msgspec.Struct, frozen=True, kw_only=True):
     bucket: BucketId
     bucket_epoch: int
     dead: bool = False  # the bucket is deleted: its rows and data may be dropped
+    # If set, the reply is a vote: like an ACCEPT, it is Done only from a voter in this layout epoch (I2).
+    epoch: int = 0
 
 
 Request = (

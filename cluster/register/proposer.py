@@ -18,6 +18,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import OpId, RowKey
 from cluster.layout.quorum import Electorate
 from cluster.register.age_rule import OP_TTL_MS
+from cluster.register.eras import any_revision, refuses_only_revision
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -164,14 +165,19 @@ class Proposer:
         self._promised = self._accepted = self._refused = 0
         self._is_too_early = False
         op = self.operation
-        return Send(Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=op.bucket_epoch))
+        # The promises that led to the first ACCEPT have validated a cached bucket record.
+        asked = op.bucket_epoch if self.first_accept is None else any_revision(op.bucket_epoch)
+        return Send(Prepare(row=op.row, ballot=ballot, epoch=epoch, bucket_epoch=asked))
 
     def on_reply(self, index: int, reply: Reply, *, to: Ballot) -> Step | None:
         """Handles the reply of drive `index` to the message with ballot `to`. Returns None if more are needed."""
         if to != self.ballot:
             return None
         if isinstance(reply, StaleBucket):
-            return BucketFenced(sent=self.first_accept is not None)
+            sent = self.first_accept is not None
+            if sent and refuses_only_revision(reply.bucket_epoch, self.operation.bucket_epoch):
+                return None  # a late answer to the PREPARE, which a quorum has passed
+            return BucketFenced(sent=sent)
         if self._accepting is None:
             return self._on_promise(index, reply)
         return self._on_accepted(index, reply)
@@ -293,7 +299,7 @@ class Proposer:
                 row=op.row,
                 ballot=self.ballot,
                 epoch=self._epoch,
-                bucket_epoch=op.bucket_epoch,
+                bucket_epoch=any_revision(op.bucket_epoch),
                 base=base.ballot,
                 state=state,
                 bodies=bodies if bodies is not None else {},

@@ -47,11 +47,14 @@ _MISSING = b""  # the attributes of a version that does not exist, which has nei
 
 
 class RequestAccess:
-    """The implementation of s3.request.Access. `target` is the main permission of the request's operation."""
+    """The implementation of s3.request.Access. `target` is the main permission of the request's operation.
+
+    `cached` is a result of Objects.cached_bucket that is used instead of a lookup; see s3.authorization.cached_buckets.
+    """
 
     def __init__(
-        self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need
-    ) -> None:
+        self, context: Context, lookup: BucketLookup, facts: RequestFacts, target: Need, cached: Bucket | None = None
+    ) -> None:  # fmt: skip
         self._context, self._lookup, self._facts = context, lookup, facts
         self._action, self._of_account = target.action, target.action in _OF_ACCOUNT
         self._buckets: dict[str, Bucket | NotFoundError] = {}
@@ -59,6 +62,10 @@ class RequestAccess:
         self._versions: dict[tuple[str, bytes | None, bytes | None], Object | NotFoundError] = {}
         self._possible: tuple[Sequence[Need], bool] | None = None
         self._required: list[Need] = []
+        self.has_read_key = False  # a quorum has answered for a key, which validates `cached`
+        if cached is not None:
+            self._buckets[cached.name] = cached
+            self._fresh_until = trio.current_time() + _FRESH_SECONDS
 
     @property
     def has_granted(self) -> bool:
@@ -67,7 +74,7 @@ class RequestAccess:
 
     async def bucket(self, name: str) -> Bucket:
         """See Access."""
-        found = await self._look_up(name)
+        found = await self.look_up(name)
         if isinstance(found, NotFoundError):
             raise found
         return found
@@ -145,7 +152,7 @@ class RequestAccess:
     async def _may(self, need: Need, *, optimistic: bool = False, anywhere: bool = False) -> bool:
         """Decides on a permission. The version is read only if its tags or its ACL can make a difference."""
         if not self._of_account:
-            await self._look_up(need.bucket)
+            await self.look_up(need.bucket)
         attributes = None
         if need.existing:
             # Another account may own the version. The handler checks that for the operation's own action. Other
@@ -161,7 +168,8 @@ class RequestAccess:
             is Decision.ALLOW
         )
 
-    async def _look_up(self, name: str) -> Bucket | NotFoundError:
+    async def look_up(self, name: str) -> Bucket | NotFoundError:
+        """Returns the bucket on which decisions are based, or the error if there is none. Raises UnavailableError."""
         if name not in self._buckets:
             self._buckets[name] = await self._fetch(name)
             if len(self._buckets) == 1:
@@ -186,6 +194,7 @@ class RequestAccess:
                 )
             except NotFoundError as error:
                 self._versions[name] = error
+            self.has_read_key = True
         return self._versions[name]
 
     def _refusal(self, need: Need) -> Exception:

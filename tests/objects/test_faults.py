@@ -20,6 +20,7 @@ from cluster.base.errors import (
 )
 from cluster.drives.drive import Drive
 from cluster.erasure.shard_format import block_crc, block_offset
+from cluster.objects.buckets import catalog
 from cluster.objects.model import Bucket, Versioning, VersionPosition
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive, Mode
@@ -300,13 +301,20 @@ async def test_a_client_that_repeats_a_deletion_after_503_is_told_that_the_bucke
 
 
 async def test_a_change_of_mode_that_was_not_fenced_is_completed_by_its_repetition(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with open_faulty(tmp_path) as faulty:
         store, old = faulty.local.store, faulty.bucket
-        faulty.set("broken-fences", *range(6))
-        with pytest.raises(UnavailableError):
-            await store.set_versioning(old, Versioning.ENABLED)
+        fence_set = catalog.fence_set
+
+        async def only_once(*args):
+            await fence_set(*args)
+            faulty.set("broken-fences", *range(6))
+
+        with monkeypatch.context() as patch:
+            patch.setattr(catalog, "fence_set", only_once)
+            with pytest.raises(UnavailableError):
+                await store.set_versioning(old, Versioning.ENABLED)
         assert (await store.get_bucket("bucket")).versioning is Versioning.ENABLED
         # Not acknowledged: whoever looked before may still write in the old mode.
         assert (await store.put(old, b"key", put_request(b"null"))).version_id is None

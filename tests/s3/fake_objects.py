@@ -139,6 +139,9 @@ class FakeObjects:
     def known_bucket(self, name: str) -> Bucket | None:
         return self.buckets.get(name)
 
+    def cached_bucket(self, name: str) -> Bucket | None:
+        return None
+
     async def list_buckets(self) -> Sequence[Bucket]:
         return [self.buckets[name] for name in sorted(self.buckets)]
 

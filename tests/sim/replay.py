@@ -8,6 +8,7 @@ import sys
 from tests.access import revocation
 from tests.sim import (
     away_world,
+    bucket_policies,
     changing,
     cluster,
     gateways,
@@ -35,6 +36,7 @@ def main():
         "self-growing": growing.self_growing_scenario,
         "recovering": recovering.scenario,
         "access": revocation.revocations,
+        "policies": bucket_policies.scenario,
         "returning": returning.scenario,
         "away": away_world.scenario,
         "versions": versions.scenario,

@@ -16,6 +16,7 @@ from cluster.drives.remote.node import RemoteNode
 from cluster.drives.remote.register_codec import unpack_request
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.rounds import TICK_SECONDS
+from tests.sim.bucket_policies import send
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world
@@ -169,6 +170,34 @@ def test_each_operation_takes_as_many_calls_as_the_protocol_says(monkeypatch):
     assert found == {
         name: dict(Counter(calls) + Counter(bucket_read)) for name, calls in CALLS.items()
     }
+
+
+# Method, target, body and signature; then status, round trips, and Query RPCs. The bucket is cached.
+REQUESTS = [
+    ("PUT", "/sim/key", bytes(100), True, 200, 2, 0),
+    ("GET", "/sim/key", b"", True, 200, 1, 1),
+    ("HEAD", "/sim/key", b"", True, 200, 1, 1),
+    ("GET", "/sim/missing", b"", True, 404, 1, 1),
+    ("GET", "/sim/key", b"", False, 403, 1, 1),  # the object's ACL decides
+    ("PUT", "/sim/key", bytes(100), False, 403, 1, 1),  # a denial reads the bucket
+]
+
+
+@pytest.mark.sim
+def test_a_request_for_an_object_takes_no_round_for_its_bucket(monkeypatch):
+    calls = counting(monkeypatch)
+
+    async def work(store, bucket, measure):
+        await store.get_bucket("sim")
+        for method, target, body, signed, *expected in REQUESTS:
+            await store.put(bucket, b"warm", put_request((9, 100), Random(1)))
+            calls.clear()
+            begun = trio.current_time()
+            status, _ = await send(store, method, target, body, signed=signed)
+            trips = (trio.current_time() - begun) // (TRIP - 1e-6)
+            assert [status, trips, calls["Query"]] == expected, (method, target, signed)
+
+    costs(work, 0)
 
 
 @pytest.mark.sim

@@ -226,5 +226,6 @@ class Registers:
             epoch = self._acceptor.control.fences[request.bucket]
             self._commits.batch.fences[request.bucket] = (epoch, request.dead)
             self._commits.schedule()
+        vote = (self._acceptor.check_vote(request.epoch) if request.epoch else None) or Done()
         # An earlier fence may not be durable yet.
-        self._commits.when_durable(self._commits.newest, lambda ok: reply(Done() if ok else LOST))
+        self._commits.when_durable(self._commits.newest, lambda ok: reply(vote if ok else LOST))

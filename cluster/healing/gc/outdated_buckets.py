@@ -29,7 +29,7 @@ from cluster.objects.buckets.records import (
     recorded_names,
     write_bucket,
 )
-from cluster.register.eras import EVERY_BUCKET, pack_bucket_epoch
+from cluster.register.eras import EVERY_BUCKET, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.mutations import DeleteVersion, HeadIs
 
 _STEP_SECONDS = 20.0  # per step; the total has no limit, because it grows with the buckets
@@ -72,7 +72,7 @@ async def catch_up_with_fences(table: Table, layout: Layout) -> None:
             )
             if record.bucket_id in dead:
                 await table.commit(record_ref(table, name), DeleteVersion(), expect=(unchanged,))
-            elif fence > record.epoch + record.deleting:  # a deletion fences the next epoch
+            elif fence > (next_bucket_epoch(record.epoch) if record.deleting else record.epoch):
                 current = replace(record, epoch=fence, deleting=False)
                 await write_bucket(table, name, current, unchanged)
 

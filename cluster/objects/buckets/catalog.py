@@ -1,11 +1,23 @@
-"""Creates, finds, lists, changes and deletes buckets. Each bucket is a record in its own system register."""
+"""Creates, finds, lists, changes and deletes buckets. Each bucket is a record in its own system register.
+
+A request may use a cached record without reading the register, because the quorum round of its key refuses a record
+that is no longer current (ADR 33). To that end a change takes three steps:
+
+1. It raises the record's revision and marks it as `changing`. A marked record is never used from a cache.
+2. It fences the bucket's sets at that revision, so that they refuse all records that were cached before.
+3. It writes the new content and removes the mark, if the record is still that of step 1.
+
+The change takes effect in step 3. If it ends earlier, the bucket keeps its content, and each request reads the register
+until the mark is removed.
+"""
 
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
 import attrs
-import msgspec
+import trio
+from msgspec.structs import replace
 
 from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
@@ -16,6 +28,7 @@ from cluster.base.errors import (
     NotFoundError,
     OutcomeUnknownError,
     PreconditionError,
+    QuorumError,
     StaleBucketError,
     UnavailableError,
 )
@@ -36,7 +49,7 @@ from cluster.objects.buckets.records import (
 )
 from cluster.objects.model import Bucket, Quota, Versioning
 from cluster.objects.record_cache import RecordCache
-from cluster.register.eras import pack_bucket_epoch
+from cluster.register.eras import any_revision, next_bucket_epoch, pack_bucket_epoch
 from cluster.register.messages import Fence
 from cluster.register.mutations import Absent, HeadIs
 from cluster.topology.set_usage import UseSets
@@ -45,20 +58,25 @@ _CACHE_BYTES = 64 * MIB
 _BUCKET_BYTES = 1000  # approximate size of a cached bucket, without its attributes
 MAX_FENCES = 8  # how many consecutive fences one operation retries past
 _MAX_TRIES = 8
+_MAX_CHANGE_TRIES = 32  # each concurrent change can cost two of them
+_ABANDONED_SECONDS = 60.0  # after this time a lookup removes the mark of an unfinished change
 _T = TypeVar("_T")
 
 
-@attrs.frozen
+@attrs.define
 class _KnownBucket:
     """A cached bucket, with the version ballot of the record from which it was decoded."""
 
     version_ballot: Ballot
     bucket: Bucket
     ref: RegisterRef
+    cached: Bucket | None  # the result of `find_cached`; None while the record is `changing`
+    layout_epoch: int  # from before the latest lookup
+    since: float  # Trio's time when the record was read
 
 
 class Buckets:
-    """The bucket catalog of one process, with a cache that is validated on every lookup."""
+    """The bucket catalog of one process, with a cache that is validated on every use."""
 
     def __init__(
         self,
@@ -82,11 +100,16 @@ class Buckets:
         A fence remains after a change of the versioning mode, and after a deletion that found the bucket not empty.
         Retrying is safe because an operation that a fence refused has changed nothing. Errors of `operation` and
         `renew` propagate, except that UnavailableError is raised after MAX_FENCES fences.
+
+        A result of `find_cached` is not looked up again, because the caller has based its own decisions on it.
+        StaleBucketError then propagates.
         """
         for _ in range(MAX_FENCES):
             try:
                 return await operation(bucket)
             except StaleBucketError:
+                if bucket.is_cached:
+                    raise
                 bucket = await self.renew(bucket)
         raise UnavailableError(f"bucket {bucket.name} keeps being changed by other requests")
 
@@ -140,24 +163,51 @@ class Buckets:
             NotFoundError: The bucket does not exist.
             BucketDeletedError: A deletion was in progress, and has removed the bucket.
         """
-        known = self._known.get(name)
+        known, layout_epoch = self._known.get(name), self._layout().epoch
         if known is not None:
             live = (await self._records.read_shared(known.ref)).state.live
             if live is not None and live.version_ballot == known.version_ballot:
+                known.layout_epoch = layout_epoch
+                if known.cached is None and trio.current_time() > known.since + _ABANDONED_SECONDS:
+                    await self._cancel_change(known)
                 return known.bucket
         for _ in range(_MAX_TRIES):
             era = self._era
             record, version_ballot = await self._find(name)
             if not record.deleting:
-                bucket = _bucket(name, record, era)
-                size = _BUCKET_BYTES + len(bucket.attributes)
-                self._known.put(
-                    name, _KnownBucket(version_ballot, bucket, record_ref(self._table, name)), size
-                )
+                bucket, ref = _bucket(name, record, era), record_ref(self._table, name)
+                cached = replace(bucket, epoch=pack_bucket_epoch(era, record.epoch), is_cached=True)
+                known = _KnownBucket(
+                    version_ballot, bucket, ref, None if record.changing else cached, layout_epoch, trio.current_time()
+                )  # fmt: skip
+                self._known.put(name, known, _BUCKET_BYTES + len(bucket.attributes))
                 return bucket
             if await self._deletions.finish(name, record, version_ballot):
                 raise BucketDeletedError(name)
         raise UnavailableError(f"bucket {name} is being deleted")
+
+    async def _cancel_change(self, known: _KnownBucket) -> None:
+        """Tries to remove the mark of an unfinished change. If that change is still running, it begins again."""
+        known.since, name = trio.current_time(), known.bucket.name
+        with contextlib.suppress(UnavailableError, NotFoundError, PreconditionError):
+            record, version_ballot = await self._find(name)
+            if version_ballot == known.version_ballot:
+                await write_bucket(
+                    self._table,
+                    name,
+                    replace(record, changing=False),
+                    HeadIs(version_ballot=version_ballot),
+                )
+
+    def find_cached(self, name: str) -> Bucket | None:
+        """See Objects.cached_bucket.
+
+        A record from an earlier layout is not used, because a forced recovery can lose records and fences.
+        """
+        known = self._known.get(name)
+        if known is None or known.layout_epoch != self._layout().epoch:
+            return None
+        return None if self._records.is_local(known.ref) else known.cached
 
     def find_known(self, name: str) -> Bucket | None:
         """Returns the cached bucket, which may be stale, or None."""
@@ -188,8 +238,9 @@ class Buckets:
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         """Changes the versioning mode of a bucket.
 
-        The record is written first, and the fence is raised before the call returns. A request that is refused at the
-        old epoch therefore finds the new mode, and a crash between the two steps leaves no fence that blocks requests
+        Uploads that have already looked the bucket up must follow the new mode too. So this change also begins a new
+        epoch, and fences the sets again after the record is written. A request that is refused at the old epoch
+        therefore finds the new mode, and a crash between the two steps leaves no fence that blocks requests
         permanently. The fence is raised even if the mode is already the requested one, because an earlier call may have
         failed before raising it.
 
@@ -198,61 +249,76 @@ class Buckets:
             UnavailableError: The change may be incomplete. Repeating the call completes it.
         """
         assert versioning is not Versioning.UNVERSIONED
-        for _ in range(_MAX_TRIES):
-            await self.renew(bucket)  # finishes a deletion that it meets
-            era = self._era
-            record, version_ballot = await self._find(bucket.name)
-            if record.bucket_id != bucket.bucket_id or record.deleting:
-                continue
-            if record.versioning is not versioning:
-                record = msgspec.structs.replace(
-                    record, versioning=versioning, epoch=record.epoch + 1
-                )
-                try:
-                    await write_bucket(
-                        self._table, bucket.name, record, HeadIs(version_ballot=version_ballot)
-                    )
-                except PreconditionError:
-                    continue  # another request has changed the record
-            fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
-            for set_id in record.placement_sets:
-                await fence_set(self._table.members_of(set_id), fence, self._table.timer)
-            return _bucket(bucket.name, record, era)
-        raise UnavailableError(f"bucket {bucket.name} is being changed")
+
+        def change(record: BucketRecord) -> BucketRecord:
+            if record.versioning is versioning:
+                return record
+            return replace(record, versioning=versioning, epoch=next_bucket_epoch(record.epoch))
+
+        record, era = await self._change_record(bucket, change)
+        await self._fence(bucket.name, record)
+        return _bucket(bucket.name, record, era)
 
     async def change_attributes(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:
         """See Objects.change_bucket."""
-        return await self._change_record(
-            bucket,
-            lambda record: msgspec.structs.replace(record, attributes=change(record.attributes)),
+        record, era = await self._change_record(
+            bucket, lambda record: replace(record, attributes=change(record.attributes))
         )
+        return _bucket(bucket.name, record, era)
 
     async def set_quota(self, bucket: Bucket, quota: Quota | None) -> Bucket:
         """Replaces the quota of a bucket. Raises NotFoundError("bucket"), UnavailableError."""
-        return await self._change_record(
-            bucket, lambda record: msgspec.structs.replace(record, quota=quota)
-        )
+        record, era = await self._change_record(bucket, lambda record: replace(record, quota=quota))
+        return _bucket(bucket.name, record, era)
 
     async def _change_record(
         self, bucket: Bucket, change: Callable[[BucketRecord], BucketRecord]
-    ) -> Bucket:
-        """Updates a bucket's record without a fence, so only requests that look the bucket up later see the change."""
-        for _ in range(_MAX_TRIES):
+    ) -> tuple[BucketRecord, int]:
+        """Changes a record in the three steps of this module's docstring. Returns it, and an era that began before."""
+        name = bucket.name
+        for _ in range(_MAX_CHANGE_TRIES):
             await self.renew(bucket)  # finishes a deletion that it meets
             era = self._era
-            record, version_ballot = await self._find(bucket.name)
+            record, version_ballot = await self._find(name)
             if record.bucket_id != bucket.bucket_id or record.deleting:
                 continue
-            changed = change(record)
-            if changed != record:
-                try:
-                    await write_bucket(
-                        self._table, bucket.name, changed, HeadIs(version_ballot=version_ballot)
+            # Concurrent changes share one mark, and the first to reach step 3 takes effect.
+            marked = (
+                record
+                if record.changing
+                else replace(record, epoch=record.epoch + 1, changing=True)
+            )
+            changed = change(marked)
+            if changed == marked:
+                return record, era
+            changed = replace(changed, changing=False)
+            with contextlib.suppress(PreconditionError):  # another request has changed the record
+                if marked is not record:
+                    version_ballot = await write_bucket(
+                        self._table, name, marked, HeadIs(version_ballot=version_ballot)
                     )
-                except PreconditionError:
-                    continue  # another request has changed the record
-            return _bucket(bucket.name, changed, era)
-        raise UnavailableError(f"bucket {bucket.name} is being changed")
+                await self._fence(name, marked)
+                await write_bucket(
+                    self._table, name, changed, HeadIs(version_ballot=version_ballot)
+                )
+                return changed, era
+        raise UnavailableError(f"bucket {name} is being changed")
+
+    async def _fence(self, name: str, record: BucketRecord) -> None:
+        """Fences all placement sets of a bucket at the epoch of its record. Raises QuorumError."""
+        table, fence = self._table, Fence(bucket=record.bucket_id, bucket_epoch=record.epoch)
+        for set_id in record.placement_sets:
+            while True:
+                members = table.members_of(set_id)
+                try:
+                    await fence_set(members, fence, table.timer)
+                    break
+                except QuorumError:
+                    await table.read(
+                        record_ref(table, name)
+                    )  # fetches a newer layout, if there is one
+                    if table.members_of(set_id).epoch == members.epoch:
+                        raise
 
     async def delete(self, bucket: Bucket) -> None:
         """Deletes an empty bucket.
@@ -271,7 +337,7 @@ class Buckets:
                 if await self._deletions.finish(bucket.name, record, version_ballot):
                     raise BucketDeletedError(bucket.name)
                 continue  # that deletion found the bucket not empty
-            record = msgspec.structs.replace(record, deleting=True)
+            record = replace(record, deleting=True)
             try:
                 version_ballot = await write_bucket(
                     self._table, bucket.name, record, HeadIs(version_ballot=version_ballot)
@@ -299,7 +365,7 @@ class Buckets:
 def _bucket(name: str, record: BucketRecord, era: int) -> Bucket:
     """Builds a Bucket from its record, which must have been read or written after `era` began."""
     return Bucket(
-        name=name, bucket_id=record.bucket_id, epoch=pack_bucket_epoch(era, record.epoch), placement_sets=record.placement_sets,
-        created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
+        name=name, bucket_id=record.bucket_id, epoch=any_revision(pack_bucket_epoch(era, record.epoch)),
+        placement_sets=record.placement_sets, created_ms=record.created_ms, owner=record.owner, attributes=record.attributes,
         versioning=record.versioning, quota=record.quota, creator=record.creator,
     )  # fmt: skip

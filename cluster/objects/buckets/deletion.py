@@ -24,7 +24,7 @@ from cluster.metadata.scan import Scanner, Span
 from cluster.metadata.table import Table
 from cluster.objects.buckets.fence import fence_set
 from cluster.objects.buckets.records import BucketRecord, record_ref, write_bucket
-from cluster.register.eras import ANY_EPOCH
+from cluster.register.eras import ANY_EPOCH, next_bucket_epoch
 from cluster.register.keys import object_row, successor
 from cluster.register.messages import Fence
 from cluster.register.mutations import DeleteVersion, HeadIs
@@ -80,7 +80,9 @@ class Deletions:
             if await self._is_empty(record):
                 await self._remove(name, record, version_ballot)
                 return True
-            again = msgspec.structs.replace(record, deleting=False, epoch=record.epoch + 1)
+            again = msgspec.structs.replace(
+                record, deleting=False, epoch=next_bucket_epoch(record.epoch)
+            )
             await write_bucket(self._table, name, again, HeadIs(version_ballot=version_ballot))
         except (PreconditionError, StaleBucketError):  # another node has finished it
             return await self._read_result(name, version_ballot)
@@ -88,7 +90,7 @@ class Deletions:
 
     async def _is_empty(self, record: BucketRecord) -> bool:
         table = self._table
-        fence = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1)
+        fence = Fence(bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch))
         fenced = {
             set_id: await fence_set(table.members_of(set_id), fence, table.timer)
             for set_id in record.placement_sets
@@ -104,7 +106,9 @@ class Deletions:
             expect=(HeadIs(version_ballot=version_ballot),),
             op_id=_removal_of(version_ballot),
         )
-        dead = Fence(bucket=record.bucket_id, bucket_epoch=record.epoch + 1, dead=True)
+        dead = Fence(
+            bucket=record.bucket_id, bucket_epoch=next_bucket_epoch(record.epoch), dead=True
+        )
         for set_id in record.placement_sets:
             with contextlib.suppress(QuorumError):  # only a hint that the rows may be dropped
                 await fence_set(table.members_of(set_id), dead, table.timer)

@@ -2,11 +2,12 @@
 
 import attrs
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
-from cluster.register.messages import Done, Fence, Reply
+from cluster.register.messages import Done, Fence, Reply, StaleEpoch
 
 FENCE_SECONDS = 5.0
 _RETRY_SECONDS = 0.05
@@ -21,13 +22,15 @@ async def fence_set(members: Members, fence: Fence, timer: RoundTimer) -> Member
     """
     done = refused = wanted = 0
     drives, electorate = members.drives, members.electorate
+    fence, is_outdated = replace(fence, epoch=members.epoch), False
 
     def count_reply(index: int, reply: Reply) -> bool:
-        nonlocal done, refused
+        nonlocal done, refused, is_outdated
         if isinstance(reply, Done):
             done |= 1 << index
         else:
             refused |= 1 << index
+            is_outdated |= isinstance(reply, StaleEpoch) and reply.epoch > members.epoch
         enough = electorate.have_accepted(done) and done.bit_count() >= wanted
         return enough or electorate.cannot_accept(refused)
 
@@ -38,7 +41,7 @@ async def fence_set(members: Members, fence: Fence, timer: RoundTimer) -> Member
         for index in range(len(drives)):
             if to_ask >> index & 1:
                 fencing.ask(index, fence)
-        if not await fencing.wait(left) or electorate.have_accepted(done):
+        if not await fencing.wait(left) or electorate.have_accepted(done) or is_outdated:
             break
         await trio.sleep(_RETRY_SECONDS)  # an overloaded node refuses at once
         to_ask, refused = refused, 0

@@ -31,6 +31,7 @@ class BucketRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_
     versioning: Versioning = Versioning.UNVERSIONED
     quota: Quota | None = None
     creator: str = ""
+    changing: bool = False  # a change is fencing the sets at `epoch`, so the record must not be used from a cache
 
 
 def record_ref(table: Table, name: str) -> RegisterRef:

@@ -41,6 +41,7 @@ async def find_object(
     ref = context.key_ref(bucket, key)
     for _ in range(_MAX_READS):
         reading = await context.records.read_object(ref)
+        ref = ref.validated()
         holder, state = await find_register(context.table, ref, reading.state, version_id)
         found = StoredObject(context, holder, choose_version(state, version_id), reading.bodies)
         try:

@@ -78,7 +78,7 @@ async def put_body(
             done = await context.quotas.commit(current, key, mutation, write)
         else:
             done = await _commit_part(context, current, key, version, write)
-        start_move(context, current_ref, done)
+        start_move(context, current_ref.validated(), done)
         return committed_version(done, version, named=named)
 
     return await context.buckets.retry_after_fence(bucket, commit)

@@ -1,0 +1,151 @@
+"""A cached bucket record never decides a request once the bucket has been changed (ADR 33)."""
+
+from random import Random
+
+import pytest
+import trio
+
+from cluster.base.errors import QuorumError, StaleBucketError
+from cluster.objects.buckets import catalog
+from cluster.objects.model import Quota, Versioning
+from s3.authorization import cached_buckets
+from tests.sim.bucket_policies import policy, scenario, send
+from tests.sim.cluster import NODES
+from tests.sim.content import put_request
+from tests.sim.mutants import edited
+from tests.sim.quiet import quiet_world
+from tests.sim.run import simulate
+from tests.sim.seeds import find_violation, sweep
+
+pytestmark = pytest.mark.sim
+DELAY = 0.01
+
+
+def with_cached_bucket(work):
+    """Runs `work(world, here, there)`. The store `there` has cached the bucket, whose policy 1 is in force."""
+
+    async def main(rng, trace):
+        async with quiet_world(rng, trace, delay=DELAY, commit=0.001) as (world, _):
+            here, there = (world.processes[node].store for node in NODES[:2])
+            assert (await send(here, "PUT", "/sim?policy", policy(1)))[0] == 204
+            assert (await send(there, "PUT", "/sim/1/key", b"old", signed=False))[0] == 200
+            assert there.cached_bucket("sim") is not None
+            await work(world, here, there)
+
+    simulate(main, seed=1)
+
+
+@pytest.mark.slow
+def test_seeds(request):
+    sweep(scenario, range(max(2, request.config.getoption("--seeds") // 50)), "policies")
+
+
+MUTANTS = {
+    "no fence": (catalog.Buckets._change_record, "await self._fence(name, marked)", "pass"),
+    "a denial is not verified": (
+        cached_buckets.run_on_cached_bucket,
+        "if access.has_read_key:",
+        "if True:",
+    ),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_missing_safeguard_is_caught(name):
+    with edited(*MUTANTS[name]):
+        find_violation(scenario, range(20), "not in force")
+
+
+async def _delete(store, bucket):
+    await store.delete(bucket, b"1/key")
+    await store.delete_bucket(bucket)
+
+
+async def _create_again(store, bucket):
+    await _delete(store, bucket)
+    await store.create_bucket("sim", "other", b"")
+
+
+CHANGES = {
+    "attributes": lambda store, bucket: store.change_bucket(bucket, lambda _: b""),
+    "quota": lambda store, _: store.set_quota("sim", Quota(bytes=1)),
+    "account quota": lambda store, _: store.set_account_quota("root", Quota(bytes=1)),
+    "versioning": lambda store, bucket: store.set_versioning(bucket, Versioning.ENABLED),
+    "deletion": _delete,
+    "re-creation": _create_again,
+}
+
+
+@pytest.mark.parametrize("name", CHANGES)
+def test_every_change_refuses_the_cached_record(name):
+    async def work(_, here, there):
+        cached = there.cached_bucket("sim")
+        await CHANGES[name](here, await here.get_bucket("sim"))
+        with pytest.raises(StaleBucketError):
+            await there.get(cached, b"1/key")
+        for size in (10, 10_000):
+            with pytest.raises(StaleBucketError):
+                await there.put(cached, b"new", put_request((1, size), Random(1)))
+
+    with_cached_bucket(work)
+
+
+def test_a_body_is_stored_under_the_settings_that_replaced_the_cached_ones():
+    async def work(_, here, there):
+        await here.set_versioning(await here.get_bucket("sim"), Versioning.ENABLED)
+        body = Random(1).randbytes(20_000)
+        assert (await send(there, "PUT", "/sim/1/key", body, signed=False))[0] == 200
+        assert await send(here, "GET", "/sim/1/key") == (200, body)
+        assert (await send(here, "GET", "/sim?versions"))[1].count(b"<Version>") == 2
+
+    with_cached_bucket(work)
+
+
+@pytest.mark.parametrize("trips", [3, 5, 6, 8])
+def test_all_nodes_agree_on_a_change_whose_node_has_died(trips):
+    async def work(world, here, there):
+        world._nursery.start_soon(send, here, "PUT", "/sim?policy", policy(2))
+        await trio.sleep((trips + 0.25) * 2 * DELAY)
+        world.processes[NODES[0]].die()
+        await trio.sleep(5)
+        third = world.processes[NODES[2]].store
+        is_revoked = (await send(third, "GET", "/sim?policy"))[1] == policy(2)
+        status, _ = await send(there, "GET", "/sim/1/key", signed=False)
+        assert status == (403 if is_revoked else 200)
+
+    with_cached_bucket(work)
+
+
+def test_a_change_that_cannot_fence_has_no_effect_and_the_cache_returns(monkeypatch):
+    async def away(*_):
+        raise QuorumError(4, 2, "were fenced")
+
+    async def work(_, here, there):
+        monkeypatch.setattr(catalog, "fence_set", away)
+        monkeypatch.setattr(catalog, "_ABANDONED_SECONDS", 1.0)
+        assert (await send(here, "PUT", "/sim?policy", policy(2)))[0] == 503
+        assert await send(there, "GET", "/sim?policy") == (200, policy(1))
+        assert there.cached_bucket("sim") is None
+        await trio.sleep(2)
+        for _ in range(2):
+            assert await send(there, "GET", "/sim/1/key", signed=False) == (200, b"old")
+        assert there.cached_bucket("sim") is not None
+
+    with_cached_bucket(work)
+
+
+def test_changes_fail_no_write_that_is_under_way():
+    async def work(_, here, there):
+        async def write(number, size):
+            for _ in range(12):
+                assert (await send(there, "PUT", f"/sim/{number}", bytes(size)))[0] == 200
+
+        async with trio.open_nursery() as nursery:
+            for number, size in enumerate([10, 10, 10, 5000, 5000, 70_000]):
+                nursery.start_soon(write, number, size)
+                await trio.sleep(DELAY / 3)
+            for number in range(2, 6):
+                assert (await send(here, "PUT", "/sim?policy", policy(number)))[0] == 204
+
+    with_cached_bucket(work)
