@@ -206,6 +206,12 @@ async def test_another_layout_is_refused(bench):
         assert await ask(drive, prepare(at(bench, 1), epoch=2)) == StaleEpoch(1)
 
 
+async def test_a_fence_is_a_vote_only_in_the_layout_epoch_of_the_drive(bench):
+    async with bench.open() as drive:
+        assert await ask(drive, Fence(bucket=BUCKET, bucket_epoch=2, epoch=2)) == StaleEpoch(1)
+        assert await ask(drive, Fence(bucket=BUCKET, bucket_epoch=2, epoch=1)) == Done()
+
+
 async def test_a_fence_holds_for_one_bucket_and_outlives_a_crash(bench):
     other = object_row(BucketId(b"z" * 16), b"key")
     async with bench.open() as drive:

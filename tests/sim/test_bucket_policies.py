@@ -1,4 +1,4 @@
-"""A cached bucket record never decides a request once the bucket has been changed (ADR 33)."""
+"""A cached bucket record never decides a request once the bucket has been changed (I21)."""
 
 from random import Random
 
