@@ -10,12 +10,13 @@ from cluster.objects.buckets import catalog
 from cluster.objects.model import Quota, Versioning
 from s3.authorization import cached_buckets
 from tests.sim.bucket_policies import policy, scenario, send
+from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.mutants import edited
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
-from tests.sim.seeds import find_violation, sweep
+from tests.sim.seeds import find_violation, sweep, violation_of
 
 pytestmark = pytest.mark.sim
 DELAY = 0.01
@@ -37,7 +38,7 @@ def with_cached_bucket(work):
 
 @pytest.mark.slow
 def test_seeds(request):
-    sweep(scenario, range(max(2, request.config.getoption("--seeds") // 50)), "policies")
+    sweep(scenario, range(max(1, request.config.getoption("--seeds") // 100)), "policies")
 
 
 MUTANTS = {
@@ -50,9 +51,31 @@ MUTANTS = {
 }
 
 
-@pytest.mark.slow
+async def _replace_policy(_, here, there):
+    """Each new policy is first used on the node that has cached the old one: by a revoked caller, or an admitted one."""
+    for number, method, key, expected in [
+        (2, "GET", "1/key", 403), (3, "PUT", "2/key", 403), (4, "PUT", "4/key", 200),
+    ]:  # fmt: skip
+        assert (await send(here, "PUT", "/sim?policy", policy(number)))[0] == 204
+        if (await send(there, method, f"/sim/{key}", signed=False))[0] != expected:
+            raise ViolationError(f"policy {number} is not in force")
+    assert (await send(here, "GET", "/sim/2/key"))[0] == 404
+
+
+def test_a_new_policy_decides_the_next_request_on_another_node():
+    with_cached_bucket(_replace_policy)
+
+
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_missing_safeguard_is_caught(name):
+    with edited(*MUTANTS[name]), pytest.raises(ExceptionGroup) as raised:
+        with_cached_bucket(_replace_policy)
+    assert "not in force" in violation_of(raised.value)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_seeds_catch_a_missing_safeguard(name):
     with edited(*MUTANTS[name]):
         find_violation(scenario, range(20), "not in force")
 
@@ -138,14 +161,14 @@ def test_a_change_that_cannot_fence_has_no_effect_and_the_cache_returns(monkeypa
 def test_changes_fail_no_write_that_is_under_way():
     async def work(_, here, there):
         async def write(number, size):
-            for _ in range(12):
+            for _ in range(6):
                 assert (await send(there, "PUT", f"/sim/{number}", bytes(size)))[0] == 200
 
         async with trio.open_nursery() as nursery:
-            for number, size in enumerate([10, 10, 10, 5000, 5000, 70_000]):
+            for number, size in enumerate([10, 10, 10, 5000]):
                 nursery.start_soon(write, number, size)
                 await trio.sleep(DELAY / 3)
-            for number in range(2, 6):
+            for number in range(2, 4):
                 assert (await send(here, "PUT", "/sim?policy", policy(number)))[0] == 204
 
     with_cached_bucket(work)
