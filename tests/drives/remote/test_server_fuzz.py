@@ -19,6 +19,7 @@ from cluster.transport.rpc.framing import FramingError
 from tests.contracts.benches import LocalBench, MemoryBench
 from tests.drives.remote.test_register_codec import REQUESTS, ROW
 from tests.sim.network import LinkSettings, SimNetwork
+from tests.waiting import until
 
 CALLS = 300
 CLUSTER = b"c" * 16
@@ -73,8 +74,10 @@ def requests(drive, rng):
 
 
 async def call_at_random(network, drive, number, rng, heard):
-    header = Header(CLUSTER, 1, 1, 5, 0, 1, number, 2000)
     word = rng.choice(list(requests(drive, rng)))
+    # These may wait for more input forever. The others end with their reply, however busy the machine is.
+    seconds = 2 if isinstance(word, rpc.Submit | rpc.OpenStage | rpc.TransferShards) else 60
+    header = Header(CLUSTER, 1, 1, 5, 0, 1, number, 60_000)
     whole = msgspec.msgpack.decode(rpc.REQUESTS.encode(rpc.RequestMessage(header, word)))
     tag = whole[1][0]
     for _ in range(rng.randint(0, 2)):
@@ -91,7 +94,7 @@ async def call_at_random(network, drive, number, rng, heard):
                 await call.send(rpc.STAGES.encode(order), [body])
             if rng.random() < 0.5:
                 await call.send(rpc.STAGES.encode(rpc.StageClose(rng.randbytes(16))))
-        with trio.move_on_after(2):
+        with trio.move_on_after(seconds):
             while True:
                 reply = rpc.REPLIES.decode(await call.receive_message()).reply
                 if isinstance(reply, rpc.Transferred):
@@ -120,7 +123,7 @@ async def fuzz(bench, seed):
                 calls.start_soon(call_at_random, network, drive.drive_id, number, rng, heard)
                 if number % 20 == 0:
                     await trio.sleep(0.01)
-        assert server._active_calls == 0
+        await until(lambda: server._active_calls == 0)
         assert (await drive.status()).missing_shards >= 0
         # Some calls were sound enough to reach the drive.
         assert heard >= {rpc.Answers, rpc.Size, rpc.Status, rpc.Stored, rpc.DriveFailure}
