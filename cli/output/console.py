@@ -20,7 +20,7 @@ _T = TypeVar("_T")
 
 _STATE_COLOURS = {
     "green": ("active", "up"),
-    "yellow": ("slow", "readonly", "out_of_space", "rebuilding", "coming", "leaving", "maintenance", "unknown"),
+    "yellow": ("readonly", "out_of_space", "rebuilding", "coming", "leaving", "maintenance", "unknown"),
     "red": (
         "hung", "faulty", "missing", "exhausted", "wrong", "lost", "disabled", "DOWN", "NO", "NEVER", "OUT OF SPACE",
     ),

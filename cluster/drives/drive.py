@@ -21,10 +21,9 @@ UNLIMITED = 1 << 60  # bytes
 
 
 class DriveState(enum.Enum):
-    """The service state of a drive. Only ACTIVE, SLOW, READONLY and CROWDED drives vote (I12)."""
+    """The service state of a drive. Only ACTIVE, READONLY and OUT_OF_SPACE drives vote (I12)."""
 
     ACTIVE = "active"
-    SLOW = "slow"  # votes and accepts shards, but is chosen last
     READONLY = "readonly"  # full; votes, reads and deletes, but accepts no shards
     # out of space even for records; refuses all new data so that deletes still work
     OUT_OF_SPACE = "out_of_space"
@@ -40,9 +39,9 @@ class DriveState(enum.Enum):
 
 
 FULL = frozenset({DriveState.READONLY, DriveState.OUT_OF_SPACE})
-VOTING = FULL | {DriveState.ACTIVE, DriveState.SLOW}
+VOTING = FULL | {DriveState.ACTIVE}
 ANSWERING = VOTING | {DriveState.REBUILDING}  # handles register messages and shard reads
-STAGING = frozenset({DriveState.ACTIVE, DriveState.SLOW, DriveState.REBUILDING})
+STAGING = frozenset({DriveState.ACTIVE, DriveState.REBUILDING})
 
 
 class DriveError(Exception):

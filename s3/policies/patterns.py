@@ -83,11 +83,6 @@ class Pattern(msgspec.Struct, frozen=True):
     _segments: tuple[_Segment, ...]  # empty if it has none
 
     @property
-    def has_variables(self) -> bool:
-        """Whether a match depends on the facts of the request."""
-        return not self._fixed
-
-    @property
     def is_literal(self) -> bool:
         """Whether the pattern has neither wildcards nor variables."""
         if len(self._fixed) != 1:

@@ -179,7 +179,7 @@ def git(*arguments):
 def test_the_servers_of_another_commit_are_measured(tmp_path, monkeypatch):
     root = Path(cli.__file__).parents[1]
     repository = tmp_path / "repository"
-    for package in ("cli", "cluster", "s3"):
+    for package in ("cli", "cluster", "ext", "s3", "storectl"):
         shutil.copytree(root / package, repository / package)
     shutil.copy(root / REQUIREMENTS, repository)
     monkeypatch.chdir(repository)

@@ -117,7 +117,10 @@ def test_what_operators_ask_of_nodes_is_done_or_refused_with_advice(tmp_path):
         first, second, third = cluster.nodes
         own, other, guest = map(id_of, cluster.nodes)
         plan = said(second, "layout", "plan")  # a set needs a third machine beside the first
-        assert (plan["sets"], "1 more free drive on other machines" in plan["lacking"]) == (0, True)
+        assert (plan["sets"], "1 more free drive on machines other than" in plan["lacking"]) == (
+            0,
+            True,
+        )
         assert said(third, "layout", "apply")["sets"] == 0
 
         assert refused(first, "node", "remove", "7")[0] == exits.NOT_FOUND

@@ -53,7 +53,7 @@ def test_the_state_follows_the_free_space_and_is_left_later_than_it_is_entered(
 
 @pytest.mark.parametrize(
     "state",
-    [DriveState.REBUILDING, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG, DriveState.SLOW],
+    [DriveState.REBUILDING, DriveState.FAULTY, DriveState.MISSING, DriveState.WRONG],
 )  # fmt: skip
 def test_other_states_are_not_for_the_free_space_to_end(state):
     assert room(0).decide_state(state) is state

@@ -313,7 +313,7 @@ class MemoryDrive:
     async def hang_if_out(self) -> None:
         """Return only where the drive can store a shard."""
         if self.faults.hung or self._state not in STAGING:
-            await trio.sleep_forever()
+            await _hang()
 
     async def keep_shard(self, header: ShardHeader, shard: StoredShard) -> None:
         """Store a shard durably. Raises DriveError."""
@@ -357,7 +357,7 @@ class MemoryDrive:
 
     async def _find(self, header: ShardHeader) -> StoredShard:
         if self.faults.hung or self._state is DriveState.MISSING:
-            await trio.sleep_forever()
+            await _hang()
         await self._wait(self.faults.read_seconds)
         if self._state not in ANSWERING:
             raise DriveError(self.reason)
@@ -387,7 +387,7 @@ class MemoryDrive:
     async def check_references(self, checks: Sequence[ReferenceCheck]) -> None:
         """See Drive."""
         if self.faults.hung or self._state is DriveState.MISSING:
-            await trio.sleep_forever()
+            await _hang()
         if self._state not in ANSWERING:
             raise DriveError(self.reason)
         await self.reference_checks.add_checks(checks)
@@ -451,3 +451,9 @@ class _MemoryStage:
         self._blocks = []
         if not self._is_kept:
             self._writing.discard((self._header.data_id, self._header.position))
+
+
+async def _hang() -> None:
+    """Fails as late as a real drive, which gives up a call 30 to 35 seconds after it began to hang."""
+    await trio.sleep(35)
+    raise DriveError("a call hung for more than 30 seconds")
