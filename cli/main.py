@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping
 
 import click
 
+from cli.exits import CONFIG, fail
+
 # The module and the name of each group of commands.
 _GROUPS = {
     "account": ("cli.commands.buckets", "account"),
@@ -58,7 +60,14 @@ class _Commands(Mapping[str, click.Command]):
 
     def __getitem__(self, word: str) -> click.Command:
         module, name = self._built_in.get(word) or self._all[word]
-        command: click.Command = getattr(importlib.import_module(module), name)
+        try:
+            command: click.Command = getattr(importlib.import_module(module), name)
+        except Exception as error:
+            if word in self._built_in:
+                raise
+            return _broken_command(
+                word, f"The extension's module {module} cannot be loaded: {error!r}"
+            )
         return command
 
     def __iter__(self) -> Iterator[str]:
@@ -66,6 +75,11 @@ class _Commands(Mapping[str, click.Command]):
 
     def __len__(self) -> int:
         return len(self._all)
+
+
+def _broken_command(word: str, problem: str) -> click.Command:
+    """Returns a stand-in for the command of an extension, so that the help and the other commands still work."""
+    return click.Command(word, help=problem, callback=lambda: fail(problem, CONFIG))
 
 
 @click.group(commands=_Commands(_NODE_COMMANDS))

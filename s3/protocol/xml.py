@@ -98,6 +98,9 @@ def parse_xml(data: bytes, root: str) -> Element:
         attribute_count += len(attributes)
         if len(stack) >= MAX_DEPTH or max(element_count, attribute_count) > MAX_ELEMENTS:
             raise S3Error("MalformedXML")
+        # <Filter Prefix="logs/"/> must not be read as an empty filter. Only a grantee has a type.
+        if any(one not in {"xmlns", "type"} and ":" not in one for one in attributes):
+            raise S3Error("MalformedXML")
         node = Element(name.rpartition(":")[2])
         (stack[-1][0].children if stack else top).append(node)
         stack.append((node, []))

@@ -4,11 +4,9 @@ The cases and the load generator are this checkout's; the other commit gives the
 removed afterwards.
 """
 
-import io
 import re
 import statistics
 import subprocess
-import tarfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -32,8 +30,8 @@ def check_out(commit: str, directory: Path) -> str:
     name = found.stdout.decode().strip()
     archive = _git("archive", "--format=tar", name)
     assert archive.returncode == 0, archive.stderr.decode()
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(directory, filter="data")
+    directory.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "--extract", "--directory", directory], input=archive.stdout, check=True)
     return name
 
 

@@ -11,7 +11,7 @@ from cli.serve.admin_socket import AdminHandler, node_operations
 from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
 from cluster.admin.service import AdminChange, AdminOperation, AdminService
-from cluster.base.errors import OutcomeUnknownError, QuorumError
+from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
 from cluster.node.gateways.group import GatewayGroup
 from s3.protocol.messages import BodyError, Headers, RequestHead
 from tests.access.world import over_drives
@@ -93,7 +93,7 @@ async def test_an_extension_adds_an_operation_but_cannot_replace_one():
             0
         ] == 400
     assert (await call_admin(None, "GET", target))[0] == 404
-    with pytest.raises(ValueError, match="admin:ListDrives"):
+    with pytest.raises(ConfigError, match="admin:ListDrives"):
         node_operations([AdminOperation(ListDrives, greet)])
 
 

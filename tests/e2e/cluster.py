@@ -30,13 +30,13 @@ def _share_of_ports() -> Iterator[int]:
 _ports = _share_of_ports()
 
 
-def free_port() -> int:
-    """A port that is free for UDP and TCP now.
+def free_port(count: int = 1) -> int:
+    """A port that is free for UDP and TCP now, as are the next `count` - 1.
 
     It lies below those that the system gives to clients: a node that is stopped finds its port free when it starts
     again.
     """
-    return next(port for port in _ports if _is_free(port))
+    return next(port for port in _ports if all(map(_is_free, range(port, port + count))))
 
 
 def _is_free(port: int) -> bool:

@@ -98,3 +98,12 @@ def test_a_mistake_is_explained(tmp_path, monkeypatch, names, settings, message)
     monkeypatch.syspath_prepend(tmp_path)
     with pytest.raises(ConfigError, match=message):
         load_extensions(names, settings)
+
+
+@pytest.mark.e2e
+def test_a_broken_command_of_an_extension_breaks_no_other(tmp_path):
+    install(tmp_path, "others", "", {"storectl.commands": {"broken": "others:absent"}})
+    storectl = ["env", f"PYTHONPATH={tmp_path}", sys.executable, "-m", "storectl"]
+    assert b"broken" in subprocess.check_output([*storectl, "--help"])
+    done = subprocess.run([*storectl, "broken"], capture_output=True, text=True, check=False)
+    assert (done.returncode, "others cannot be loaded" in done.stderr) == (3, True)

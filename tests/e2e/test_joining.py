@@ -176,9 +176,7 @@ def test_whoever_was_about_to_join_does_not_become_a_store_of_its_own(tmp_path, 
     peers = f"--peer-listen=127.0.0.1:{free_port()}"
     node = make_node(tmp_path, first.seed, f"--token-file={token_file}", peers)
     node.start(wait=False)
-    while "2 are" not in node.log.read_text():
-        assert node.process.poll() is None, node.log.read_text()
-        time.sleep(0.05)
+    node.wait_logged("the cluster is waiting for more nodes: 2 of")
     assert node.stop() == 0
     node.arguments = (peers,)
     status, log = refused(node)

@@ -148,3 +148,10 @@ def test_memory_is_in_proportion_to_the_document(data: bytes) -> None:
     peak = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert peak < (1 << 20) + 5 * len(data)
+
+
+def test_an_attribute_that_would_be_ignored_is_refused():
+    parse_xml(b'<A xmlns="a"><Grantee xmlns:xsi="b" xsi:type="Group"/></A>', "A")
+    with pytest.raises(S3Error) as refusal:
+        parse_xml(b'<A><Filter Prefix="logs/"/></A>', "A")
+    assert refusal.value.code == "MalformedXML"
