@@ -17,7 +17,7 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
 from s3.errors import S3Error
-from s3.http.certificate import Certificate
+from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.rate_limits import RateLimit, RateLimits
@@ -108,12 +108,14 @@ class FrontEnd:
         )
 
 
-def load_certificate(config: Config, machine: Machine) -> Certificate | None:
+def load_certificate(
+    config: Config, machine: Machine, fallback: PemFiles | None = None
+) -> Certificate | None:
     """Loads the TLS certificate of the S3 port. Returns None for plain HTTP. Raises ConfigError."""
     if not config.tls_certificate:
         return None
     return Certificate(
-        Path(config.tls_certificate), Path(config.tls_key), machine.emit, machine.now
+        Path(config.tls_certificate), Path(config.tls_key), machine.emit, machine.now, fallback
     )
 
 

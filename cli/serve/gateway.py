@@ -57,9 +57,6 @@ def run_gateway(
         extensions: The enabled extensions, by name.
         number: The number of this gateway, starting at 1.
         sockets: The sockets of the GatewayChannel, followed by the listeners of the S3 port.
-
-    Raises:
-        ConfigError: The TLS certificate cannot be read.
     """
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the storage process, too
     with open_log(
@@ -144,7 +141,8 @@ class _Gateway:
             self._front_end = FrontEnd(
                 config, core, health=_ForwardedHealth(self._ask, core),
                 refusal=lambda: self._update.process.refusal,
-                certificate=load_certificate(config, self._machine), machine=self._machine, log=self._log,
+                certificate=load_certificate(config, self._machine, process.s3_certificate),
+                machine=self._machine, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
             )  # fmt: skip
             tune_garbage_collector()

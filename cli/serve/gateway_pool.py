@@ -2,9 +2,10 @@
 
 import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
+from pathlib import Path
 
 import msgspec
 import trio
@@ -28,6 +29,7 @@ from cluster.node.gateways.messages import (
 from cluster.node.health import NodeHealth
 from cluster.node.running import Node
 from cluster.state.config import Config
+from s3.http.certificate import Certificate
 
 _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever answered
 _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
@@ -85,7 +87,9 @@ class GatewayPool:
         machine: Machine,
         shared: SharedState,
         supervisor: SupervisorClient,
+        certificate: Certificate | None,
     ) -> None:
+        self._certificate = certificate
         self._node, self._health, self._machine = node, health, machine
         self._shared, self._supervisor = shared, supervisor
         self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
@@ -107,14 +111,14 @@ class GatewayPool:
         self._listeners = [listener.socket for listener in listeners]
         async with trio.open_nursery() as reports:
             reports.start_soon(self._log_exits)
+            if self._certificate is not None and not self._shared.storage_serves:
+                reports.start_soon(self._supervise, self._certificate.watch, "the certificate")
             with self._serving:
                 async with trio.open_nursery() as nursery:
                     started = [trio.Event() for _ in range(self._shared.gateways)]
                     for number, event in enumerate(started, 1):
                         keep = partial(self._keep_gateway, number, event)
-                        nursery.start_soon(
-                            partial(keep_running, keep, task="a gateway", emit=self._machine.emit)
-                        )
+                        nursery.start_soon(self._supervise, keep, "a gateway")
                     for event in started:
                         await event.wait()
                     task_status.started()
@@ -122,6 +126,9 @@ class GatewayPool:
 
     async def configure(self, config: Config) -> None:
         """Makes all gateways apply the reloadable settings and reload the TLS certificate."""
+        # A storage process that serves clients keeps its certificate current in its front end.
+        if self._certificate is not None and not self._shared.storage_serves:
+            await self._certificate.reload(Path(config.tls_certificate), Path(config.tls_key))
         self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
         self._reloads += 1
         await self._node.core.gateways.sync()
@@ -133,6 +140,9 @@ class GatewayPool:
         self._node.core.gateways.wake()
         for listener in self._listeners:
             listener.close()
+
+    async def _supervise(self, work: Callable[[], Awaitable[None]], task: str) -> None:
+        await keep_running(work, task=task, emit=self._machine.emit)
 
     async def _log_exits(self) -> None:
         while True:
@@ -197,6 +207,7 @@ class GatewayPool:
             credentials=None
             if credentials is None
             else (credentials.certificate, credentials.key, credentials.authorities),
+            s3_certificate=None if self._certificate is None else self._certificate.pem,
             drive_paths={
                 slot.member.drive: os.fsencode(slot.path)
                 for slot in node.plan.slots

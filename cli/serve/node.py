@@ -199,7 +199,11 @@ class _Running:
         health = NodeHealth(node)
         servers: list[FrontEnd | GatewayPool] = []
         if self._supervisor is not None:
-            servers.append(GatewayPool(node, health, config, machine, shared, self._supervisor))
+            servers.append(
+                GatewayPool(
+                    node, health, config, machine, shared, self._supervisor, self._certificate
+                )
+            )
         if shared.storage_serves:
             servers.append(FrontEnd(
                 config, node.core, health=health, refusal=node.describe_refusal,

@@ -5,15 +5,19 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeAlias
 
 import msgspec
 import trio
 from cryptography import x509
 
 from cluster.base.errors import ConfigError
+from cluster.transport.tls.contexts import memory_file
 
 _POLL_SECONDS = 10.0  # between checks of the certificate files
 _WARN_DAYS = 14
+
+PemFiles: TypeAlias = tuple[bytes, bytes]  # the contents of the certificate file and the key file
 
 
 class CertificateRead(msgspec.Struct, frozen=True):
@@ -40,6 +44,7 @@ class CertificateExpires(msgspec.Struct, frozen=True):
 class _Loaded(msgspec.Struct, frozen=True):
     context: ssl.SSLContext
     expires: dt.datetime
+    pem: PemFiles
 
 
 class Certificate:
@@ -51,13 +56,25 @@ class Certificate:
         key: Path,
         emit: Callable[[object], None],
         now: Callable[[], float],
+        fallback: PemFiles | None = None,
     ) -> None:
-        """`now` returns seconds since 1970. Raises ConfigError if the files cannot be used."""
+        """`now` returns seconds since 1970. Raises ConfigError if the files are unusable and there is no `fallback`."""
         self._certificate, self._key = certificate, key
         self._emit, self._now = emit, now
         self._reading = trio.Lock()
         self._seen: tuple[tuple[int, int, int], ...] | None = self._stat_files()
-        self._loaded = self._load()
+        try:
+            self._loaded = self._load()
+        except ConfigError as error:
+            if fallback is None:
+                raise
+            emit(CertificateRefused(str(certificate), str(error)))
+            self._loaded = self._load(fallback)
+
+    @property
+    def pem(self) -> PemFiles:
+        """The certificate and the private key that are in use."""
+        return self._loaded.pem
 
     @property
     def context(self) -> ssl.SSLContext:
@@ -103,14 +120,16 @@ class Certificate:
                 found.append((stat.st_mtime_ns, stat.st_size, stat.st_ino))
         return tuple(found)
 
-    def _load(self) -> _Loaded:
+    def _load(self, pem: PemFiles | None = None) -> _Loaded:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.options |= ssl.OP_NO_RENEGOTIATION
         context.set_alpn_protocols(["http/1.1"])
         try:
-            certificate = x509.load_pem_x509_certificate(self._certificate.read_bytes())
-            context.load_cert_chain(self._certificate, self._key, password=_refuse_password)
+            chain, key = pem or (self._certificate.read_bytes(), self._key.read_bytes())
+            certificate = x509.load_pem_x509_certificate(chain)
+            with memory_file(chain) as chain_path, memory_file(key) as key_path:
+                context.load_cert_chain(chain_path, key_path, password=_refuse_password)
         except OSError as error:  # ssl.SSLError, too
             path = error.filename or f"{self._certificate} and {self._key}"
             raise ConfigError(
@@ -118,7 +137,7 @@ class Certificate:
             ) from error
         except ValueError as error:
             raise ConfigError(f"s3.tls_certificate: {self._certificate}: {error}") from error
-        return _Loaded(context, certificate.not_valid_after_utc)
+        return _Loaded(context, certificate.not_valid_after_utc, (chain, key))
 
 
 def _refuse_password() -> bytes:

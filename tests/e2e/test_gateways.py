@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import socket
+import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -18,6 +19,7 @@ from tests.bench.measure import tcp_connections
 from tests.e2e.client import Client
 from tests.e2e.cluster import running_cluster
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
+from tests.s3.http.test_tls import make_files
 
 pytestmark = pytest.mark.e2e
 
@@ -186,6 +188,27 @@ def test_a_gateway_that_is_killed_is_replaced_and_no_key_is_away_meanwhile(node)
     node.wait_logged("signal 9")
     with clients_of_all(node) as clients:
         assert statuses(clients, "GET", f"/some/large-{KEYS[0]}") == {200}
+
+
+def test_a_new_gateway_serves_the_certificate_in_force_if_the_files_are_unusable(tmp_path):
+    make_files(tmp_path)
+    node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
+    node.settings = NO_RESERVE | {
+        "STORECTL_S3_TLS_CERTIFICATE": str(tmp_path / "cert.pem"),
+        "STORECTL_S3_TLS_KEY": str(tmp_path / "key.pem"),
+    }
+    node.start()
+    with contextlib.ExitStack() as stack:
+        stack.callback(node.kill)
+        make_files(tmp_path, name="renewed")
+        node.process.send_signal(signal.SIGHUP)
+        node.wait_logged("CertificateRead")
+        (tmp_path / "key.pem").write_text("junk")
+        for pid in gateways_of(node):
+            os.kill(pid, signal.SIGKILL)
+        until(lambda: node.log.read_text().count("signal 9") == 3)
+        served = ssl.get_server_certificate((node.host, urlsplit(node.endpoint).port), timeout=20)
+        assert served == (tmp_path / "cert.pem").read_text()
 
 
 def test_a_gateway_that_hangs_keeps_no_new_client_waiting(node):

@@ -41,6 +41,8 @@ class ProcessState:
     is_stopping: bool
     # The node's certificate, key and CAs, as PEM, or None if it has no peer port.
     credentials: tuple[bytes, bytes, tuple[bytes, ...]] | None = attrs.field(repr=False)
+    # The S3 port's certificate and key, as PEM, for a gateway that starts while their files are unusable.
+    s3_certificate: tuple[bytes, bytes] | None = attrs.field(repr=False)
     drive_paths: Mapping[DriveId, bytes]  # of the drives whose shard files may be read directly
     clock_error_ms: int  # injected by `storectl chaos`
     is_cut_off: bool  # injected by `storectl chaos`

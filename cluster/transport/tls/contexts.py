@@ -2,6 +2,8 @@
 
 import os
 import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from cluster.transport.tls.identity import PeerCredentials
@@ -45,11 +47,17 @@ def _make_context(protocol: int, names: list[str]) -> ssl.SSLContext:
 
 
 def _load(context: ssl.SSLContext, credentials: PeerCredentials) -> None:
-    """Loads the credentials through an anonymous in-memory file, because Python's ssl reads keys only from files."""
     context.load_verify_locations(cadata=b"".join(credentials.authorities).decode())
+    with memory_file(credentials.certificate + credentials.key) as path:
+        context.load_cert_chain(path)
+
+
+@contextmanager
+def memory_file(content: bytes) -> Iterator[str]:
+    """Yields the path of an anonymous in-memory file, because Python's ssl reads keys only from files."""
     handle = os.memfd_create("credentials")
     try:
-        os.write(handle, credentials.certificate + credentials.key)
-        context.load_cert_chain(f"/proc/self/fd/{handle}")
+        os.write(handle, content)
+        yield f"/proc/self/fd/{handle}"
     finally:
         os.close(handle)
