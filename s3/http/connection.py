@@ -53,9 +53,11 @@ class Connection:
         remote: str,
         emit: Callable[[object], None],
         resolve: Callable[[RequestHead], RequestHead],
+        count_idle: Callable[[int], None],
     ) -> None:
         self._client, self._handler, self._remote, self._emit = client, handler, remote, emit
         self._resolve = resolve  # finds the client behind a proxy
+        self._count_idle = count_idle  # called with 1 when `busy` ends, and with -1 when it begins
         self._tls = ""  # see RequestHead
         self._pending = bytearray()  # received but not yet parsed
         self.scope = trio.CancelScope()
@@ -155,6 +157,8 @@ class Connection:
                 self._early_unsent = unsent[self._client.send_some([unsent]) :]
 
     def _begin_phase(self, *, busy: bool, handling: bool) -> None:
+        if busy != self.busy:
+            self._count_idle(-1 if busy else 1)
         self.busy, self.reading_head = busy, False
         self.since = trio.current_time()
         if busy:  # otherwise the client may still be reading the last response

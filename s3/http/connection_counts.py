@@ -10,8 +10,8 @@ import mmap
 # Addresses are hashed into this many counters, by Python's keyed hash, which forked processes inherit. Two addresses
 # that collide share one limit.
 _ADDRESS_SLOTS = 1 << 16
-_TOTAL, _IS_ACCEPTING = _ADDRESS_SLOTS, _ADDRESS_SLOTS + 1
-_STRIDE = _ADDRESS_SLOTS + 2  # counters of one process
+_TOTAL, _IS_ACCEPTING, _IDLE = range(_ADDRESS_SLOTS, _ADDRESS_SLOTS + 3)
+_STRIDE = _ADDRESS_SLOTS + 3  # counters of one process
 _COUNTER_BYTES = 4
 
 
@@ -33,6 +33,10 @@ class ConnectionCounts:
         self._own[hash(address) % _ADDRESS_SLOTS] += change
         self._own[_TOTAL] += change
 
+    def add_idle(self, change: int) -> None:
+        """Counts a connection of this process that has become idle (1), or is no longer idle (-1)."""
+        self._own[_IDLE] += change
+
     def clear(self) -> None:
         """Forgets all connections of this process, which has ended."""
         self._own.cast("B")[:] = bytes(self._own.nbytes)
@@ -49,6 +53,14 @@ class ConnectionCounts:
     def of_address(self, address: str) -> int:
         """Returns the number of connections from one address in all processes."""
         return sum(self._counts[hash(address) % _ADDRESS_SLOTS :: _STRIDE])
+
+    @property
+    def only_others_have_idle(self) -> bool:
+        """Whether this process has no idle connection, but another one that takes new connections has."""
+        counts = zip(
+            self._counts[_IDLE::_STRIDE], self._counts[_IS_ACCEPTING::_STRIDE], strict=True
+        )
+        return not self._own[_IDLE] and any(idle > 0 and accepts for idle, accepts in counts)
 
     @property
     def is_above_average(self) -> bool:

@@ -133,6 +133,11 @@ class HttpServer:
                 for _ in range(_ACCEPTED_AT_ONCE):
                     if self._counts.is_above_average and not is_overdue:
                         break
+                    is_full = self._counts.total >= self._settings.max_connections
+                    if is_full and self._counts.only_others_have_idle:
+                        # This process would have to refuse the client, but another can replace an idle connection.
+                        await trio.sleep(_YIELD_POLLS * _YIELD_SECONDS)
+                        break
                     try:
                         client, _ = waiting.accept()
                     except (BlockingIOError, ConnectionAbortedError):
@@ -179,7 +184,10 @@ class HttpServer:
             if self._certificate is None
             else TlsClientSocket(sock, self._certificate.context)
         )
-        connection = Connection(client, self._handler, remote, self._emit, self._resolve)
+        connection = Connection(
+            client, self._handler, remote, self._emit, self._resolve, self._counts.add_idle
+        )
+        self._counts.add_idle(1)
         connection.closing = self._accepting.cancel_called
         self._connections.add(connection)
         connections.start_soon(self._run, connection, sock, remote)
@@ -208,6 +216,8 @@ class HttpServer:
         finally:
             self._connections.discard(connection)
             self._counts.add(address_group(remote), -1)
+            if not connection.busy:
+                self._counts.add_idle(-1)
             sock.close()
 
     async def _sweep(self) -> None:

@@ -245,6 +245,17 @@ def test_the_limits_of_connections_hold_for_the_node(tmp_path, setting):
         until(lambda: 0 < sum(map(tcp_connections, gateways_of(node))) <= 4)
 
 
+def test_at_the_limit_a_new_connection_replaces_an_idle_one_of_any_gateway(tmp_path):
+    node = NodeProcess(tmp_path, 1, "AKSOME", "some-secret-key", ("--workers=3",))
+    node.settings = NO_RESERVE | {"STORECTL_S3_MAX_CONNECTIONS": "2"}
+    node.start()
+    with contextlib.ExitStack() as stack:
+        stack.callback(node.kill)
+        for _ in range(15):
+            assert stack.enter_context(client_of(node)).ask("GET", "/-/live")[0] == 200
+        until(lambda: sum(map(tcp_connections, gateways_of(node))) <= 2)
+
+
 @pytest.mark.parametrize("end", ["stop", "kill", "kill the storage process"])
 def test_gateways_end_with_their_node(tmp_path, end):
     with (

@@ -57,7 +57,12 @@ def serve_connection(data):
             theirs.sendall(data)
             theirs.shutdown(socket.SHUT_WR)
             connection = Connection(
-                ClientSocket(sock), store, "10.0.0.1", store.events.append, PROXIES.resolve
+                ClientSocket(sock),
+                store,
+                "10.0.0.1",
+                store.events.append,
+                PROXIES.resolve,
+                lambda _: None,
             )
             await connection.serve(REQUESTS_PER_CONNECTION)
         return all(event.method != "-" for event in store.events if isinstance(event, Answered))
