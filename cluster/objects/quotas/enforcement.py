@@ -2,7 +2,7 @@
 
 Each process counts its own writes in memory. Once a second it adds them to the account's ledger and reads what the
 other processes have added. Several processes together can therefore exceed a quota by what they write in two seconds.
-Counts that a process had not yet added when it died are restored by the daily recount.
+Counts that a process had not yet added when it died are restored by the next recount.
 """
 
 import math

@@ -1,6 +1,7 @@
 """Counts a bucket by scanning its versions and open uploads, and corrects the ledger of its account.
 
-This runs when a bucket gets a quota, and then every day, because a process that dies loses its last counts.
+This runs when a bucket gets a quota, after a gateway has died, and every day, because a process that dies loses
+its last counts.
 """
 
 from collections.abc import Callable
