@@ -44,6 +44,7 @@ from s3.protocol.messages import (
     Response,
     http_date,
 )
+from s3.protocol.names import is_bucket_name
 from s3.protocol.router import (
     HEALTH,
     NOT_IMPLEMENTED,
@@ -280,7 +281,7 @@ class S3Service:
                 raise
 
         is_short = body.length is not None and body.length <= MAX_REPLAYED_BYTES
-        if is_short and operation.name in self._use_cached_bucket:
+        if is_short and operation.name in self._use_cached_bucket and is_bucket_name(target.bucket):
             cached = context.objects.cached_bucket(target.bucket)
             if cached is not None:
                 return await run_on_cached_bucket(cached, body, new_access, run)

@@ -36,6 +36,7 @@ def test_one_seed_is_one_run_and_the_runs_do_what_they_are_for():
     assert outcomes.count("ok") > len(outcomes) / 2
 
 
+@pytest.mark.long  # a search through random runs
 def test_a_hint_that_is_forgotten_before_it_is_delivered_is_noticed(monkeypatch):
     async def forget(*_):
         """Nobody is told."""
