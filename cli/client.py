@@ -6,6 +6,8 @@ This module imports nothing from the server, because that would slow down the st
 import http.client
 import json
 import socket
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar, cast
 from urllib.parse import urlencode
@@ -50,20 +52,31 @@ def send_request(state: Path, request: AdminRequest[_R]) -> _R:
         OSError: No node answers, or its response cannot be decoded.
     """
     method, target = request.route.split()
-    fields, body = msgspec.to_builtins(request), None
+    fields, body = msgspec.to_builtins(request), ""
     if request.is_change():
         body = json.dumps(fields)
     elif given := {name: value for name, value in fields.items() if value is not None}:
         target += "?" + urlencode(given, doseq=True, errors="surrogateescape")
-    connection = _UnixConnection(state)
     try:
-        connection.request(method, target, body)
-        response = connection.getresponse()
-        content = json.loads(response.read())
+        with exchange(state, method, target, {}, body.encode()) as response:
+            content = json.loads(response.read())
         if response.status != 200:
             raise AdminError(response.status, content["error"])
         return cast("_R", msgspec.convert(content, request.response_type()))
-    except (http.client.HTTPException, ValueError, msgspec.ValidationError) as error:
+    except (ValueError, msgspec.ValidationError) as error:
+        raise OSError(f"the response is incomplete, or from another version: {error}") from error
+
+
+@contextmanager
+def exchange(
+    state: Path, method: str, target: str, headers: Mapping[str, str], body: bytes
+) -> Iterator[http.client.HTTPResponse]:
+    """Sends an HTTP request for a target such as "/drives?node=a", and yields the response. Raises OSError."""
+    connection = _UnixConnection(state)
+    try:
+        connection.request(method, target, body or None, dict(headers))
+        yield connection.getresponse()
+    except http.client.HTTPException as error:
         raise OSError(f"the response is incomplete, or from another version: {error}") from error
     finally:
         connection.close()

@@ -5,7 +5,7 @@ before routing. A request with a wrong signature never reaches storage. An unsig
 other.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -24,7 +24,7 @@ from s3.authorization.cached_buckets import (
     run_on_cached_bucket,
 )
 from s3.authorization.facts import RequestFacts
-from s3.authorization.reauthorization import ReauthorizedBody
+from s3.authorization.reauthorization import Identify, ReauthorizedBody, identify_again
 from s3.browsers.cross_origin import CorsHandler
 from s3.browsers.form_upload import read_form_upload
 from s3.buckets.lookup import BucketLookup
@@ -134,14 +134,19 @@ class S3Service:
         """Replaces the settings for the requests that follow."""
         self._settings = settings
 
-    async def handle(self, head: RequestHead, body: RequestBody) -> Response:
-        """See s3.protocol.messages.Handler."""
+    async def handle(
+        self, head: RequestHead, body: RequestBody, identify: Identify | None = None
+    ) -> Response:
+        """See s3.protocol.messages.Handler. With `identify`, the request needs no signature; see s3.delegation."""
         began = self._context.now()
         request_id = self._new_id()
         trace = _Trace(head.headers)
         code: str | None = None
         try:
-            response = await self._answer(head, body, request_id, trace)
+            if identify is None:
+                response = await self._answer(head, body, request_id, trace)
+            else:
+                response = await self._answer_delegated(head, body, identify, request_id, trace)
         except S3Error as error:
             trace.reason = error.reason or error.message
             code, response = error.code, _error_response(head, error, request_id)
@@ -233,17 +238,37 @@ class S3Service:
         if found.operation == POST_OBJECT:
             return await self._post_object(head, body, request_id, trace)
         verified, credential = await self._authenticate(sent, head)
-        return await self._run(
-            head, found, body, verified, credential, request_id=request_id, trace=trace
-        )
+        return await self._run_signed(head, found, body, verified, credential, request_id, trace)
+
+    async def _answer_delegated(
+        self, head: RequestHead, body: RequestBody, identify: Identify, request_id: str, trace: "_Trace"
+    ) -> Response:  # fmt: skip
+        self._settings.limits.address.check(address_group(head.remote), trio.current_time())
+        route = trace.route = self._router.route(head)
+        identity = await identify()
+        if route.operation in {PREFLIGHT, POST_OBJECT}:
+            raise S3Error("NotImplemented", "Only the S3 port serves forms and preflight requests.")
+        # The scope makes policies that require Signature Version 4 accept the request.
+        verified = Verified(
+            access_key=identity.access_key, presigned=False, signature="", scope="delegated",
+            payload=head.headers.get(b"x-amz-content-sha256") or UNSIGNED_PAYLOAD,
+        )  # fmt: skip
+        return await self._run(head, route, body, verified, identity, identify, request_id, trace)
+
+    def _run_signed(
+        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
+        request_id: str, trace: "_Trace",
+    ) -> Awaitable[Response]:  # fmt: skip
+        identity = ANONYMOUS if credential is None else credential.identity
+        identify = partial(identify_again, self._credentials, credential)
+        return self._run(head, route, body, verified, identity, identify, request_id, trace)
 
     async def _run(
-        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
-        *, request_id: str, trace: "_Trace",
+        self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, identity: Identity,
+        identify: Identify, request_id: str, trace: "_Trace",
     ) -> Response:  # fmt: skip
         """Authorizes an authenticated request, and runs its operation."""
         context, limits, now = self._context, self._settings.limits, self._context.now()
-        identity = ANONYMOUS if credential is None else credential.identity
         trace.route, trace.headers, trace.identity = route, head.headers, identity
         if identity.access_key:
             limits.access_key.check(identity.access_key, trio.current_time())
@@ -263,7 +288,7 @@ class S3Service:
 
         async def run(access: RequestAccess, body: RequestBody) -> Response:
             if body.length != 0:
-                body = ReauthorizedBody(body, access, self._credentials, credential)
+                body = ReauthorizedBody(body, access, identify)
             request = S3Request(
                 head=head, route=route, raw_body=body, verified=verified, identity=identity, request_id=request_id,
                 target=target, access=access, start_early=start_early,
@@ -311,9 +336,9 @@ class S3Service:
             head, body, trace.route, self._credentials,
             region=settings.region, signature_v2=settings.signature_v2, now=self._context.now(),
         )  # fmt: skip
-        stored = await self._run(
-            form.head, form.route, form.body, form.verified, form.credential, request_id=request_id, trace=trace
-        )  # fmt: skip
+        stored = await self._run_signed(
+            form.head, form.route, form.body, form.verified, form.credential, request_id, trace
+        )
         return form.answer(stored)
 
     async def _authenticate(

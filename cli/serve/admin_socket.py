@@ -33,6 +33,7 @@ from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
 from cluster.node.running import Node
 from cluster.state.directory import SOCKET
+from s3.delegation import DelegatedS3, local_caller
 from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
@@ -64,11 +65,14 @@ class AdminHandler:
         self,
         operations: OperationTable,
         execute: Callable[[AdminRequest[Any], AdminCaller], Awaitable[Any]],
+        s3: DelegatedS3 | None = None,
     ) -> None:
-        self._operations, self._execute = operations, execute
+        self._operations, self._execute, self._s3 = operations, execute, s3
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """See s3.protocol.messages.Handler."""
+        if head.path == b"/s3" and self._s3 is not None:
+            return await self._s3.handle(head, body, local_caller(head.remote))
         try:
             kind = self._operations.find(f"{head.method} {head.path.decode('latin-1')}").request
             if kind.is_change():
@@ -88,11 +92,11 @@ class AdminHandler:
         return _json(status, {"error": message})
 
 
-def open_admin(node: Node, operations: OperationTable, emit: Emit) -> AdminHandler:
+def open_admin(node: Node, operations: OperationTable, emit: Emit, s3: DelegatedS3) -> AdminHandler:
     """Returns the handler for a running node, and lets the node accept requests that its peers forward."""
     service = AdminService(node, operations, emit)
     node.core.server.on_forward = service.answer_peer
-    return AdminHandler(operations, service.execute)
+    return AdminHandler(operations, service.execute, s3)
 
 
 def open_bootstrap_admin(

@@ -16,6 +16,7 @@ from cluster.access.resolve import Holder
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
+from s3.delegation import DelegatedS3
 from s3.errors import S3Error
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
@@ -48,16 +49,17 @@ class FrontEnd:
         self._certificate, self._log, self._shared = certificate, log, shared
         own_drives = sum(ref.node == core.me for ref in core.layout.all_drives())
         self._max_connections = files_for_clients(own_drives)
+        context = Context(
+            objects=core.store,
+            region=config.region,
+            now=machine.now,
+            clock_doubt=core.clock_doubt,
+            offload=machine.offload,
+            key_encryption_keys=core.key_encryption_keys,
+            find_id=core.directory.find_id,
+        )
         self._service = S3Service(
-            Context(
-                objects=core.store,
-                region=config.region,
-                now=machine.now,
-                clock_doubt=core.clock_doubt,
-                offload=machine.offload,
-                key_encryption_keys=core.key_encryption_keys,
-                find_id=core.directory.find_id,
-            ),
+            context,
             settings=self._service_settings(config),
             credentials=_NodeCredentials(core, refusal),
             health=health,
@@ -70,6 +72,7 @@ class FrontEnd:
             counts=shared.connections.for_process(number),
         )  # fmt: skip
         self.serve, self.stop = self._server.serve, self._server.stop
+        self.delegated = DelegatedS3(self._service, context)
 
     async def configure(self, config: Config) -> None:
         """Applies the reloadable settings, and reloads the certificate."""

@@ -101,6 +101,7 @@ class _Running:
         self._starting = trio.CancelScope()
         self._node: Node | None = None  # once it serves clients
         self._certificate: Certificate | None = None
+        self._front_end: FrontEnd | None = None
         self._s3_servers: list[FrontEnd | GatewayPool] = []
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
@@ -123,6 +124,8 @@ class _Running:
             self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
             for server in self._s3_servers:
                 await server.configure(config)
+            if self._front_end is not None and self._front_end not in self._s3_servers:
+                await self._front_end.configure(config)
             self._emit(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
@@ -176,8 +179,11 @@ class _Running:
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         listeners = await _open_port(self._config.address)
-        admin = self._admin_server(admin_socket.open_admin(node, self._operations, self._emit))
-        self._s3_servers = self._make_s3_servers(node)
+        front_end = self._front_end = self._make_front_end(node)
+        admin = self._admin_server(
+            admin_socket.open_admin(node, self._operations, self._emit, front_end.delegated)
+        )
+        self._s3_servers = self._make_s3_servers(node, front_end)
         async with trio.open_nursery() as nursery:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
             for server in self._s3_servers:
@@ -194,7 +200,15 @@ class _Running:
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
 
-    def _make_s3_servers(self, node: Node) -> list[FrontEnd | GatewayPool]:
+    def _make_front_end(self, node: Node) -> FrontEnd:
+        """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
+        return FrontEnd(
+            self._config, node.core, health=NodeHealth(node), refusal=node.describe_refusal,
+            certificate=self._certificate, machine=self._machine, log=self._log, shared=self._shared,
+            extensions=self._extensions.values(),
+        )  # fmt: skip
+
+    def _make_s3_servers(self, node: Node, front_end: FrontEnd) -> list[FrontEnd | GatewayPool]:
         config, machine, shared = self._config, self._machine, self._shared
         health = NodeHealth(node)
         servers: list[FrontEnd | GatewayPool] = []
@@ -205,11 +219,7 @@ class _Running:
                 )
             )
         if shared.storage_serves:
-            servers.append(FrontEnd(
-                config, node.core, health=health, refusal=node.describe_refusal,
-                certificate=self._certificate, machine=machine, log=self._log, shared=shared,
-                extensions=self._extensions.values(),
-            ))  # fmt: skip
+            servers.append(front_end)
         return servers
 
     def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:

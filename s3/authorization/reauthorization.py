@@ -4,22 +4,26 @@ A client can delay the end of its body until after its access has been revoked, 
 last moment. No operation commits anything before it has read the end of its body, so this one check covers all of them.
 """
 
+from collections.abc import Awaitable, Callable
+
 import attrs
 
 from s3.authorization.access import RequestAccess
 from s3.errors import S3Error
 from s3.protocol.messages import RequestBody
-from s3.request import ANONYMOUS, Credential, Credentials
+from s3.request import ANONYMOUS, Credential, Credentials, Identity
+
+# Returns the caller of a request with its current permissions. Raises S3Error if its credential has been revoked.
+Identify = Callable[[], Awaitable[Identity]]
 
 
 @attrs.frozen
 class ReauthorizedBody:
-    """A RequestBody that repeats authorization at its end. `credential` signed the request, or is None."""
+    """A RequestBody that repeats authorization at its end."""
 
     _body: RequestBody
     _access: RequestAccess
-    _credentials: Credentials
-    _credential: Credential | None
+    _identify: Identify
 
     @property
     def length(self) -> int | None:
@@ -31,12 +35,16 @@ class ReauthorizedBody:
         count = await self._body.readinto(buffer)
         if count:
             return count
-        identity = ANONYMOUS
-        if self._credential is not None:
-            access_key = self._credential.identity.access_key
-            current = await self._credentials.find(access_key)
-            if current is None or current.secret != self._credential.secret:
-                raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
-            identity = current.identity
-        await self._access.renew(identity)
+        await self._access.renew(await self._identify())
         return 0
+
+
+async def identify_again(credentials: Credentials, credential: Credential | None) -> Identity:
+    """Implements Identify for a request that `credential` has signed, or with None for an unsigned one."""
+    if credential is None:
+        return ANONYMOUS
+    access_key = credential.identity.access_key
+    current = await credentials.find(access_key)
+    if current is None or current.secret != credential.secret:
+        raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
+    return current.identity

@@ -1,0 +1,95 @@
+"""Runs S3 operations for commands, through the admin interface of a node. Bodies must fit into memory."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+from urllib.parse import quote, urlencode
+from xml.etree import ElementTree as ET
+
+from cli import exits
+from cli.client import exchange, require_state
+from cli.exits import fail
+
+_EXIT_STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}
+
+
+class S3Refusal(Exception):  # noqa: N818 - S3Error is the server's class
+    """An error response, with its HTTP status and its S3 error code, which is empty for a HEAD."""
+
+    def __init__(self, status: int, code: str, message: str) -> None:
+        super().__init__(f"{message} ({code})" if code else message)
+        self.status, self.code = status, code
+
+
+class S3Answer(NamedTuple):
+    """A successful response. The names of the headers are in lower case."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+    def xml(self) -> ET.Element:
+        """Parses the body, and removes the namespace from its tags. Raises OSError if it is malformed."""
+        try:
+            root = ET.fromstring(self.body)  # noqa: S314 - it comes from the node
+        except ET.ParseError as error:
+            raise OSError(f"the response is not XML: {error}") from error
+        for element in root.iter():
+            element.tag = element.tag.rpartition("}")[2]
+        return root
+
+
+def call_s3(
+    state: Path | None,
+    method: str,
+    bucket: str = "",
+    key: str = "",
+    *,
+    query: Mapping[str, str] | None = None,
+    headers: Mapping[str, str] | None = None,
+    body: bytes = b"",
+    account: str = "*",
+) -> S3Answer:
+    """Like `send_s3`, but ends the command if the node refuses the request or does not answer."""
+    node = require_state(state)
+    try:
+        return send_s3(
+            node, method, bucket, key, query=query, headers=headers, body=body, account=account
+        )
+    except S3Refusal as error:
+        subject = f"{bucket}: " if bucket else ""
+        fail(f"{subject}{error}", _EXIT_STATUSES.get(error.status, exits.FAILED))
+    except OSError as error:
+        fail(f"no node answers at {node}: {error}", exits.UNREACHABLE)
+
+
+def send_s3(
+    state: Path,
+    method: str,
+    bucket: str = "",
+    key: str = "",
+    *,
+    query: Mapping[str, str] | None = None,
+    headers: Mapping[str, str] | None = None,
+    body: bytes = b"",
+    account: str = "*",
+) -> S3Answer:
+    """Runs an S3 operation. For `account`, see s3.delegation.S3Call; by default it is the one that owns the bucket.
+
+    Raises:
+        S3Refusal: The node has refused the request.
+        OSError: No node answers.
+    """
+    address = {"bucket": bucket, "key": key, "account": account}
+    parameters = {name: value for name, value in address.items() if value} | dict(query or {})
+    target = f"/s3?{urlencode(parameters, errors='surrogateescape', quote_via=quote)}"
+    with exchange(state, method, target, headers or {}, body) as response:
+        names = {name.lower(): value for name, value in response.getheaders()}
+        answer = S3Answer(response.status, names, response.read())
+    is_xml = names.get("content-type") == "application/xml" and answer.body
+    # A long operation that has already sent status 200 reports its error in the body.
+    if is_xml and b"<Error>" in answer.body and (root := answer.xml()).tag == "Error":
+        raise S3Refusal(answer.status, root.findtext("Code", ""), root.findtext("Message", ""))
+    if answer.status >= 300:
+        raise S3Refusal(answer.status, "", answer.body.decode(errors="replace").strip())
+    return answer

@@ -1,0 +1,185 @@
+"""S3 operations on behalf of admin callers obey the same rules as on the S3 port, and never serve active content."""
+
+import json
+import random
+from urllib.parse import urlencode
+
+import attrs
+import pytest
+import trio
+
+from cluster.objects.read.get import ReadyBytes
+from s3.browsers.inert import safe_file_name
+from s3.delegation import DelegatedS3, S3Caller, copy_next, local_caller
+from s3.errors import S3Error
+from s3.policies.language import EVERYTHING, grants_of
+from s3.protocol.messages import Headers, RequestHead
+from s3.request import Context, Identity
+from s3.service import S3Service, S3ServiceSettings
+from tests.s3.client import Raw, _read
+from tests.s3.fake_objects import FakeObjects
+from tests.s3.test_service import FixedHealth, OneKey
+
+LOCAL = local_caller("uid=0")
+
+
+def user(*statements, owner="root", **facts):
+    grants = grants_of((json.dumps({"Version": "2012-10-17", "Statement": statements}),))
+    identity = Identity(access_key="AK", owner=owner, user="ann", grants=grants)
+
+    async def identify():
+        return identity
+
+    return S3Caller(identify=identify, **{"remote": "10.0.0.1", "is_secure": False} | facts)
+
+
+def allow(action="s3:*", **condition):
+    statement = {"Effect": "Allow", "Action": action, "Resource": "*"}
+    return statement | ({"Condition": condition} if condition else {})
+
+
+@pytest.fixture
+async def send():
+    async def find_id(account, _user):
+        return account if account in {"root", "sales"} else None
+
+    context = Context(
+        objects=FakeObjects(),
+        region="",
+        now=lambda: 1.7e9,
+        offload=trio.to_thread.run_sync,
+        find_id=find_id,
+    )
+    service = S3Service(
+        context,
+        settings=S3ServiceSettings(base_domains=("test",)),
+        credentials=OneKey(None),
+        health=FixedHealth(),
+        rng=random.Random(1),
+        emit=lambda event: None,
+    )
+
+    async def send(caller, method, *pairs, body=b"", headers=(), **query):
+        items = [(b"host", b"console.test"), (b"content-length", b"%d" % len(body)), *headers]
+        head = RequestHead(
+            method=method,
+            path=b"/s3",
+            query=urlencode([*query.items(), *pairs]).encode(),
+            headers=Headers(items),
+            remote="unused",
+        )
+        return await _read(await DelegatedS3(service, context).handle(head, Raw(body), caller))
+
+    assert (await send(LOCAL, "PUT", bucket="photos")).status == 200
+    return send
+
+
+@pytest.mark.parametrize("key", ["..", "a/../b", "/", "//a//", "%2F+ #?", "\x01\n", "é" * 512])
+async def test_a_key_is_stored_as_it_is_given(send, key):
+    await send(LOCAL, "PUT", bucket="photos", key=key, body=b"data")
+    assert (await send(LOCAL, "GET", bucket="photos", key=key)).body == b"data"
+    listing = await send(LOCAL, "GET", ("encoding-type", "url"), bucket="photos", prefix=key)
+    assert len(listing.texts("Contents/Key")) == 1
+
+
+@pytest.mark.parametrize(
+    "pairs",
+    [
+        [("bucket", "photos"), ("key", "")],
+        [("key", "photos")],
+        [("bucket", ""), ("key", "photos")],
+        [("bucket", "other"), ("bucket", "photos")],
+    ],
+)
+async def test_an_ambiguous_address_deletes_nothing(send, pairs):
+    assert (await send(LOCAL, "DELETE", *pairs)).status == 400
+    assert (await send(LOCAL, "HEAD", bucket="photos")).status == 200
+
+
+async def test_policies_see_the_address_and_the_tls_state_of_the_caller(send):
+    rule = allow(IpAddress={"aws:SourceIp": "10.0.0.0/8"}, Bool={"aws:SecureTransport": "true"})
+    for facts, status in [
+        ({"is_secure": True}, 200),
+        ({"is_secure": False}, 403),
+        ({"is_secure": True, "remote": "192.0.2.1"}, 403),
+    ]:
+        assert (await send(user(rule, **facts), "GET", bucket="photos")).status == status
+
+
+async def test_a_caller_who_is_revoked_during_an_upload_stores_nothing(send):
+    identities = [Identity(access_key="AK", owner="root", grants=EVERYTHING)]
+
+    async def identify():
+        if not identities:
+            raise S3Error("AccessDenied")
+        return identities.pop()
+
+    caller = attrs.evolve(LOCAL, identify=identify)
+    assert (await send(caller, "PUT", bucket="photos", key="k", body=b"data")).status == 403
+    assert (await send(LOCAL, "GET", bucket="photos", key="k")).status == 404
+
+
+async def test_acting_as_another_account_needs_its_permission(send):
+    assert (await send(LOCAL, "PUT", bucket="orders", account="sales")).status == 200
+    assert (await send(LOCAL, "GET", account="sales")).texts("Buckets/Bucket/Name") == ["orders"]
+    for caller, account, status in [
+        (LOCAL, "*", 200),
+        (LOCAL, "", 403),
+        (LOCAL, "nobody", 400),
+        (user(allow()), "*", 403),
+        (user(allow()), "sales", 403),
+        (user(allow(), owner="sales"), "sales", 200),
+    ]:
+        assert (await send(caller, "GET", bucket="orders", account=account)).status == status
+
+
+@pytest.mark.parametrize("account", ["*", "root"])
+async def test_callers_keep_their_own_policies_in_their_own_account(send, account):
+    caller = user(allow("s3:GetObject"), may_act_as_account=True)
+    assert (await send(caller, "DELETE", bucket="photos", account=account)).status == 403
+
+
+async def test_an_object_is_never_active_content(send):
+    chosen = [
+        (b"content-type", b"text/html"),
+        (b"content-disposition", b"inline"),
+        (b"content-encoding", b"gzip"),
+        (b"cache-control", b"public"),
+    ]
+    where = {"bucket": "photos", "key": 'a/"\u202egnp.html'}
+    await send(LOCAL, "PUT", body=b"<script>", headers=chosen, **where)
+    headers = (await send(LOCAL, "GET", ("response-content-type", "text/xml"), **where)).headers
+    assert headers["content-type"] == "application/octet-stream"
+    assert headers["content-disposition"] == "attachment; filename*=UTF-8''__gnp.html"
+    assert headers["content-security-policy"].startswith("sandbox;")
+    assert (headers["x-content-type-options"], headers["cache-control"]) == ("nosniff", "no-store")
+    assert "content-encoding" not in headers
+    assert (await send(LOCAL, "HEAD", **where)).headers["x-stored-content-type"] == "text/html"
+    shown = await send(LOCAL, "GET", preview="image/png", **where)
+    assert shown.headers["content-type"] == "image/png"
+    for kind in ("text/html", "image/svg+xml", "application/pdf"):
+        assert (await send(LOCAL, "GET", preview=kind, **where)).status == 400
+
+
+@pytest.mark.parametrize(
+    ("name", "safe"),
+    [
+        ("report.pdf", "report.pdf"),
+        ("", "_"),
+        ("..", ".._"),
+        ("c:\\a", "c__a"),
+        ("NUL.txt", "_NUL.txt"),
+        ("a\r\n", "a__"),
+        ("é" * 500 + ".jpg", "é" * 118 + ".jpg"),
+    ],
+)
+def test_file_names_are_made_safe(name, safe):
+    assert safe_file_name(name) == safe
+
+
+async def test_a_body_is_copied_in_bounded_pieces():
+    data = random.Random(1).randbytes(600_000)
+    reader, pieces = ReadyBytes(data), []
+    while piece := await copy_next(reader):
+        pieces.append(piece)
+    assert (b"".join(pieces), max(map(len, pieces))) == (data, 256 * 1024)
