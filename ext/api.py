@@ -1,6 +1,7 @@
 """What an extension can add to a node. docs/extending.md has an example."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import attrs
@@ -8,6 +9,8 @@ import attrs
 from cluster.admin.service import AdminOperation
 from cluster.base.events import EventBus
 from cluster.base.supervision import Emit
+from cluster.node.coordinator import Coordinator
+from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
 from s3.operations import S3Operation
 
@@ -24,6 +27,8 @@ class Extension:
         admin_operations: Served by the storage process.
         consumers: For a class of events, the function that is called with each such event of the process. It must not
             block. See cluster.base.events.
+        queries: For a class of questions, the function that answers one in every process, given the coordinator of
+            that process. It must not block. The storage process asks with `node.core.ask_processes`.
         task: Runs in the storage process for as long as the node serves, and is restarted if it raises. It gets the
             node, and a function that publishes an event.
     """
@@ -31,6 +36,9 @@ class Extension:
     s3_operations: Sequence[S3Operation[Any]] = ()
     admin_operations: Sequence[AdminOperation[Any]] = ()
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
+    queries: Mapping[type[ProcessQuery[Any]], Callable[[Coordinator, Any], Any]] = attrs.field(
+        factory=dict
+    )
     task: Callable[[Node, Emit], Awaitable[None]] | None = None
 
 
@@ -42,3 +50,10 @@ def connect_consumers(log: Emit, extensions: Iterable[Extension]) -> EventBus:
         for kind, consumer in extension.consumers.items():
             events.subscribe(kind, consumer)
     return events
+
+
+def connect_queries(core: Coordinator, extensions: Iterable[Extension]) -> None:
+    """Makes a process answer the queries of all extensions."""
+    for extension in extensions:
+        for kind, answer in extension.queries.items():
+            core.queries.register(kind, partial(answer, core))

@@ -17,6 +17,7 @@ import trio
 from cluster.base.errors import ClusterError
 from cluster.base.listening import address_group
 from cluster.objects.model import Bucket
+from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
 from s3.authorization.cached_buckets import (
     CACHED_BUCKET_OPERATIONS,
@@ -37,6 +38,7 @@ from s3.protocol.error_mapping import subject_of, translate
 from s3.protocol.messages import (
     BodyError,
     CanStartEarly,
+    CountsReceived,
     EarlyStart,
     Headers,
     RequestBody,
@@ -48,7 +50,6 @@ from s3.protocol.names import is_bucket_name
 from s3.protocol.router import (
     HEALTH,
     NOT_IMPLEMENTED,
-    NOWHERE,
     POST_OBJECT,
     PREFLIGHT,
     Route,
@@ -63,22 +64,6 @@ from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 _SECONDS_FOR_CORS = 5
-
-
-class Answered(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: a request was answered. It becomes a line of the access log, and never contains a secret."""
-
-    request_id: str
-    remote: str
-    method: str
-    operation: str
-    bucket: str | None
-    key: str | None
-    access_key: str | None
-    status: int
-    code: str | None
-    seconds: float
-    reason: str | None = None  # set for every 5xx status
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -138,10 +123,18 @@ class S3Service:
         self, head: RequestHead, body: RequestBody, identify: Identify | None = None
     ) -> Response:
         """See s3.protocol.messages.Handler. With `identify`, the request needs no signature; see s3.delegation."""
-        began = self._context.now()
-        request_id = self._new_id()
-        trace = _Trace(head.headers)
-        code: str | None = None
+        trace = self._begin(head)
+        try:
+            return self._finish(await self._respond(head, body, identify, trace), trace)
+        except trio.Cancelled:
+            trace.abandon(body.received if isinstance(body, CountsReceived) else 0)
+            raise
+
+    async def _respond(
+        self, head: RequestHead, body: RequestBody, identify: Identify | None, trace: RequestTrace
+    ) -> Response:
+        """Returns the answer to a request, or the response for its error."""
+        request_id = trace.request_id
         try:
             if identify is None:
                 response = await self._answer(head, body, request_id, trace)
@@ -149,77 +142,55 @@ class S3Service:
                 response = await self._answer_delegated(head, body, identify, request_id, trace)
         except S3Error as error:
             trace.reason = error.reason or error.message
-            code, response = error.code, _error_response(head, error, request_id)
+            trace.code, response = error.code, _error_response(head, error, request_id)
         except ClusterError as error:
             translated = translate(error, subject_of(trace.route, trace.headers))
             trace.reason = translated.reason
-            code, response = translated.code, _error_response(head, translated, request_id)
+            trace.code, response = translated.code, _error_response(head, translated, request_id)
         except BodyError:
             # The connection cannot be used again. The client may still read the answer.
-            code = "IncompleteBody"
+            trace.code = "IncompleteBody"
             response = _error_response(head, S3Error("IncompleteBody"), request_id)
             response.close = True
         except Exception as error:  # noqa: BLE001 - a bug in one request must not end the connection's task
             self._emit(Failure(request_id=request_id, error=error))
             trace.reason = "internal error; the traceback is logged with this request id"
-            code, response = (
-                "InternalError",
-                _error_response(head, S3Error("InternalError"), request_id),
-            )
+            trace.code = "InternalError"
+            response = _error_response(head, S3Error("InternalError"), request_id)
         if b"origin" in head.headers:
             # Even a cancelled request must return its response, so that the caller can close the body.
             with trio.move_on_after(_SECONDS_FOR_CORS, shield=True):
                 response.headers += await self._cors.headers_for(head, trace.route.bucket)
         elif trace.identity is not None:
             response.headers += self._cors.vary_for(trace.route.bucket)
-        return self._finish(
-            response, request_id, began, trace, code, remote=head.remote, method=head.method
-        )
+        return response
 
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
         """See s3.protocol.messages.Handler."""
-        began = self._context.now()
-        request_id = self._new_id()
-        response = Response(
-            status=status, headers=[XML_TYPE], body=_error_body(code, message, "", request_id)
-        )
-        trace = _Trace(Headers(()), reason=message)
-        return self._finish(response, request_id, began, trace, code, remote=remote, method="-")
+        head = RequestHead(method="-", path=b"/", query=b"", headers=Headers(()), remote=remote)
+        trace = self._begin(head)
+        trace.code, trace.reason = code, message
+        body = _error_body(code, message, "", trace.request_id)
+        return self._finish(Response(status=status, headers=[XML_TYPE], body=body), trace)
 
-    def _new_id(self) -> str:
-        return f"{self._rng.getrandbits(64):016X}"
+    def _begin(self, head: RequestHead) -> RequestTrace:
+        request_id = f"{self._rng.getrandbits(64):016X}"
+        return RequestTrace(request_id, head, self._context.now(), self._emit)
 
-    def _finish(
-        self, response: Response, request_id: str, began: float, trace: "_Trace", code: str | None,
-        *, remote: str, method: str,
-    ) -> Response:  # fmt: skip
-        """Adds the headers that every response has, and emits the event for the access log."""
-        now = self._context.now()
-        response.headers += _common_headers(request_id, now)
-        self._emit(
-            Answered(
-                request_id=request_id,
-                remote=remote,
-                method=method,
-                operation=trace.route.operation,
-                bucket=trace.route.bucket,
-                key=None if trace.route.key is None else trace.route.key.decode(),
-                access_key=(trace.identity and trace.identity.access_key) or None,
-                status=response.status,
-                code=code,
-                seconds=now - began,
-                reason=self._explain(code, trace) if response.status >= 500 else None,
-            )
-        )
+    def _finish(self, response: Response, trace: RequestTrace) -> Response:
+        """Adds the headers that every response has, and arranges for the event at the end of the response."""
+        response.headers += _common_headers(trace.request_id, self._context.now())
+        trace.reason = self._explain(trace) if response.status >= 500 else ""
+        trace.begin_response(response)
         return response
 
-    def _explain(self, code: str | None, trace: "_Trace") -> str:
+    def _explain(self, trace: RequestTrace) -> str:
         """Returns the reason to log for a failure. A lost quorum is explained with the node's known faults."""
-        faults = self._health.describe_faults() if code == "ServiceUnavailable" else ""
+        faults = self._health.describe_faults() if trace.code == "ServiceUnavailable" else ""
         return f"{trace.reason} ({faults})" if faults else trace.reason
 
     async def _answer(
-        self, head: RequestHead, body: RequestBody, request_id: str, trace: "_Trace"
+        self, head: RequestHead, body: RequestBody, request_id: str, trace: RequestTrace
     ) -> Response:
         domains = self._settings.base_domains
         if head.path.startswith(HEALTH_PREFIX) and host_bucket(head, domains) is None:
@@ -241,7 +212,7 @@ class S3Service:
         return await self._run_signed(head, found, body, verified, credential, request_id, trace)
 
     async def _answer_delegated(
-        self, head: RequestHead, body: RequestBody, identify: Identify, request_id: str, trace: "_Trace"
+        self, head: RequestHead, body: RequestBody, identify: Identify, request_id: str, trace: RequestTrace
     ) -> Response:  # fmt: skip
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
         route = trace.route = self._router.route(head)
@@ -257,7 +228,7 @@ class S3Service:
 
     def _run_signed(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, credential: Credential | None,
-        request_id: str, trace: "_Trace",
+        request_id: str, trace: RequestTrace,
     ) -> Awaitable[Response]:  # fmt: skip
         identity = ANONYMOUS if credential is None else credential.identity
         identify = partial(identify_again, self._credentials, credential)
@@ -265,7 +236,7 @@ class S3Service:
 
     async def _run(
         self, head: RequestHead, route: Route, body: RequestBody, verified: Verified, identity: Identity,
-        identify: Identify, request_id: str, trace: "_Trace",
+        identify: Identify, request_id: str, trace: RequestTrace,
     ) -> Response:  # fmt: skip
         """Authorizes an authenticated request, and runs its operation."""
         context, limits, now = self._context, self._settings.limits, self._context.now()
@@ -328,7 +299,7 @@ class S3Service:
             )
 
     async def _post_object(
-        self, head: RequestHead, body: RequestBody, request_id: str, trace: "_Trace"
+        self, head: RequestHead, body: RequestBody, request_id: str, trace: RequestTrace
     ) -> Response:
         """Handles POST Object, the upload of an HTML form, by running it as a PutObject."""
         settings = self._settings
@@ -378,17 +349,6 @@ def _require_version_4(head: RequestHead, unsigned: frozenset[str]) -> None:
     for name, _ in head.parameters:
         if name in unsigned:
             raise S3Error("AccessDenied", f"{name} needs a request that is signed with Version 4.")
-
-
-@attrs.define
-class _Trace:
-    """What is known about a request so far, for error responses and the access log."""
-
-    headers: Headers  # including those that a presigned URL carries
-    route: Route = NOWHERE
-    identity: Identity | None = None
-    reason: str = ""  # why the request has failed
-    is_counted: bool = False  # against the rate limit of its bucket
 
 
 def _common_headers(request_id: str, now: float) -> list[tuple[bytes, bytes]]:

@@ -26,18 +26,19 @@ from cluster.node.gateways.messages import (
     HealthCheckName,
     StorageReply,
 )
+from cluster.node.queries import EncodedQuery
 from cluster.node.running import core_settings
 from cluster.objects.write_counts import WriteCounts
 from cluster.state.config import Config
 from cluster.transport.base import TransportError
 from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerCredentials
-from ext.api import Extension, connect_consumers
+from ext.api import Extension, connect_consumers, connect_queries
 
 _PEERS_SECONDS = 1.0  # how long to wait for peers before accepting clients
 _LAST_MESSAGES_SECONDS = 0.05  # time to flush one-way messages such as LEARN before exiting
 _HEALTH_SECONDS, _STOP_CHECK_SECONDS = 3.0, 30.0  # timeouts of forwarded health checks
-_UPDATES = msgspec.msgpack.Decoder(GatewayUpdate)
+_REQUESTS = msgspec.msgpack.Decoder(GatewayUpdate | EncodedQuery)
 _REPLIES = msgspec.msgpack.Decoder(StorageReply)
 _CONFIG = msgspec.msgpack.Decoder(Config)
 
@@ -95,7 +96,7 @@ class _Gateway:
         async with trio.open_nursery() as nursery:
 
             async def follow_storage() -> None:
-                await self._channel.run(_UPDATES, self._answer, self._emit)
+                await self._channel.run(_REQUESTS, self._answer, self._emit)
                 nursery.cancel_scope.cancel()
 
             nursery.start_soon(follow_storage)
@@ -118,6 +119,7 @@ class _Gateway:
                 settings=core_settings(shared.for_process(config), shared.write_locks),
                 writes=WriteCounts(state.node, shared.write_counters),
             )  # fmt: skip
+            connect_queries(core, self._extensions.values())
             if process.credentials is not None:
                 credentials = _peer_credentials(*process.credentials)
                 transport.network = self._network = await stack.enter_async_context(
@@ -157,7 +159,12 @@ class _Gateway:
         async for _ in signals:
             self._front_end.stop()
 
-    async def _answer(self, update: GatewayUpdate) -> GatewayReport:
+    async def _answer(self, request: GatewayUpdate | EncodedQuery) -> GatewayReport | bytes:
+        if isinstance(request, EncodedQuery):
+            return self._core.queries.answer_encoded(request)
+        return await self._answer_update(request)
+
+    async def _answer_update(self, update: GatewayUpdate) -> GatewayReport:
         """Applies an update. The first answer tells the storage process that this gateway accepts clients."""
         if not self._has_update.is_set():
             self._update = update

@@ -35,6 +35,7 @@ _RETRY_SECONDS = 1.0  # restart delay for a gateway that exited before it ever a
 _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for requests
 _REQUESTS = msgspec.msgpack.Decoder(GatewayRequest)
 _REPORTS = msgspec.msgpack.Decoder(GatewayReport)
+_ANSWERS = msgspec.msgpack.Decoder(bytes)
 
 
 class GatewayReplaced(msgspec.Struct, frozen=True):
@@ -183,6 +184,7 @@ class GatewayPool:
             nonlocal has_answered
             report = await channel.ask(GatewayUpdate(state, self._describe_process()), _REPORTS)
             has_answered = True
+            core.gateways.serving[number] = partial(channel.ask, replies=_ANSWERS)
             started.set()
             return report
 
@@ -197,6 +199,7 @@ class GatewayPool:
                 _REQUESTS, self._answer, self._machine.emit, partial(core.server.handle, core.me)
             )
             nursery.cancel_scope.cancel()
+        core.gateways.serving.pop(number, None)
         self._shared.connections.for_process(number).clear()
         if has_answered and not self._is_stopping:
             self._has_lost_counts.set()

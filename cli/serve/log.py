@@ -18,11 +18,16 @@ from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 from cli.output.text import escaped
 from cli.serve.line_writer import LineWriter
 from cluster.base.supervision import TaskFailed
-from s3.service import Answered, Failure
+from s3.answered import Answered
+from s3.service import Failure
 
 _STDERR = 2
 _TIMESTAMP = TimeStamper(fmt="iso", key="time")
 _LOGFMT = LogfmtRenderer(bool_as_flag=False)
+_REQUEST_FIELDS = (
+    "request_id", "remote", "method", "operation", "bucket", "key", "access_key", "status", "code", "seconds",
+    "received_bytes", "sent_bytes", "reason",
+)  # fmt: skip
 _CLOSE_SECONDS = 2.0  # how long shutdown waits for a stalled reader
 
 
@@ -42,7 +47,7 @@ class Log:
         if isinstance(event, Answered):
             if self._requests == "none" or (self._requests == "errors" and event.status < 500):
                 return
-            self.line("request", **msgspec.structs.asdict(event))
+            self.line("request", **{name: getattr(event, name) for name in _REQUEST_FIELDS})
         elif isinstance(event, Failure):
             trace = "".join(traceback.format_exception(event.error))
             self.line("bug", request_id=event.request_id, trace=trace)

@@ -35,7 +35,7 @@ from cluster.node.join.server import JoinServer
 from cluster.node.running import Node, find_state_directory, open_node
 from cluster.state.config import Config, expand_drives
 from cluster.state.directory import ENDPOINT_FILE, SOCKET
-from ext.api import Extension, connect_consumers
+from ext.api import Extension, connect_consumers, connect_queries
 from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
@@ -156,6 +156,7 @@ class _Running:
                 shared.for_process(config), machine, os.environ, options,
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
+                connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine).run,
                     "damaged indexes": IndexRenewal(node, emit).run,

@@ -34,6 +34,7 @@ from cluster.membership.gossip import Gossip
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.table import Table
 from cluster.metadata.write_locks import ProcessLocks
+from cluster.node.queries import QueryAnswers
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.store import ObjectStore
 from cluster.objects.write_counts import WriteCounts
@@ -124,6 +125,7 @@ class Coordinator(abc.ABC):
             clock=self.clock, runtime=runtime, node_id=me, nursery=background, settings=settings.objects,
             writes=writes, use_sets=self._use_sets,
         )  # fmt: skip
+        self.queries = QueryAnswers()
         self.vault = Vault()
         self.credentials = AccessKeyLookup(
             table=self.table, vault=self.vault, nursery=background, settings=settings.access

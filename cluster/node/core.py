@@ -7,6 +7,7 @@ represents its node in the cluster.
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import count
+from typing import TypeVar
 
 import trio
 from msgspec.structs import replace
@@ -32,6 +33,7 @@ from cluster.node.coordinator import Coordinator, CoreSettings
 from cluster.node.gateways.group import GatewayGroup
 from cluster.node.gateways.messages import NodeState
 from cluster.node.maintenance import Maintenance
+from cluster.node.queries import ProcessQuery
 from cluster.node.stop_gate import StopGate
 from cluster.objects.write_counts import WriteCounts
 from cluster.topology.changes.history import LayoutAdopted, describe_change
@@ -39,6 +41,8 @@ from cluster.topology.set_usage import SetUsage
 from cluster.transport.base import Transport
 
 STATUS_SECONDS = 5.0  # timeout for the status of a drive
+
+_R = TypeVar("_R")
 
 
 class Core(Coordinator):
@@ -139,6 +143,11 @@ class Core(Coordinator):
             for entry in located:
                 nursery.start_soon(ask, *entry)
         return [found[drive.drive_id] for _, _, drive in located]
+
+    async def ask_processes(self, query: ProcessQuery[_R]) -> dict[int, _R]:
+        """Returns the answers of this process (0) and its gateways (from 1). See GatewayGroup.ask."""
+        answers = await self.gateways.ask(query)
+        return {0: self.queries.answer(query), **answers}
 
     def clock_doubt(self) -> str:
         """See Coordinator."""

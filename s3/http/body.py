@@ -26,7 +26,7 @@ class _Connection(Protocol):
 
 
 class ConnectionBody:
-    """The body of one request. Implements s3.protocol.messages.RequestBody and CanStartEarly."""
+    """The body of one request. Implements s3.protocol.messages.RequestBody and its two extensions."""
 
     def __init__(self, connection: _Connection, head: RequestHead, parser: h11.Connection) -> None:
         self._connection, self._parser = connection, parser
@@ -38,6 +38,7 @@ class ConnectionBody:
         self.wants_continue = (head.headers.raw(b"expect") or b"").lower() == b"100-continue"
         self._chunk = memoryview(b"")
         self._events = 0  # of the parser
+        self.received = 0
 
     @property
     def is_read(self) -> bool:
@@ -75,6 +76,7 @@ class ConnectionBody:
         if not count:
             raise BodyError("the client closed the connection before the end of the body")
         self._left -= count
+        self.received += count
         self._ended = self._left == 0
         return count
 
@@ -103,4 +105,5 @@ class ConnectionBody:
         count = min(len(buffer), len(self._chunk))
         buffer[:count] = self._chunk[:count]
         self._chunk = self._chunk[count:]
+        self.received += count
         return count

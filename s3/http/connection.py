@@ -71,6 +71,7 @@ class Connection:
         self._head: RequestHead | None = None  # of the current or last request
         self._early: EarlyResponse | None = None
         self._early_unsent = b""
+        self._sent = 0  # bytes of the body of the current response
 
     async def serve(self, max_requests: int) -> None:
         """Answers up to `max_requests` requests, until the client disconnects or sends a malformed request.
@@ -109,13 +110,16 @@ class Connection:
         keep = not (response.close or self.closing) and body.is_worth_reading and _keeps_alive(head)
         self.is_download = head.method == "GET" and response.status < 300
         early, self._early = self._early, None
+        self._sent, is_complete = 0, False
         try:
             if early is not None and early.has_begun:
                 keep = keep and early.is_chunked
                 unsent, self._early_unsent = self._early_unsent, b""
                 await self._send(unsent + early.finish(response))
+                self._sent = len(response.body) if isinstance(response.body, bytes) else 0
             else:
                 await self._respond(head, response, keep=keep)
+            is_complete = True
         except BodyError:
             raise
         except Exception as error:
@@ -123,6 +127,8 @@ class Connection:
             if isinstance(error, ClusterError):  # other errors are bugs
                 return False
             raise
+        finally:
+            response.end(received=body.received, sent=self._sent, is_complete=is_complete)
         if keep and not body.is_read:
             await body.skip()
         self._begin_phase(busy=False, handling=False)
@@ -242,6 +248,7 @@ class Connection:
         if isinstance(body, bytes):
             start = response_head(head.http_version, response, len(body), keep=keep)
             await self._send(start if head.method == "HEAD" else start + body)
+            self._sent = 0 if head.method == "HEAD" else len(body)
             return
         try:
             assert response.length is not None
@@ -252,7 +259,7 @@ class Connection:
             left = response.length
             while left:
                 left -= await self._send_some(start, body, left)
-                start = b""
+                start, self._sent = b"", response.length - left
                 await self._client.flush()
                 if left:
                     await self._client.wait_writable()
@@ -266,7 +273,12 @@ class Connection:
         response = self._handler.refuse(self._remote, error.status, error.code, str(error))
         assert isinstance(response.body, bytes)
         start = response_head("1.1", response, len(response.body), keep=False)
-        await self._send(start + response.body)
+        sent = 0
+        try:
+            await self._send(start + response.body)
+            sent = len(response.body)
+        finally:
+            response.end(received=0, sent=sent, is_complete=sent > 0)
         self._begin_phase(busy=False, handling=False)
         await self._linger()
 

@@ -151,19 +151,36 @@ class CanStartEarly(Protocol):
         ...
 
 
+@runtime_checkable
+class CountsReceived(Protocol):
+    """A request body that knows how many of its bytes have been read."""
+
+    received: int
+
+
 class BodyError(Exception):
     """The client disconnected, sent malformed framing, or was too slow. The connection cannot be reused."""
 
 
 @attrs.define(kw_only=True)
 class Response:
-    """A response. `length` is the Content-Length of a streamed `body`, or of a HEAD."""
+    """A response. `length` is the Content-Length of a streamed `body`, or of a HEAD.
+
+    Whoever receives a response from a Handler must close its body and call `end`, whatever happens to the client.
+    """
 
     status: int
     headers: list[tuple[bytes, bytes]] = attrs.field(factory=list)
     body: bytes | Reader = b""
     length: int | None = None
     close: bool = False  # whether this response ends the connection
+    on_end: Callable[[int, int, bool], None] | None = None  # gets the arguments of `end`
+
+    def end(self, *, received: int, sent: int, is_complete: bool) -> None:
+        """Reports the bytes of both bodies that were transferred, and whether the whole response was sent."""
+        on_end, self.on_end = self.on_end, None
+        if on_end is not None:
+            on_end(received, sent, is_complete)
 
 
 class Handler(Protocol):

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from cli.serve.line_writer import LineWriter
 from cli.serve.log import Log
-from s3.service import Answered, Failure
+from s3.answered import Answered
+from s3.service import Failure
 
 FORGED = 'k\n2026-01-01T00:00:00.000+00:00 listening endpoint=evil status=200 "x" \x1b[2J\u2028\x85'
 

@@ -19,7 +19,7 @@ MODULE, PROJECT, CONFIGURATION = re.findall(r"```\w+\n(.*?)```", GUIDE, re.DOTAL
 OTHERS = """
 import msgspec, trio
 from ext.api import Extension
-from s3.service import Answered
+from s3.answered import Answered
 
 class Counted(msgspec.Struct):
     buckets: int

@@ -10,12 +10,12 @@ import trio
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
+from s3.answered import Answered
 from s3.http.client_socket import ClientSocket
 from s3.http.connection import Connection
 from s3.http.guard import HeadError, parse_head
 from s3.http.proxies import TrustedProxies
 from s3.protocol.router import NOT_IMPLEMENTED
-from s3.service import Answered
 from s3.signatures.presigned import with_headers_of_query
 from s3.signatures.sigv2 import SIGNED_PARAMETERS
 from tests.fuzz.store import FuzzedStore

@@ -9,7 +9,7 @@ import s3
 from cluster.base.errors import OverloadedError, QuorumError, StorageFullError
 from s3.errors import CODES
 from s3.http.rate_limits import RateLimit, RateLimits
-from tests.s3.test_service import Empty, FixedHealth, Untouchable, all_run, gateway, request
+from tests.s3.test_service import Empty, FixedHealth, Untouchable, all_run, gateway, request, served
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ async def test_the_log_has_the_reason_and_the_client_does_not(error, status, rea
 
     events, health = [], FixedHealth(faults="node b is down")
     server = gateway(Untouchable(), events, all_run(fail), health=health)
-    answer = await server.handle(request("GET", "/"), Empty())
+    answer = await served(server, request("GET", "/"))
     assert (answer.status, events[-1].reason) == (status, reason)
     assert str(error).encode() not in answer.body
 
@@ -35,7 +35,7 @@ async def test_a_rate_limit_is_named():
     events = []
     server = gateway(Untouchable(), events, limits=RateLimits(address=RateLimit(1)))
     for _ in range(2):
-        await server.handle(request("GET", "/", "none"), Empty())
+        await served(server, request("GET", "/", "none"))
     assert [event.reason for event in events] == [
         None,
         "peer has exceeded its limit of 1 requests a second",
@@ -72,7 +72,7 @@ async def test_each_health_endpoint_has_its_own_check(failing, statuses):
     events = []
     server = gateway(Untouchable(), events, health=FixedHealth(*failing))
     for target in ("/-/ready", "/-/cluster", "/-/cluster/read"):
-        await server.handle(request("GET", target, "none"), Empty())
+        await served(server, request("GET", target, "none"))
     assert [event.status for event in events] == statuses
     assert all(event.reason for event in events if event.status == 503)
 

@@ -20,12 +20,13 @@ from cluster.base.errors import (
     SupersededError,
 )
 from cluster.base.listening import bound_port, open_listeners
+from s3.answered import Answered
 from s3.http.server import HttpServer
 from s3.operations import BUCKET, OBJECT, S3_OPERATIONS, S3Operation
 from s3.policies.language import EVERYTHING, Grants, grants_of
 from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Credential, Identity
-from s3.service import Answered, Failure, S3Service, S3ServiceSettings
+from s3.service import Failure, S3Service, S3ServiceSettings
 from s3.signatures.sigv2 import SIGNED_PARAMETERS, sign
 from s3.signatures.sigv4 import EMPTY_SHA256, sign_request
 from tests.s3.fake_objects import FakeObjects
@@ -96,6 +97,13 @@ def gateway(objects, events, operations=(), grants=EVERYTHING, health=None, **se
     )  # fmt: skip
 
 
+async def served(service, head):
+    """Returns the response to a request without a body, after ending it as a server does."""
+    response = await service.handle(head, Empty())
+    response.end(received=0, sent=0, is_complete=True)
+    return response
+
+
 def request(method, target, kind="good", host="h", more=(), payload=EMPTY_SHA256):
     path, _, query = target.partition("?")
     items = [(b"host", host.encode()), *more]
@@ -144,7 +152,7 @@ async def test_without_a_signature_only_acls_are_read(method, target):
 @pytest.mark.parametrize(("method", "target"), TARGETS)
 async def test_storage_is_not_reached_without_a_good_signature(method, target, kind):
     events = []
-    answer = await gateway(Untouchable(), events).handle(request(method, target, kind), Empty())
+    answer = await served(gateway(Untouchable(), events), request(method, target, kind))
     assert answer.status in {400, 403}
     assert not [event for event in events if isinstance(event, Failure)]
     assert SECRET not in repr(events)
@@ -271,10 +279,8 @@ async def one(error, method="GET"):
         raise error
 
     events = []
-    answer = await gateway(FakeObjects(), events, all_run(operation)).handle(
-        request(method, "/bucket/key"), Empty()
-    )
-    return answer, events
+    service = gateway(FakeObjects(), events, all_run(operation))
+    return await served(service, request(method, "/bucket/key")), events
 
 
 @pytest.mark.parametrize(

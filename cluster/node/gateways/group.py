@@ -6,6 +6,7 @@ storage process forwards the notification to every gateway before it replies.
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from typing import TypeVar
 
 import attrs
 import trio
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from cluster.base.ids import NodeId
 from cluster.drives.remote.messages import StopOutlook
 from cluster.node.gateways.messages import GatewayReport, NodeState
+from cluster.node.queries import EncodedQuery, ProcessQuery
 from cluster.transport.base import TransportError
 
 HEARTBEAT_SECONDS = 0.5
@@ -23,6 +25,9 @@ _HEARTBEAT_TIMEOUT_SECONDS = 4.0
 # Misses are counted rather than timed, so that a pause of the whole machine costs only one heartbeat.
 _MISSED_HEARTBEATS = 3
 
+_R = TypeVar("_R")
+
+SendQuery = Callable[[EncodedQuery], Awaitable[bytes]]  # raises TransportError
 SendState = Callable[[NodeState], Awaitable[GatewayReport]]  # raises TransportError
 # Builds the state for a gateway, given its layout epoch and the invalidated documents.
 DescribeNode = Callable[[int, Sequence[bytes]], NodeState]
@@ -41,6 +46,7 @@ class GatewayGroup:
         self._describe = describe
         self._gateways: list[_Gateway] = []
         self._woken = trio.Event()
+        self.serving: dict[int, SendQuery] = {}  # the gateways that accept clients, by number
 
     async def follow(self, send: SendState) -> None:
         """Sends heartbeats to one gateway. Returns when it no longer answers."""
@@ -85,6 +91,21 @@ class GatewayGroup:
                     for index in range(len(gateways)):
                         nursery.start_soon(update, index)
         return reports
+
+    async def ask(self, query: ProcessQuery[_R]) -> dict[int, _R]:
+        """Returns the answers of the gateways by their numbers. Those that take more than 2 s are left out."""
+        answers: dict[int, _R] = {}
+
+        async def ask_one(number: int, send: SendQuery) -> None:
+            with suppress(TransportError):
+                answers[number] = query.decode_answer(await send(query.encode()))
+
+        if self.serving:
+            with trio.move_on_after(_SYNC_SECONDS):
+                async with trio.open_nursery() as nursery:
+                    for number, send in self.serving.items():
+                        nursery.start_soon(ask_one, number, send)
+        return answers
 
     async def add_outlooks(self, own: StopOutlook, sender: NodeId | None) -> StopOutlook:
         """Forwards the stop notices to the gateways, and merges their views into that of the storage process.

@@ -48,8 +48,8 @@ class ProcessState:
     is_cut_off: bool  # injected by `storectl chaos`
 
 
-class GatewayUpdate(msgspec.Struct, frozen=True):
-    """The storage process's only request, which doubles as its heartbeat. The reply is a GatewayReport."""
+class GatewayUpdate(msgspec.Struct, frozen=True, tag=True):
+    """The storage process's state, which doubles as its heartbeat. The reply is a GatewayReport."""
 
     node: NodeState
     process: ProcessState

@@ -1,0 +1,111 @@
+"""Follows an S3 request, and publishes one event when its response has ended.
+
+The log, the audit log, the live feed and the metrics all consume that event.
+"""
+
+from collections.abc import Callable
+
+import msgspec
+import trio
+
+from s3.protocol.messages import RequestHead, Response
+from s3.protocol.router import NOWHERE, Route
+from s3.protocol.version_ids import VERSION_ID
+from s3.request import ANONYMOUS, Identity
+
+NO_RESPONSE = 499  # the status that nginx logs for a connection that was closed before its response
+
+
+class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """Event: a request has ended, even if its client left or its response failed. It never contains a secret."""
+
+    request_id: str
+    remote: str
+    method: str  # "-" if the request could not be parsed
+    operation: str
+    bucket: str | None
+    key: str | None
+    access_key: str | None
+    status: (
+        int  # NO_RESPONSE if the request was cancelled, by a time limit or because the node stops
+    )
+    code: str | None  # of an S3 error
+    seconds: float  # from the end of the request's head until the kernel had the whole response
+    reason: str | None = None  # set for every 5xx status
+    started: float = 0.0  # seconds since 1970
+    first_byte_seconds: float = 0.0  # until the status and the headers were known
+    received_bytes: int = 0  # of the request's body
+    sent_bytes: int = 0  # of the response's body
+    is_complete: bool = True  # the whole response was sent
+    account: str | None = None
+    user: str | None = None  # None for an account's own key
+    version_id: str | None = None  # the version that was read, written or deleted
+    host: str | None = None
+    scheme: str = "http"
+    user_agent: str | None = None
+    traceparent: str | None = None  # the header of W3C Trace Context, not validated
+
+
+class RequestTrace:
+    """What is known about a request so far. The service fills it in, and uses it for error responses, too."""
+
+    route: Route = NOWHERE
+    identity: Identity | None = None
+    code: str | None = None
+    reason = ""  # why the request has failed
+    is_counted = False  # against the rate limit of its bucket
+    _status = NO_RESPONSE
+    _first_byte_seconds: float | None = None
+    _version_id: str | None = None
+
+    def __init__(
+        self, request_id: str, head: RequestHead, started: float, emit: Callable[[object], None]
+    ) -> None:
+        self.request_id = request_id
+        self.headers = head.headers  # later including those that a presigned URL carries
+        self._head, self._started, self._emit = head, started, emit
+        self._began = trio.current_time()
+
+    def begin_response(self, response: Response) -> None:
+        """Makes the end of this response publish the event."""
+        self._status, self._first_byte_seconds = response.status, trio.current_time() - self._began
+        for name, value in response.headers:
+            if name == VERSION_ID:
+                self._version_id = value.decode()
+        response.on_end = self._publish
+
+    def abandon(self, received: int) -> None:
+        """Publishes the event for a request that was cancelled before it had a response."""
+        self._publish(received, 0, is_complete=False)
+
+    def _publish(self, received: int, sent: int, is_complete: bool) -> None:
+        head, route, identity = self._head, self.route, self.identity or ANONYMOUS
+        seconds = trio.current_time() - self._began
+        first_byte_seconds = self._first_byte_seconds
+        self._emit(
+            Answered(
+                request_id=self.request_id,
+                remote=head.remote,
+                method=head.method,
+                operation=route.operation,
+                bucket=route.bucket,
+                key=None if route.key is None else route.key.decode(),
+                access_key=identity.access_key or None,
+                status=self._status,
+                code=self.code,
+                seconds=seconds,
+                reason=self.reason or None,
+                started=self._started,
+                first_byte_seconds=seconds if first_byte_seconds is None else first_byte_seconds,
+                received_bytes=received,
+                sent_bytes=sent,
+                is_complete=is_complete,
+                account=identity.owner or None,
+                user=identity.user or None,
+                version_id=self._version_id,
+                host=head.headers.get(b"host"),
+                scheme=head.scheme,
+                user_agent=head.headers.get(b"user-agent"),
+                traceparent=head.headers.get(b"traceparent"),
+            )
+        )
