@@ -8,12 +8,16 @@ from collections.abc import Callable
 import msgspec
 import trio
 
+from cluster.base.meters import GaugeMeter
 from s3.protocol.messages import RequestHead, Response
 from s3.protocol.router import NOWHERE, Route
 from s3.protocol.version_ids import VERSION_ID
 from s3.request import ANONYMOUS, Identity
 
 NO_RESPONSE = 499  # the status that nginx logs for a connection that was closed before its response
+REQUESTS_IN_FLIGHT = GaugeMeter(
+    "s3_requests_in_flight", "S3 requests that are being received or answered."
+)
 
 
 class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -65,6 +69,7 @@ class RequestTrace:
         self.headers = head.headers  # later including those that a presigned URL carries
         self._head, self._started, self._emit = head, started, emit
         self._began = trio.current_time()
+        REQUESTS_IN_FLIGHT.add(1)
 
     def begin_response(self, response: Response) -> None:
         """Makes the end of this response publish the event."""
@@ -81,6 +86,7 @@ class RequestTrace:
     def _publish(self, received: int, sent: int, is_complete: bool) -> None:
         head, route, identity = self._head, self.route, self.identity or ANONYMOUS
         seconds = trio.current_time() - self._began
+        REQUESTS_IN_FLIGHT.add(-1)
         first_byte_seconds = self._first_byte_seconds
         self._emit(
             Answered(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
+from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import Machine, tune_garbage_collector
 from cli.serve.shared_state import SharedState
 from cluster.base.supervision import keep_all_running
@@ -135,6 +136,7 @@ class _Gateway:
             await self._apply(self._update)
             services = {
                 "store": core.run,
+                "event loop lag": measure_loop_lag,
                 "idle memory": lambda: free_memory_when_idle(
                     core.drop_caches, lambda: len(core.layout.nodes)
                 ),

@@ -17,6 +17,7 @@ from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
+from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import (
     Machine,
     deadline,
@@ -159,6 +160,7 @@ class _Running:
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine).run,
+                    "event loop lag": measure_loop_lag,
                     "damaged indexes": IndexRenewal(node, emit).run,
                     "idle memory": functools.partial(
                         free_memory_when_idle,

@@ -1,6 +1,6 @@
 """Tracks the system calls in progress on a drive, in order to detect calls that hang on a failing disk.
 
-Threads record only the start and end of a call. The task that polls them measures the time.
+Threads record the start and end of a call. The task that polls them measures the age of calls that have not ended.
 """
 
 import enum
@@ -9,11 +9,22 @@ import itertools
 import math
 import os
 import threading
+import time
+
+from cluster.base.meters import HistogramMeter
 
 # The most that one polling interval (normally up to 10 seconds) adds to the age of a call. A longer interval means
 # that the whole process was paused, as in a suspended machine, which is not the disk's fault.
 _MAX_POLL_SECONDS = 15.0
 _SLOW_SECONDS = 0.2  # latency added to each call by the SLOW fault
+_KINDS = {"a commit": "commit", "a read of the index": "index_read"}  # all other calls are "file"
+
+DRIVE_CALL_SECONDS = HistogramMeter(
+    "drive_call_duration_seconds",
+    "The duration of calls to a disk: a `commit` with its fsync, an `index_read`, or I/O on a shard's `file`.",
+    "drive",
+    "call",
+)
 
 
 class DiskFaultInjector:
@@ -49,21 +60,25 @@ class RunningCalls:
 
     def __init__(self, brake: DiskFaultInjector | None = None) -> None:
         self.brake = brake or DiskFaultInjector()
+        self.drive = ""  # the label of DRIVE_CALL_SECONDS; calls are not timed without one
         self._numbers = itertools.count()
-        self._calls: dict[int, str] = {}  # changed by threads: copy it before iterating
+        self._calls: dict[int, tuple[str, float]] = {}  # changed by threads: iterate over a copy
         self._ages: dict[int, float] = {}  # seconds since `oldest` first found each call
         self._polled_at = 0.0
 
     def begin(self, what: str) -> int:
         """Records the start of a call, and returns the number to pass to `end`. `what` is used in error messages."""
         number = next(self._numbers)
-        self._calls[number] = what
+        self._calls[number] = what, time.perf_counter()  # noqa: TID251 - threads have no Trio clock
         self.brake.hold()
         return number
 
     def end(self, number: int) -> None:
         """Records that the call has returned."""
-        del self._calls[number]
+        what, begun = self._calls.pop(number)
+        if self.drive:
+            seconds = time.perf_counter() - begun  # noqa: TID251 - as above
+            DRIVE_CALL_SECONDS.observe(seconds, (self.drive, _KINDS.get(what, "file")))
 
     @property
     def count(self) -> int:
@@ -82,7 +97,7 @@ class RunningCalls:
         if not calls:
             return 0.0, ""
         oldest = min(calls)
-        return self._ages[oldest], calls[oldest]
+        return self._ages[oldest], calls[oldest][0]
 
 
 class InjectedDiskFault(enum.Enum):

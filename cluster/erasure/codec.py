@@ -14,9 +14,18 @@ from collections.abc import Mapping, Sequence
 from pyeclib.ec_iface import ECDriver, ECDriverError
 
 from cluster.base.errors import CorruptError
+from cluster.base.meters import CounterMeter
 
 CODEC = "isa_l_rs_cauchy/8"
 _HEADER_BYTES = 80
+
+_ENCODED = CounterMeter(
+    "erasure_encoded_bytes_total", "Bytes of object data for which parity was computed."
+)
+_RECONSTRUCTED = CounterMeter(
+    "erasure_reconstructed_bytes_total",
+    "Bytes that were reconstructed from other shards, for degraded reads and for repairs.",
+)
 
 
 class Codec:
@@ -34,6 +43,7 @@ class Codec:
         if self._driver is None:
             return []
         assert len(plaintext) % self.k == 0
+        _ENCODED.add(len(plaintext))
         fragments = self._driver.encode(plaintext)
         self._keep_headers(len(plaintext) // self.k, fragments)
         return [memoryview(fragment)[_HEADER_BYTES:] for fragment in fragments[self.k :]]
@@ -57,6 +67,7 @@ class Codec:
         if not missing:
             return []
         assert self._driver is not None
+        _RECONSTRUCTED.add(length * len(missing))
         headers = self._headers_for(length)
         chosen = sorted(blocks)[: self.k]
         fragments = [b"".join((headers[position], blocks[position])) for position in chosen]

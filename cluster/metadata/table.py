@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from cluster.base.clock import BALLOT_ZERO, Ballot, HybridClock
 from cluster.base.errors import CorruptError, QuorumError, StaleBucketError
 from cluster.base.ids import OpId, RowKey
+from cluster.base.meters import HistogramMeter
 from cluster.base.runtime import Runtime
 from cluster.layout.document import SYSTEM, Layout
 from cluster.metadata.attempt import EarlyPrepare
@@ -36,6 +37,13 @@ from cluster.register.proposer import MAX_TRIES, Committed, Operation, newest_re
 from cluster.register.records import BodyId, BodyRef, KeyState, Register, Version
 
 _LAYOUTS_TRIED = 4  # attempts of one query while the replies keep reporting a newer layout
+_QUERY_SECONDS = HistogramMeter(
+    "metadata_query_duration_seconds", "The duration of quorum reads of metadata."
+)
+_COMMIT_SECONDS = HistogramMeter(
+    "metadata_commit_duration_seconds",
+    "The duration of changes of metadata with their retries, whatever the outcome.",
+)
 
 
 class RegisterRef(msgspec.Struct, frozen=True):
@@ -169,11 +177,13 @@ class Table:
             members, tried = self.members_of(set_id), tried + 1
             beside = ask_beside(members.epoch) if ask_beside is not None else None
             query = QuorumQuery(members, ask(members.epoch), self.timer, beside=beside)
+            begun = trio.current_time()
             await query.run(
                 ask_all=ask_all,
                 hedge_seconds=self._settings.hedge_seconds,
                 round_seconds=self._settings.round_seconds,
             )
+            _QUERY_SECONDS.observe(trio.current_time() - begun)
             if query.is_fenced:
                 raise StaleBucketError
             if query.newer_epoch and tried < _LAYOUTS_TRIED:
@@ -285,7 +295,11 @@ class Table:
             partial(self.members_of, ref.set_id),
             partial(self.read_bodies, ref),
         )
-        return await self._committer.run(members_now, operation, read_bodies, early, revise)
+        begun = trio.current_time()
+        try:
+            return await self._committer.run(members_now, operation, read_bodies, early, revise)
+        finally:
+            _COMMIT_SECONDS.observe(trio.current_time() - begun)
 
     async def read_bodies(
         self, ref: RegisterRef, state: KeyState, own_bodies: Mapping[BodyId, bytes]

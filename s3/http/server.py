@@ -15,6 +15,7 @@ import msgspec
 import trio
 
 from cluster.base.listening import address_group
+from cluster.base.meters import CounterMeter, GaugeMeter
 from cluster.base.supervision import keep_running, run_isolated
 from s3.http.certificate import Certificate
 from s3.http.client_socket import ClientSocket
@@ -27,6 +28,11 @@ from s3.protocol.messages import Handler, RequestHead
 _ACCEPTED_AT_ONCE = 32  # before yielding to other tasks
 # How long to wait for a process with fewer connections to accept a new one.
 _YIELD_POLLS, _YIELD_SECONDS = 10, 0.001
+
+OPEN_CONNECTIONS = GaugeMeter("s3_connections", "Open connections to the S3 port.")
+_ACCEPTED = CounterMeter(
+    "s3_accepted_connections_total", "Connections that the S3 port has accepted."
+)
 
 
 @attrs.frozen(kw_only=True)
@@ -210,10 +216,14 @@ class HttpServer:
 
     async def _run(self, connection: Connection, sock: trio.socket.SocketType, remote: str) -> None:
         """Serves one client. An error ends only its connection."""
+        count = int(sock.family != socket.AF_UNIX)  # the admin socket is not counted
+        _ACCEPTED.add(count)
+        OPEN_CONNECTIONS.add(count)
         try:
             serve = partial(connection.serve, self._settings.max_requests_per_connection)
             await run_isolated(serve, task=f"the connection of {remote}", emit=self._emit)
         finally:
+            OPEN_CONNECTIONS.add(-count)
             self._connections.discard(connection)
             self._counts.add(address_group(remote), -1)
             if not connection.busy:

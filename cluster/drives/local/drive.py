@@ -77,6 +77,7 @@ class LocalDrive:
     ) -> None:
         self.directory, self.root, self.drive_id = directory, directory.root, member.drive
         self._cluster, self._runtime, self._files, self._threads = cluster, runtime, files, threads
+        threads.running.drive = member.drive.hex()[:8]
         self.health = DriveHealth(member.drive, directory.root, runtime.emit)
         self._unreferenced: Collection[DataId] = ()
         self.write_error = ""  # the first commit error, even if it came after leaving service

@@ -12,6 +12,7 @@ import trio
 
 from cluster.base.clock import HybridClock
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.base.meters import CounterMeter
 from cluster.base.runtime import Runtime
 from cluster.base.supervision import run_together
 from cluster.base.wire import (
@@ -41,6 +42,11 @@ from cluster.transport.rpc.replay import ReplayGuard
 
 OnStop = Callable[[NodeId, rpc.AnnounceStop], Awaitable[rpc.StopOutlook]]
 OnForward = Callable[[NodeId, rpc.Forward], Awaitable[rpc.Forwarded]]
+_SERVED = CounterMeter(
+    "rpc_requests_total",
+    "RPCs that the node has accepted from peers and from its own gateways.",
+    "method",
+)
 
 
 class CallMalformed(msgspec.Struct, frozen=True):
@@ -197,6 +203,7 @@ class DriveServer:
             return CallRefused(Refusal.OVERLOADED, f"{self._active_calls} calls are under way")
         if header.epoch > self._epoch():
             self._on_newer(peer)
+        _SERVED.add(1, (type(message.request).__name__,))
         return None
 
     def _header(self, request: Header) -> Header:

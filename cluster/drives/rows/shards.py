@@ -11,6 +11,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.base.ids import DataId, RowKey
+from cluster.base.meters import CounterMeter
 from cluster.drives.drive import DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
@@ -23,6 +24,17 @@ _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
 _DueGarbage: TypeAlias = tuple[DataId, int, list[ShardRow]]  # data id, due time, shards
 BEING_WRITTEN = "the shard is still being written, or removed again"
+
+_WRITTEN = CounterMeter(
+    "shard_written_bytes_total", "Bytes of shards that the node's drives have stored."
+)
+_COLLECTED = CounterMeter(
+    "shard_collected_bytes_total", "Bytes of shards that garbage collection has deleted."
+)
+_DAMAGED = CounterMeter(
+    "shard_read_failures_total",
+    "Reads of a shard that found it corrupt or missing, and queued it for repair.",
+)
 
 
 class ShardRows:
@@ -76,6 +88,7 @@ class ShardRows:
         """Adds a shard's row to the open batch, and queues the shard for repair if `corruption` is not empty."""
         batch = self._commits.batch
         batch.shards.append(row)
+        _WRITTEN.add(row.payload_bytes)
         if row.home is not None:
             self._registers.reference_checks.on_staged(row, row.home)
         batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
@@ -97,6 +110,7 @@ class ShardRows:
         """
         shard = header.data_id, header.position
         if not self._commits.failed and shard not in self._removing:
+            _DAMAGED.add()
             self._commits.batch.heal[shard] = (header.owner, reason)
             self._commits.schedule()
 
@@ -173,6 +187,7 @@ class ShardRows:
         for data_id, shards in due:
             batch.drop_garbage.append(data_id)
             for shard in shards:
+                _COLLECTED.add(shard.payload_bytes)
                 batch.drop_shards.append((data_id, shard.position))
                 batch.heal[data_id, shard.position] = None
                 if shard.body is not None:

@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from cluster.base.ids import DataId, RowKey
+from cluster.base.meters import CounterMeter
 from cluster.drives.drive import ScrubStatus, ShardCorruptError, ShardMissingError
 from cluster.drives.index.check import IndexCheck
 from cluster.drives.index.rows import ShardRow
@@ -38,6 +39,7 @@ _BEFORE_ALL = DataId(bytes(16))
 
 _T = TypeVar("_T")
 _decoder = msgspec.msgpack.Decoder(ScrubCheckpoint)
+_VERIFIED = CounterMeter("scrub_verified_bytes_total", "Bytes that the scrubbers have verified.")
 
 
 class _RequestedError(Exception):
@@ -216,6 +218,7 @@ class Scrubber:
         """Waits after reading `moved` bytes: as long as the throttle requires, and until the next piece is due."""
         checkpoint, now_ms = self._checkpoint, self._now_ms()
         checkpoint.done += moved
+        _VERIFIED.add(moved)
         due = begun + checkpoint.spacing_seconds(moved, now_ms, self._period_ms)
         late = checkpoint.late_seconds(now_ms, self._period_ms)
         await self._throttle.pause(Priority.SCRUB, begun, moved=moved, late_seconds=late)
