@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import attrs
 
@@ -12,7 +12,11 @@ from cluster.base.supervision import Emit
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
+from ext.site import AdminSite
 from s3.operations import S3Operation
+
+if TYPE_CHECKING:
+    from starlette.routing import BaseRoute
 
 
 @attrs.frozen(kw_only=True)
@@ -25,6 +29,8 @@ class Extension:
     Attributes:
         s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
         admin_operations: Served by the storage process.
+        routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
+            Starlette inside it. The routes of admin operations take precedence.
         consumers: For a class of events, the function that is called with each such event of the process. It must not
             block. See cluster.base.events.
         queries: For a class of questions, the function that answers one in every process, given the coordinator of
@@ -35,6 +41,7 @@ class Extension:
 
     s3_operations: Sequence[S3Operation[Any]] = ()
     admin_operations: Sequence[AdminOperation[Any]] = ()
+    routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)
     queries: Mapping[type[ProcessQuery[Any]], Callable[[Coordinator, Any], Any]] = attrs.field(
         factory=dict

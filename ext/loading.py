@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Mapping, Sequence
-from importlib.metadata import entry_points
+from importlib.metadata import EntryPoint, entry_points
 from typing import Any
 
 import msgspec
@@ -11,12 +11,14 @@ from cluster.base.errors import ConfigError
 from ext.api import Extension
 
 _ENTRY_POINT_GROUP = "storectl.extensions"
+# The setup functions of the extensions that every node loads, as "module:function" by name.
+BUILT_IN_EXTENSIONS: Mapping[str, str] = {}
 
 
 def load_extensions(
-    names: Sequence[str], settings: Mapping[str, Mapping[str, Any]]
+    names: Sequence[str], settings: Mapping[str, Mapping[str, Any]], disabled: Sequence[str] = ()
 ) -> dict[str, Extension]:
-    """Imports and sets up the named extensions, and no others.
+    """Imports and sets up the built-in extensions that are not `disabled`, the named ones, and no others.
 
     An entry point names a function that returns an Extension. If the function has a parameter, it gets the table
     `settings[name]`, converted to the type with which the parameter is annotated.
@@ -25,18 +27,29 @@ def load_extensions(
         ConfigError: An extension is not installed or cannot be set up, its settings are invalid, or there are settings
             for an extension that is not enabled.
     """
+    for name in set(disabled) - BUILT_IN_EXTENSIONS.keys():
+        known = ", ".join(BUILT_IN_EXTENSIONS)
+        raise ConfigError(f"node.disabled_extensions: {name!r} is not built in (built in: {known})")
+    names = [*(name for name in BUILT_IN_EXTENSIONS if name not in disabled), *names]
     for name in settings.keys() - set(names):
         raise ConfigError(f"[ext.{name}] would have no effect: add {name!r} to node.extensions")
-    return {name: _load(name, settings.get(name, {})) for name in names}
+    return {name: _load(name, settings.get(name, {})) for name in dict.fromkeys(names)}
 
 
-def _load(name: str, table: Mapping[str, Any]) -> Extension:
+def _find(name: str) -> EntryPoint:
+    if name in BUILT_IN_EXTENSIONS:
+        return EntryPoint(name, BUILT_IN_EXTENSIONS[name], _ENTRY_POINT_GROUP)
     installed = entry_points(group=_ENTRY_POINT_GROUP)
     if name not in installed.names:
         known = ", ".join(sorted(installed.names)) or "none"
         raise ConfigError(f"node.extensions: {name!r} is not installed (installed: {known})")
+    return installed[name]
+
+
+def _load(name: str, table: Mapping[str, Any]) -> Extension:
+    entry_point = _find(name)
     try:
-        setup = installed[name].load()
+        setup = entry_point.load()
         kinds = [
             one.annotation for one in inspect.signature(setup, eval_str=True).parameters.values()
         ]

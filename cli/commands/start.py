@@ -27,6 +27,11 @@ from cli.exits import fail
     help="The address of the S3 listener. :PORT means all IPv4 and IPv6 addresses, and port 0 a free port.",
 )
 @click.option(
+    "--admin-listen",
+    metavar="HOST:PORT",
+    help="The address of the admin API, the metrics and the console. By default they are not served.",
+)
+@click.option(
     "--peer-listen", metavar="HOST:PORT", help="The address for other nodes (UDP and TCP)."
 )
 @click.option(
@@ -84,6 +89,7 @@ def node_start(
     drives: tuple[str, ...],
     name: str | None,
     listen: str | None,
+    admin_listen: str | None,
     peer_listen: str | None,
     peer_address: str | None,
     machine: str | None,
@@ -106,6 +112,7 @@ def node_start(
         "drives": drives or None,
         "name": name,
         "listen": listen,
+        "admin_listen": admin_listen,
         "peer_listen": peer_listen,
         "peer_address": peer_address,
         "machine": machine,

@@ -4,26 +4,23 @@ The socket is in the state directory and has mode 0600. That is the only access 
 run every operation.
 """
 
-import json
 import socket
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
-import msgspec
 import trio
 
 from cli.serve.fault_injection import FAULT_OPERATIONS
-from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
+from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError, AdminRequest
 from cluster.admin.api.nodes import CreateJoinToken
+from cluster.admin.encoding import MAX_REQUEST_BYTES, decode_http_request, encode_admin_response
 from cluster.admin.handlers.iam import PolicyHandlers
 from cluster.admin.handlers.nodes import create_join_token
 from cluster.admin.service import (
     AdminOperation,
-    AdminService,
     OperationTable,
-    decode_admin_request,
     supervise_operation,
 )
 from cluster.admin.table import built_in_operations
@@ -31,15 +28,12 @@ from cluster.base.errors import ConfigError
 from cluster.base.supervision import Emit
 from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
-from cluster.node.running import Node
 from cluster.state.directory import SOCKET
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.language import BUILT_IN, parse_policy, without_effect
 from s3.protocol.messages import BodyError, RequestBody, RequestHead, Response
-
-_MAX_BODY_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
 
 
 def node_operations(extra: Iterable[AdminOperation[Any]] = ()) -> OperationTable:
@@ -71,16 +65,12 @@ class AdminHandler:
 
     async def handle(self, head: RequestHead, body: RequestBody) -> Response:
         """See s3.protocol.messages.Handler."""
-        if head.path == b"/s3" and self._s3 is not None:
+        path = head.path.decode("latin-1").removeprefix(API_PREFIX)
+        if path == "/s3" and self._s3 is not None:
             return await self._s3.handle(head, body, local_caller(head.remote))
         try:
-            kind = self._operations.find(f"{head.method} {head.path.decode('latin-1')}").request
-            if kind.is_change():
-                if head.query:
-                    return _json(400, {"error": "a change takes its fields from a JSON body"})
-                request = decode_admin_request(kind, await _read_body(body))
-            else:
-                request = _decode_query(kind, head.parameters)
+            kind = self._operations.find(f"{head.method} {path}").request
+            request = decode_http_request(kind, head.parameters, await _read_body(body))
             return _json(200, await self._execute(request, AdminCaller("local", head.remote)))
         except AdminError as error:
             return _json(error.status, {"error": str(error)})
@@ -90,13 +80,6 @@ class AdminHandler:
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
         """See s3.protocol.messages.Handler."""
         return _json(status, {"error": message})
-
-
-def open_admin(node: Node, operations: OperationTable, emit: Emit, s3: DelegatedS3) -> AdminHandler:
-    """Returns the handler for a running node, and lets the node accept requests that its peers forward."""
-    service = AdminService(node, operations, emit)
-    node.core.server.on_forward = service.answer_peer
-    return AdminHandler(operations, service.execute, s3)
 
 
 def open_bootstrap_admin(
@@ -119,31 +102,16 @@ async def _read_body(body: RequestBody) -> bytes:
     data, buffer = b"", bytearray(16 * 1024)
     while count := await body.readinto(memoryview(buffer)):
         data += buffer[:count]
-        if len(data) > _MAX_BODY_BYTES:
-            raise AdminError(400, f"the request is larger than {_MAX_BODY_BYTES} bytes")
+        if len(data) > MAX_REQUEST_BYTES:
+            raise AdminError(400, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
     return data
-
-
-def _decode_query(
-    kind: type[AdminRequest[Any]], parameters: Iterable[tuple[str, str]]
-) -> AdminRequest[Any]:
-    """Decodes a request from a query string, in which a field whose default is `()` may be repeated."""
-    repeatable = {field.name for field in msgspec.structs.fields(kind) if field.default == ()}
-    fields: dict[str, Any] = {}
-    try:
-        for name, value in parameters:
-            (name + value).encode()  # refuses bytes that were not UTF-8
-            fields[name] = [*fields.get(name, ()), value] if name in repeatable else value
-        return cast("AdminRequest[Any]", msgspec.convert(fields, kind, strict=False))
-    except (msgspec.ValidationError, UnicodeError) as error:
-        raise AdminError(400, f"the request is invalid: {error}") from error
 
 
 def _json(status: int, content: Any) -> Response:
     return Response(
         status=status,
         headers=[(b"Content-Type", b"application/json")],
-        body=json.dumps(msgspec.to_builtins(content)).encode() + b"\n",
+        body=encode_admin_response(content),
     )
 
 

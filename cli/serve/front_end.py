@@ -58,10 +58,11 @@ class FrontEnd:
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
         )
+        self.credentials = _NodeCredentials(core, refusal)
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
-            credentials=_NodeCredentials(core, refusal),
+            credentials=self.credentials,
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,
@@ -86,16 +87,7 @@ class FrontEnd:
         if most < config.max_connections:
             reason = "raise the hard limit of open files (ulimit -Hn, LimitNOFILE)"
             self._log.line("few_connections", most=most, reason=reason)
-        return ServerSettings(
-            max_connections=min(config.max_connections, most),
-            max_connections_per_address=config.max_connections_per_address,
-            head_seconds=config.head_seconds,
-            idle_seconds=config.idle_seconds,
-            upload_pause_seconds=config.upload_pause_seconds,
-            download_pause_seconds=config.download_pause_seconds,
-            stop_seconds=config.stop_seconds,
-            proxies=TrustedProxies(config.trusted_proxies),
-        )
+        return client_limits(config, min(config.max_connections, most))
 
     def _service_settings(self, config: Config) -> S3ServiceSettings:
         shared, offset = self._shared, trio_clock_offset()
@@ -109,6 +101,20 @@ class FrontEnd:
                 bucket=RateLimit(config.requests_per_bucket, shared.bucket_rates, offset),
             ),
         )
+
+
+def client_limits(config: Config, max_connections: int) -> ServerSettings:
+    """Returns the limits for the clients of a listener."""
+    return ServerSettings(
+        max_connections=max_connections,
+        max_connections_per_address=config.max_connections_per_address,
+        head_seconds=config.head_seconds,
+        idle_seconds=config.idle_seconds,
+        upload_pause_seconds=config.upload_pause_seconds,
+        download_pause_seconds=config.download_pause_seconds,
+        stop_seconds=config.stop_seconds,
+        proxies=TrustedProxies(config.trusted_proxies),
+    )
 
 
 def load_certificate(

@@ -8,6 +8,7 @@ import signal
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import attrs
 import trio
@@ -28,6 +29,7 @@ from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
 from cluster.admin.index_renewal import IndexRenewal
+from cluster.admin.service import AdminService
 from cluster.base.listening import bound_port, open_listeners
 from cluster.base.supervision import keep_all_running
 from cluster.node.health import NodeHealth
@@ -41,6 +43,9 @@ from s3.buckets.expirer import Expirer, ExpirySettings
 from s3.http.certificate import Certificate
 from s3.http.server import HttpServer, ServerSettings
 from s3.protocol.messages import Handler
+
+if TYPE_CHECKING:
+    from cli.serve.web.site import AdminListener
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 _MAX_ADMIN_CONNECTIONS = 16  # concurrent connections to the admin socket
@@ -104,6 +109,7 @@ class _Running:
         self._certificate: Certificate | None = None
         self._front_end: FrontEnd | None = None
         self._s3_servers: list[FrontEnd | GatewayPool] = []
+        self._admin_listener: AdminListener | None = None
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
@@ -127,6 +133,8 @@ class _Running:
                 await server.configure(config)
             if self._front_end is not None and self._front_end not in self._s3_servers:
                 await self._front_end.configure(config)
+            if self._admin_listener is not None:
+                self._admin_listener.configure(config)
             self._emit(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
@@ -181,10 +189,12 @@ class _Running:
 
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
-        listeners = await _open_port(self._config.address)
+        listeners = await _open_port(self._config.address, "node.listen")
         front_end = self._front_end = self._make_front_end(node)
+        service = AdminService(node, self._operations, self._emit)
+        node.core.server.on_forward = service.answer_peer
         admin = self._admin_server(
-            admin_socket.open_admin(node, self._operations, self._emit, front_end.delegated)
+            admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
         )
         self._s3_servers = self._make_s3_servers(node, front_end)
         async with trio.open_nursery() as nursery:
@@ -192,16 +202,40 @@ class _Running:
             for server in self._s3_servers:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
                 await nursery.start(server.serve, copies)
+            admin_url = await self._start_admin_listener(service, front_end, nursery)
             self._node = node
-            self._announce(node, listeners)
+            self._announce(node, _url(self._config, self._config.address, listeners), admin_url)
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
             await self._is_stopping.wait()
-            for one in (admin, *self._s3_servers):
-                one.stop()
+            for one in (admin, self._admin_listener, *self._s3_servers):
+                if one is not None:
+                    one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
+
+    async def _start_admin_listener(
+        self, service: AdminService, front_end: FrontEnd, nursery: trio.Nursery
+    ) -> str | None:
+        """Starts the admin listener and returns its URL, or returns None if the node has none. Raises OSError."""
+        address = self._config.admin_address
+        if address is None:
+            return None
+        from cli.serve.web.site import AdminListener  # noqa: PLC0415 - other nodes need not load it
+
+        listeners = await _open_port(address, "admin.listen")
+        self._admin_listener = AdminListener(
+            service,
+            front_end.delegated,
+            self._config,
+            credentials=front_end.credentials,
+            certificate=self._certificate,
+            machine=self._machine,
+            extensions=self._extensions.values(),
+        )
+        await nursery.start(self._admin_listener.serve, listeners)
+        return _url(self._config, address, listeners)
 
     def _make_front_end(self, node: Node) -> FrontEnd:
         """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
@@ -225,14 +259,14 @@ class _Running:
             servers.append(front_end)
         return servers
 
-    def _announce(self, node: Node, listeners: Sequence[trio.SocketListener]) -> None:
+    def _announce(self, node: Node, endpoint: str, admin_url: str | None) -> None:
         """Writes the endpoint file, and logs that the node is listening."""
         process = os.getpid() if self._supervisor is None else os.getppid()
-        endpoint = _write_endpoint(self._config, self._state, listeners, process)
+        _write_endpoint(self._state, endpoint, admin_url, process)
         self._stage = ""
         self._log.line(
             "listening", endpoint=endpoint, code=node.plan.code, drives=len(node.drives),
-            workers=self._shared.workers,
+            workers=self._shared.workers, admin=admin_url,
         )  # fmt: skip
 
     @asynccontextmanager
@@ -255,15 +289,15 @@ class _Running:
         )
 
 
-async def _open_port(address: tuple[str, int]) -> Sequence[trio.SocketListener]:
-    """Opens the S3 port. Raises OSError."""
+async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.SocketListener]:
+    """Opens the port of a setting. Raises OSError."""
     host, port = address
     try:
         return await open_listeners(host, port)
     except OSError as error:
         why = error.strerror or str(error)
         raise OSError(
-            f"cannot listen at {host or 'all addresses'}, port {port} (node.listen): {why}"
+            f"cannot listen at {host or 'all addresses'}, port {port} ({setting}): {why}"
         ) from error
 
 
@@ -272,8 +306,12 @@ def _give_up(log: Log, root: trio.lowlevel.Task) -> None:
     log.close()
 
 
-def _scheme(config: Config) -> str:
-    return "https" if config.tls_certificate else "http"
+def _url(config: Config, address: tuple[str, int], listeners: Sequence[trio.SocketListener]) -> str:
+    """Returns the URL at which a client on this machine reaches a listener."""
+    host, _ = address
+    shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
+    scheme = "https" if config.tls_certificate else "http"
+    return f"{scheme}://{f'[{shown}]' if ':' in shown else shown}:{bound_port(listeners)}"
 
 
 def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
@@ -292,18 +330,9 @@ def _expirer(config: Config, node: Node, machine: Machine) -> Expirer:
     )
 
 
-def _write_endpoint(
-    config: Config, state: Path, listeners: Sequence[trio.SocketListener], process: int
-) -> str:
-    """Atomically writes STATE/endpoint.json, and returns the S3 endpoint. `process` is the node's main process id."""
-    host, _ = config.address
-    shown = "127.0.0.1" if host in {"", "0.0.0.0", "::"} else host  # noqa: S104 - compared, not bound
-    endpoint = (
-        f"{_scheme(config)}://{f'[{shown}]' if ':' in shown else shown}:{bound_port(listeners)}"
-    )
+def _write_endpoint(state: Path, s3_url: str, admin_url: str | None, process: int) -> None:
+    """Atomically writes STATE/endpoint.json. `process` is the node's main process id."""
+    fields = {"s3": s3_url, "admin": str(state / SOCKET), "admin_url": admin_url, "pid": process}
     scratch = state / f"{ENDPOINT_FILE}.new"
-    scratch.write_text(
-        json.dumps({"s3": endpoint, "admin": str(state / SOCKET), "pid": process}) + "\n"
-    )
+    scratch.write_text(json.dumps(fields) + "\n")
     scratch.replace(state / ENDPOINT_FILE)
-    return endpoint

@@ -57,7 +57,9 @@ def start_node(
         options = _options(bootstrap, seeds, token_file)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
-        extensions = load_extensions(config.extensions, config.extension_settings)
+        extensions = load_extensions(
+            config.extensions, config.extension_settings, config.disabled_extensions
+        )
         shared = SharedState(choose_workers(config))
         drives = expand_drives(config.drives)
         state = find_state_directory(config, drives)

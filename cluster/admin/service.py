@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
+from cluster.admin.encoding import decode_admin_request
 from cluster.base.errors import (
     ClusterError,
     ConfigError,
@@ -89,10 +90,15 @@ class OperationTable:
 
 @attrs.frozen
 class AdminContext:
-    """What a handler works with: the node on which it runs, and the caller."""
+    """What a handler works with: the node on which it runs, and the caller.
+
+    `credential` is what the caller has presented to the admin listener. It is None on the admin socket, and in a
+    forwarded request.
+    """
 
     node: Node
     caller: AdminCaller
+    credential: object = None
 
     def find_node(self, name: str) -> NodeId:
         """Returns the node that a request names, or this one for an empty name. Raises NotFoundError, ConfigError."""
@@ -154,11 +160,13 @@ class AdminService:
     operations: OperationTable
     emit: Emit
 
-    async def execute(self, request: AdminRequest[_R], caller: AdminCaller) -> _R:
+    async def execute(
+        self, request: AdminRequest[_R], caller: AdminCaller, credential: object = None
+    ) -> _R:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
             handler = self.operations.find(request.route).handler
-            response = await handler(AdminContext(self.node, caller), request)
+            response = await handler(AdminContext(self.node, caller, credential), request)
             if request.is_change():
                 await (
                     self.node.core.gateways.sync()
@@ -182,12 +190,9 @@ class AdminService:
         return rpc.Forwarded(status, body, core.layout.epoch)
 
 
-def decode_admin_request(kind: type[_Q], body_untrusted: bytes) -> _Q:
-    """Decodes and validates a request in JSON. An empty body is an empty object. Raises AdminError (400)."""
-    try:
-        return cast("_Q", msgspec.json.decode(body_untrusted or b"{}", type=kind))
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise AdminError(400, f"the request is invalid: {error}") from error
+def admin_status_of(error: ClusterError) -> int:
+    """Returns the HTTP status with which the admin API reports an error of the store."""
+    return next((code for kind, code in _STATUSES if isinstance(error, kind)), 409)
 
 
 @contextmanager
@@ -203,7 +208,7 @@ def supervise_operation(
         status = error.status
         raise
     except ClusterError as error:
-        status = next((code for kind, code in _STATUSES if isinstance(error, kind)), 409)
+        status = admin_status_of(error)
         is_unchanged = isinstance(error, QuorumError) and request.is_change()
         note = "; nothing was changed" if is_unchanged else ""
         raise AdminError(status, f"{error}{note}") from error

@@ -25,7 +25,7 @@ MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a G
 _RELOADABLE = (
     "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
     "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
-    "s3.upload_pause_seconds",
+    "s3.upload_pause_seconds", "admin.max_connections", "admin.metrics_public",
 )  # fmt: skip
 
 
@@ -185,6 +185,21 @@ class Config:
         20.0,
         "The time that requests in flight get to finish when the node stops.",
     )
+    admin_listen: str = _setting(
+        "admin.listen",
+        "",
+        "The address of the admin API, the metrics and the console. It uses the certificate, the trusted proxies and "
+        "the time limits of the S3 port. If empty, there is only the admin socket.",
+    )
+    admin_max_connections: int = _setting(
+        "admin.max_connections",
+        128,
+        "The maximum number of connections to admin.listen.",
+        least=1,
+    )
+    metrics_public: bool = _setting(
+        "admin.metrics_public", False, "Whether /metrics can be read without a credential."
+    )
     ack: Literal["shards", "node"] = _setting(
         "write.ack",
         "shards",
@@ -245,6 +260,9 @@ class Config:
     extensions: tuple[str, ...] = _setting(
         "node.extensions", (), "The names of the installed extensions that this node loads."
     )
+    disabled_extensions: tuple[str, ...] = _setting(
+        "node.disabled_extensions", (), "The names of the built-in extensions that this node omits."
+    )
     extension_settings: Mapping[str, Mapping[str, Any]] = _setting(
         _EXTENSION_TABLES, {}, "The settings of extensions, in one table `[ext.NAME]` for each."
     )
@@ -269,6 +287,8 @@ class Config:
         for name, address in (("listen", self.peer_listen), ("address", self.peer_address)):
             if address:
                 _split_address(f"node.peer_{name}", address)
+        if self.admin_listen:
+            _split_address("admin.listen", self.admin_listen)
         if not re.fullmatch(r"(\w[\w.-]{0,62})?", self.name, re.ASCII):
             raise ConfigError(
                 f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
@@ -288,6 +308,11 @@ class Config:
     def address(self) -> tuple[str, int]:
         """The host and port of `listen`. An empty host means all addresses. Raises ConfigError."""
         return _split_address("node.listen", self.listen)
+
+    @property
+    def admin_address(self) -> tuple[str, int] | None:
+        """The host and port of `admin_listen`, or None if the node has no admin listener."""
+        return _split_address("admin.listen", self.admin_listen) if self.admin_listen else None
 
 
 def _check_network(name: str, text: str) -> None:

@@ -65,6 +65,11 @@ class NodeProcess:
     def endpoint(self) -> str:
         return json.loads((self.state / "endpoint.json").read_text())["s3"]
 
+    @property
+    def admin_url(self) -> str:
+        """The URL of the admin listener of a node that was started with --admin-listen."""
+        return json.loads((self.state / "endpoint.json").read_text())["admin_url"]
+
     def start(self, *, wait: bool = True) -> None:
         """Start the process; with `wait`, until it says that it is ready."""
         assert self.process is None

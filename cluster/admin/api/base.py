@@ -6,6 +6,8 @@ import msgspec
 
 _R = TypeVar("_R")
 
+API_PREFIX = "/api/v1"  # precedes the path of every route
+
 Name = Annotated[str, msgspec.Meta(min_length=1)]
 
 
@@ -21,11 +23,17 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
     Attributes:
         route: The HTTP method and path. A GET changes nothing, and has its fields in the query string. A POST has them
             in a JSON body, and is logged with its caller.
+        audience: Who may send it to the admin listener. "permitted" callers need the IAM action. For "authenticated"
+            ones the handler decides. "root" is the root key alone, and "local" is nobody. The admin socket accepts all.
+        works_without_quorum: Whether the admin listener of a node without a quorum accepts it with a credential that
+            the node can verify by itself, and that may have been revoked. Set it only for reads of the cluster's health.
         is_forwardable: Whether other nodes may pass the request on to this one.
         unlogged: The fields that must not appear in the log.
     """
 
     route: ClassVar[str]
+    audience: ClassVar[str] = "permitted"
+    works_without_quorum: ClassVar[bool] = False
     is_forwardable: ClassVar[bool] = False
     unlogged: ClassVar[frozenset[str]] = frozenset()
 
@@ -52,16 +60,23 @@ class AdminResponse(msgspec.Struct, frozen=True):
 class AdminCaller(msgspec.Struct, frozen=True):
     """Who has sent a request, as authenticated by the interface that received it."""
 
-    kind: str  # "local": an operator who can open the node's unix socket, and may do everything
-    name: str  # for a local operator, "uid=1000"
+    # "local" is an operator who can open the node's unix socket, and may do everything. On the admin listener, it is
+    # the kind of the credential, such as "key".
+    kind: str
+    name: str  # such as "uid=1000" for a local operator, "root", or "user/ann"
     via: str = ""  # the name of the node that has forwarded the request; empty if there is none
+    # The remaining fields are empty for a local operator, and in a forwarded request.
+    user: str = ""  # empty for the root key, too
+    access_key: str = ""
+    remote: str = ""  # the address of the client
 
 
 class AdminError(Exception):
     """An operation was refused, or has failed.
 
-    `status` is the HTTP status: 400 for a request that cannot be used, 404 if a named thing does not exist, 409 if it
-    exists already, 503 if a quorum or a node is unavailable, 507 if the drives are full, and 500 for a bug.
+    `status` is the HTTP status: 400 for a request that cannot be used, 401 for a missing or invalid credential, 403
+    for a missing permission, 404 if a named thing does not exist, 409 if it exists already, 503 if a quorum or a node
+    is unavailable, 507 if the drives are full, and 500 for a bug.
     """
 
     def __init__(self, status: int, message: str) -> None:

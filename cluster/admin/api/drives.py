@@ -44,12 +44,14 @@ class ListDrives(AdminRequest[list[DriveInfo]], frozen=True):
     """Lists the drives of all nodes, in the order of their sets and positions."""
 
     route = "GET /drives"
+    works_without_quorum = True
 
 
 class GetDrive(AdminRequest[DriveInfo], frozen=True):
     """Describes one drive."""
 
     route = "GET /drive"
+    works_without_quorum = True
     drive: Name
 
 

@@ -13,6 +13,7 @@ class InjectDriveFault(AdminRequest[None], frozen=True):
     """Makes the disk of a drive, given by its full id, appear to fail. "none" ends the fault."""
 
     route = "POST /chaos/drive"
+    audience = "local"
     drive: Name
     fault: DriveFaultKind
 
@@ -21,6 +22,7 @@ class InjectPartition(AdminRequest[None], frozen=True):
     """Drops all traffic between the node and its peers, or lets it pass again."""
 
     route = "POST /chaos/node"
+    audience = "local"
     cut_off: bool
 
 
@@ -28,4 +30,5 @@ class InjectClockError(AdminRequest[None], frozen=True):
     """Shifts the node's wall clock by `error_ms` milliseconds. 0 ends the fault."""
 
     route = "POST /chaos/clock"
+    audience = "local"
     error_ms: Annotated[int, msgspec.Meta(gt=-(10**12), lt=10**12)]

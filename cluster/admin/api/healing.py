@@ -99,6 +99,7 @@ class GetScrubStatus(AdminRequest[ScrubReport], frozen=True):
     """Returns the progress of scrubbing on all drives."""
 
     route = "GET /scrub"
+    works_without_quorum = True
 
 
 class StartScrub(AdminRequest[BackgroundState], frozen=True):

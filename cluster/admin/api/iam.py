@@ -114,6 +114,7 @@ class RotateRootKey(AdminRequest[NewRootKeyPair], frozen=True):
     """Replaces the root key pair."""
 
     route = "POST /key/rotate-root"
+    audience = "root"
 
 
 class RemoveAccessKey(AdminRequest[None], frozen=True):
@@ -141,6 +142,7 @@ class ReplaceMasterKey(AdminRequest[NewKeyPair | None], frozen=True):
     """Replaces a lost master key, and returns the new root key pair. Returns null if the key is not lost."""
 
     route = "POST /master-key/replace"
+    audience = "local"  # without the master key, no credential can be verified
 
 
 class PolicyInfo(AdminResponse, frozen=True):

@@ -57,6 +57,7 @@ class GetLayout(AdminRequest[LayoutInfo], frozen=True):
     """Returns the current layout."""
 
     route = "GET /layout"
+    works_without_quorum = True
 
 
 class GrowthPlan(AdminResponse, frozen=True):

@@ -26,12 +26,14 @@ class ListNodes(AdminRequest[list[NodeInfo]], frozen=True):
     """Lists the members of the cluster, without waiting for any of them."""
 
     route = "GET /nodes"
+    works_without_quorum = True
 
 
 class FindNodes(AdminRequest[list[NodeInfo]], frozen=True):
     """Returns the named node, or all nodes of the named machine."""
 
     route = "GET /node"
+    works_without_quorum = True
     node: Name
 
 

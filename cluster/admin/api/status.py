@@ -62,6 +62,7 @@ class GetClusterStatus(AdminRequest[ClusterStatus], frozen=True):
     """Returns the health of the cluster. It needs no quorum."""
 
     route = "GET /cluster/status"
+    works_without_quorum = True
 
 
 class BucketIdentity(AdminResponse, frozen=True):

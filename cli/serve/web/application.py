@@ -1,0 +1,112 @@
+"""What all routes of the admin listener share: the client behind a proxy, errors in JSON, and security headers."""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from starlette.applications import Starlette
+from starlette.datastructures import MutableHeaders
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from cli.serve.web.connection import CONNECTION, WebConnection
+from cluster.admin.api.base import AdminError
+from cluster.admin.encoding import MAX_REQUEST_BYTES, encode_admin_response
+from cluster.admin.service import admin_status_of
+from cluster.base.errors import ClusterError
+from s3.http.guard import HeadError
+from s3.protocol.messages import Headers, RequestHead
+
+_HEAD = "storectl.head"  # the key of the RequestHead in the ASGI scope
+# A route that sets one of these headers itself keeps its own value.
+_DEFAULT_HEADERS = {
+    "cache-control": "no-store",
+    "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
+    "cross-origin-resource-policy": "same-origin",
+    "referrer-policy": "same-origin",
+    "x-content-type-options": "nosniff",
+}
+_HEADERS_OF_STATUS = {401: {"www-authenticate": "Bearer"}, 503: {"retry-after": "5"}}
+
+
+def build_application(routes: Sequence[BaseRoute]) -> ASGIApp:
+    """Returns the application that serves these routes. It raises only for a bug, after it has answered with 500."""
+    errors = (AdminError, ClusterError, HTTPException, ClientDisconnect, Exception)
+    app = Starlette(routes=routes, exception_handlers=dict.fromkeys(errors, _answer_error))
+    app.router.redirect_slashes = False
+    return partial(_answer, app)
+
+
+def head_of(request: Request) -> RequestHead:
+    """Returns a request's head, with the address, scheme and host of the client even behind a trusted proxy."""
+    head: RequestHead = request.scope[_HEAD]
+    return head
+
+
+async def read_limited_body(request: Request) -> bytes:
+    """Returns the whole body of a request. Raises AdminError (413) if it is too large for an admin request."""
+    body = bytearray()
+    async for data in request.stream():
+        body += data
+        if len(body) > MAX_REQUEST_BYTES:
+            raise AdminError(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
+    return bytes(body)
+
+
+def json_response(
+    content: object, status: int = 200, headers: Mapping[str, str] | None = None
+) -> Response:
+    """Returns a response with a JSON body."""
+    return Response(encode_admin_response(content), status, headers, "application/json")
+
+
+async def _answer(app: ASGIApp, scope: Scope, receive: Receive, send: Send) -> None:
+    async def send_with_headers(message: Message) -> None:
+        if message["type"] == "http.response.start":
+            headers = MutableHeaders(scope=message)
+            for name, value in _DEFAULT_HEADERS.items():
+                headers.setdefault(name, value)
+        await send(message)
+
+    try:
+        head = scope[_HEAD] = _resolve_head(scope)
+    except HeadError as error:
+        app = json_response({"error": str(error)}, error.status)
+    else:
+        others = [header for header in scope["headers"] if header[0] != b"host"]
+        headers = [(b"host", head.host.encode()), *others]
+        scope.update(scheme=head.scheme, client=(head.remote, 0), headers=headers)
+    await app(scope, receive, send_with_headers)
+
+
+def _resolve_head(scope: Scope) -> RequestHead:
+    connection: WebConnection = scope[CONNECTION]
+    head = RequestHead(
+        method=scope["method"],
+        path=scope["raw_path"],
+        query=scope["query_string"],
+        headers=Headers(scope["headers"]),
+        remote=connection.remote,
+        scheme="https" if connection.tls else "http",
+        http_version=scope["http_version"],
+        tls=connection.tls,
+    )
+    return connection.settings.proxies.resolve(head)
+
+
+async def _answer_error(request: Request, error: Exception) -> Response:
+    match error:
+        case AdminError():
+            status, message = error.status, str(error)
+        case ClusterError():
+            status, message = admin_status_of(error), str(error)
+        case HTTPException():
+            message = f"{request.method} {request.scope['path']}: {error.detail.lower()}"
+            return json_response({"error": message}, error.status_code, error.headers)
+        case ClientDisconnect():
+            status, message = 400, "the body is incomplete"
+        case _:
+            status, message = 500, "internal error; the node's log has the traceback"
+    return json_response({"error": message}, status, _HEADERS_OF_STATUS.get(status))

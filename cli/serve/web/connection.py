@@ -1,0 +1,192 @@
+"""One connection to the admin listener. Hypercorn speaks HTTP on it, and this module adds the limits that it lacks.
+
+Hypercorn bounds the wait for a request head. It would wait for ever for a client that does not send its body or read
+its response, and it shields its writes from cancellation.
+"""
+
+import math
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, cast
+
+import hypercorn
+import trio
+from hypercorn.app_wrappers import ASGIWrapper
+from hypercorn.trio.tcp_server import TCPServer
+from hypercorn.trio.worker_context import WorkerContext
+from hypercorn.typing import ConnectionState
+from starlette.requests import ClientDisconnect
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from cluster.base.listening import address_group
+from cluster.base.supervision import Emit, run_isolated
+from s3.http.lingering import linger
+from s3.http.server import ServerSettings
+
+CONNECTION = "storectl.connection"  # the key of the WebConnection in the ASGI scope
+_PIECE_BYTES = 256 * 1024  # of a response, which the client must take within one pause
+
+
+class WebConnection:
+    """The connection of one client.
+
+    Attributes:
+        remote: The address of the peer.
+        group: The addresses that count as one client; see `address_group`.
+        tls: The TLS version, such as "1.3", or an empty string.
+        is_protected: A request of an authenticated caller is in flight, so no new connection may displace this one.
+        since: When the connection was accepted, or when its last protected request ended.
+    """
+
+    def __init__(
+        self, stream: trio.SocketStream, remote: str, settings: Callable[[], ServerSettings]
+    ) -> None:
+        self.remote, self.tls, self.is_protected = remote, "", False
+        self.group, self.since = address_group(remote), trio.current_time()
+        self._settings = settings
+        self._stream = _LimitedStream(stream, self)
+        self._scope = trio.CancelScope()
+        self._context = WorkerContext(max_requests=None)
+        self._has_unread_body = False
+
+    @property
+    def settings(self) -> ServerSettings:
+        """The limits in force."""
+        return self._settings()
+
+    async def serve(
+        self, app: ASGIApp, config: hypercorn.Config, tls: ssl.SSLContext | None, emit: Emit
+    ) -> None:
+        """Answers requests until the connection ends, and closes it."""
+        wrapped = ASGIWrapper(cast("Any", partial(self._answer, app, emit)))
+        stream = cast("Any", self._stream)
+        with self._scope, self._stream.socket:
+            if tls is not None:
+                self.tls = await self._stream.start_tls(tls)
+            await TCPServer(wrapped, config, self._context, ConnectionState({}), stream).run()
+            if self._has_unread_body:
+                await linger(self._stream.socket)
+
+    async def close_when_idle(self) -> None:
+        """Closes the connection as soon as no request is in flight."""
+        await self._context.terminated.set()
+
+    def abort(self) -> None:
+        """Closes the connection at once, and cancels its request."""
+        self._scope.cancel()
+        self._stream.socket.close()  # ends a write that Hypercorn has shielded
+
+    async def _answer(
+        self, app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send: Send
+    ) -> None:
+        # With HTTP/2 or a WebSocket, one connection could hold any number of tasks for any time.
+        if scope["type"] != "http" or scope["http_version"] == "2":
+            self.abort()
+            return
+        exchange = _Exchange(self, receive, send)
+        scope[CONNECTION] = self
+        try:
+            answer = partial(app, scope, exchange.receive, exchange.send)
+            await run_isolated(answer, task=f"the admin request {scope['path']}", emit=emit)
+        finally:
+            if self.is_protected:
+                self.is_protected, self.since = False, trio.current_time()
+        self._has_unread_body = not exchange.has_whole_body
+        if not exchange.has_ended:
+            self.abort()  # a truncated response must not look complete
+
+
+class _Exchange:
+    """The ASGI channels of one request, with a limit on the time that the client may take for its body."""
+
+    def __init__(self, connection: WebConnection, receive: Receive, send: Send) -> None:
+        self._connection, self._receive, self._send = connection, receive, send
+        self._waited, self._received = 0.0, 0  # since the client last met the minimum rate
+        self.has_whole_body = False
+        self.has_ended = False
+
+    async def receive(self) -> Message:
+        settings, began = self._connection.settings, trio.current_time()
+        left = math.inf if self.has_whole_body else settings.upload_pause_seconds - self._waited
+        with trio.move_on_after(max(0, left)):
+            message = await self._take()
+            self._waited += trio.current_time() - began
+            self._received += len(message.get("body", b""))
+            if self._received >= settings.rate_bytes:
+                self._waited, self._received = 0.0, 0
+            return message
+        self._connection.abort()
+        raise ClientDisconnect
+
+    async def send(self, message: Message) -> None:
+        is_last = message["type"] == "http.response.body" and not message.get("more_body")
+        if not is_last:
+            await self._send(message)
+            return
+        # Hypercorn ends a response by queueing a message behind the body, and blocks if that queue is full.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._discard_body)
+            await self._send(message)
+            self.has_ended = True
+            nursery.cancel_scope.cancel()
+
+    async def _discard_body(self) -> None:
+        while True:
+            await self._take()
+
+    async def _take(self) -> Message:
+        message = await self._receive()
+        self.has_whole_body |= message["type"] == "http.request" and not message.get("more_body")
+        return message
+
+
+class _LimitedStream:
+    """The stream that Hypercorn uses. It drops a client that does not read, and leaves closing to the connection."""
+
+    def __init__(self, stream: trio.SocketStream, connection: WebConnection) -> None:
+        self.socket = stream.socket
+        self._stream: trio.abc.Stream = stream
+        self._connection = connection
+        self._receiving = trio.CancelScope()
+        self._is_closed = False
+
+    async def start_tls(self, context: ssl.SSLContext) -> str:
+        """Does the handshake, and returns the version of TLS. Aborts the connection if that fails."""
+        tls = trio.SSLStream(self._stream, context, server_side=True, https_compatible=True)
+        self._stream = tls
+        with (
+            trio.move_on_after(self._connection.settings.head_seconds),
+            suppress(trio.BrokenResourceError, trio.ClosedResourceError),
+        ):
+            await tls.do_handshake()
+            return str(tls.version()).removeprefix("TLSv")
+        self._connection.abort()
+        return ""
+
+    async def send_all(self, data: bytes) -> None:
+        try:
+            for start in range(0, len(data), _PIECE_BYTES):
+                with trio.fail_after(self._connection.settings.download_pause_seconds):
+                    await self._stream.send_all(memoryview(data)[start : start + _PIECE_BYTES])
+        except (trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self._connection.abort()
+            raise trio.BrokenResourceError from error
+
+    async def receive_some(self, max_bytes: int) -> bytes:
+        data = b""
+        if not self._is_closed:
+            self._receiving = trio.CancelScope()
+            with self._receiving, suppress(trio.BrokenResourceError):
+                data = bytes(await self._stream.receive_some(max_bytes))
+        if not data:
+            await self._connection.close_when_idle()
+        return data
+
+    async def send_eof(self) -> None:
+        """Does nothing, because the connection closes the socket when Hypercorn has returned."""
+
+    async def aclose(self) -> None:
+        self._is_closed = True
+        self._receiving.cancel()

@@ -1,0 +1,53 @@
+"""Decodes admin requests and encodes their responses, in the same way for every interface."""
+
+import json
+from collections.abc import Sequence
+from typing import Any, TypeVar, cast
+
+import msgspec
+
+from cluster.admin.api.base import AdminError, AdminRequest
+
+_Q = TypeVar("_Q", bound=AdminRequest[Any])
+
+MAX_REQUEST_BYTES = 128 * 1024  # enough for a policy document inside a JSON string
+
+
+def decode_http_request(kind: type[_Q], query: Sequence[tuple[str, str]], body: bytes) -> _Q:
+    """Decodes a change from its JSON body, and any other request from its query. Raises AdminError (400)."""
+    if not kind.is_change():
+        return _decode_query(kind, query)
+    if query:
+        raise AdminError(400, "a change takes its fields from a JSON body")
+    return decode_admin_request(kind, body)
+
+
+def decode_admin_request(kind: type[_Q], body_untrusted: bytes) -> _Q:
+    """Decodes and validates a request in JSON. An empty body is an empty object. Raises AdminError (400)."""
+    try:
+        return cast("_Q", msgspec.json.decode(body_untrusted or b"{}", type=kind))
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise AdminError(400, f"the request is invalid: {error}") from error
+
+
+def encode_admin_response(content: object) -> bytes:
+    """Encodes a response as JSON. Unlike msgspec's encoder, it accepts paths that are not UTF-8."""
+    return json.dumps(msgspec.to_builtins(content)).encode() + b"\n"
+
+
+def _decode_query(kind: type[_Q], query: Sequence[tuple[str, str]]) -> _Q:
+    """Decodes a request from a query string, in which only a field whose default is `()` may be repeated."""
+    repeatable = {field.name for field in msgspec.structs.fields(kind) if field.default == ()}
+    fields: dict[str, Any] = {}
+    try:
+        for name, value in query:
+            (name + value).encode()  # refuses bytes that were not UTF-8
+            if name in repeatable:
+                fields.setdefault(name, []).append(value)
+            elif name in fields:
+                raise AdminError(400, f"the request is invalid: `{name}` is given more than once")
+            else:
+                fields[name] = value
+        return cast("_Q", msgspec.convert(fields, kind, strict=False))
+    except (msgspec.ValidationError, UnicodeError) as error:
+        raise AdminError(400, f"the request is invalid: {error}") from error

@@ -1,0 +1,106 @@
+"""What the routes of an extension get from the admin listener: the node, and the authentication of callers."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Protocol
+
+import attrs
+
+from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
+from cluster.admin.service import AdminService
+from cluster.base.supervision import Emit
+from cluster.node.running import Node
+from cluster.state.config import Config
+from s3.delegation import DelegatedS3
+from s3.protocol.messages import RequestHead
+from s3.request import Credential, Identity
+
+if TYPE_CHECKING:
+    from starlette.requests import Request
+
+
+@attrs.frozen(kw_only=True)
+class WebCaller:
+    """The authenticated caller of a request to the admin listener.
+
+    Attributes:
+        credential: The access key, session or token that the caller has proved to hold.
+        admin: The caller as admin operations and the log see it.
+        head: The request, with the address and the scheme of the client even behind a trusted proxy.
+        signed_payload: The x-amz-content-sha256 of a signed request, and otherwise None. A route that reads the body
+            must verify it.
+        has_quorum: Whether the credential was verified by a quorum, and not by this node alone.
+        may: Returns whether the caller's policies allow an action such as "admin:ListDrives".
+    """
+
+    credential: Credential
+    admin: AdminCaller
+    head: RequestHead
+    signed_payload: str | None
+    has_quorum: bool
+    may: Callable[[str], bool]
+
+    @property
+    def identity(self) -> Identity:
+        """The caller as S3 operations see it."""
+        return self.credential.identity
+
+    def require(self, action: str) -> None:
+        """Raises AdminError (403) unless the caller's policies allow the action."""
+        if not self.may(action):
+            raise AdminError(403, f"no policy allows {self.admin.name} the action {action}")
+
+    def refusal_of(self, kind: type[AdminRequest[Any]]) -> str:
+        """Returns why the caller may not execute an operation, or an empty string if it may."""
+        action = kind.action()
+        if kind.audience == "local":
+            return f"{action} is accepted only on the node's own machine: run the command there, with --state DIR"
+        if kind.audience == "root" and (self.identity.user or not self.may(action)):
+            return f"{action} is accepted only from the root key, or on the node's own machine"
+        if kind.audience != "authenticated" and not self.may(action):
+            return f"no policy allows {self.admin.name} the action {action}"
+        return ""
+
+
+class AdminSite(Protocol):
+    """The admin listener of a running node.
+
+    A route is public unless it calls `authenticate`. If it raises AdminError or ClusterError, the client gets the
+    status and the JSON body that an admin operation would have given.
+    """
+
+    @property
+    def node(self) -> Node:
+        """The running node."""
+        ...
+
+    @property
+    def config(self) -> Config:
+        """The settings in force, which a reload replaces."""
+        ...
+
+    @property
+    def service(self) -> AdminService:
+        """Executes admin operations. It does not check permissions."""
+        ...
+
+    @property
+    def s3(self) -> DelegatedS3:
+        """Runs S3 operations on behalf of a caller."""
+        ...
+
+    @property
+    def emit(self) -> Emit:
+        """Publishes an event."""
+        ...
+
+    async def authenticate(self, request: "Request", *, without_quorum: bool = False) -> WebCaller:
+        """Returns who has sent a request. It may be called again, for example at the end of a long body.
+
+        With `without_quorum`, a node that has lost its quorum accepts a credential that it can verify by itself. Such
+        a credential may have been revoked, so use this only for routes that show the health of the cluster.
+
+        Raises:
+            AdminError: 401 for a missing or invalid credential, 403 for a cross-site request, and 503 if the credential
+                cannot be verified now.
+        """
+        ...
