@@ -68,9 +68,9 @@ def print_key_pair(pair: iam.NewKeyPair) -> None:
 
 
 def _usage(row: QuotaUsage) -> tuple[str, str]:
-    """Returns the cells for bytes and objects. They are empty without a quota, because nothing is counted then."""
+    """Returns the cells for bytes and objects."""
     if row.bytes is None:
-        return ("counting", "counting") if row.quota_bytes or row.quota_objects else ("", "")
+        return "unknown", "unknown"
     size = format_size(row.bytes)
     return (
         f"{size} of {format_size(row.quota_bytes)}" if row.quota_bytes else size,

@@ -3,7 +3,7 @@
 import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +13,7 @@ import trio
 from cli.serve.machine import Machine
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
-from cluster.base.errors import ClusterError, UnavailableError
+from cluster.base.errors import UnavailableError
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
@@ -98,7 +98,6 @@ class GatewayPool:
         self._listeners: list[trio.socket.SocketType] = []
         self._serving = trio.CancelScope()
         self._is_stopping = False
-        self._has_lost_counts = trio.Event()
 
     async def serve(
         self,
@@ -113,7 +112,6 @@ class GatewayPool:
         self._listeners = [listener.socket for listener in listeners]
         async with trio.open_nursery() as reports:
             reports.start_soon(self._log_exits)
-            reports.start_soon(self._supervise, self._recount_quotas, "recounts of quotas")
             if self._certificate is not None and not self._shared.storage_serves:
                 reports.start_soon(self._supervise, self._certificate.watch, "the certificate")
             with self._serving:
@@ -153,22 +151,6 @@ class GatewayPool:
             if not self._is_stopping:
                 self._machine.emit(GatewayReplaced(number, reason))
 
-    async def _recount_quotas(self) -> None:
-        """Recounts the buckets that have a quota after a gateway has died, because its last counts are lost.
-
-        All deaths during one pass cause a single further pass. After an error, the daily recount corrects the usage.
-        """
-        store = self._node.store
-        while True:
-            await self._has_lost_counts.wait()
-            self._has_lost_counts = trio.Event()
-            with suppress(ClusterError):
-                for bucket in await store.list_buckets():
-                    if bucket.quota is not None:
-                        await self._node.core.wait_until_expiry_runs()
-                        with suppress(ClusterError):
-                            await store.recount(bucket)
-
     async def _keep_gateway(self, number: int, started: trio.Event) -> None:
         while not self._is_stopping:
             if not await self._run_gateway(number, started) and not self._is_stopping:
@@ -201,8 +183,6 @@ class GatewayPool:
             nursery.cancel_scope.cancel()
         core.gateways.serving.pop(number, None)
         self._shared.connections.for_process(number).clear()
-        if has_answered and not self._is_stopping:
-            self._has_lost_counts.set()
         return has_answered
 
     async def _start_gateway(self, number: int) -> GatewayChannel:

@@ -8,6 +8,7 @@ from cluster.drives.distance import order_by_distance
 from cluster.drives.drive import Drive
 from cluster.metadata.members import Members
 from cluster.metadata.rounds import Round, RoundTimer
+from cluster.register.counts import DriveCounts
 from cluster.register.messages import (
     Body,
     Page,
@@ -43,6 +44,7 @@ class QuorumQuery:
         self._round = Round(members.drives, self._on_reply, timer)
         self.values: dict[int, Value] = {}
         self.pages: dict[int, Page] = {}
+        self.counts: dict[int, DriveCounts] = {}
         self.is_fenced = False  # the bucket is fenced at a higher epoch
         self.newer_epoch = 0  # a drive's layout epoch, if it is newer than this node's
         self._is_ahead = False  # a drive has not adopted this node's layout yet
@@ -91,6 +93,9 @@ class QuorumQuery:
             self._answered += 1
         elif isinstance(reply, Page):
             self.pages[index] = reply
+            self._answered += 1
+        elif isinstance(reply, DriveCounts):
+            self.counts[index] = reply
             self._answered += 1
         else:
             self.is_fenced = self.is_fenced or isinstance(reply, StaleBucket)

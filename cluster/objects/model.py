@@ -93,7 +93,7 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
     owner: str
     attributes: bytes  # opaque to the cluster: S3's bucket settings
     versioning: Versioning = Versioning.UNVERSIONED
-    quota: Quota | None = None  # None: its objects are not counted
+    quota: Quota | None = None  # None: no quota applies, not even its account's or creator's
     creator: str = ""  # the user whose quota it counts towards; "" if the account created it
     is_cached: bool = False  # it is a result of Objects.cached_bucket, and may be stale
 
@@ -333,8 +333,12 @@ class Objects(Protocol):
         """
         ...
 
-    async def recount(self, bucket: Bucket) -> None:
-        """Recounts a bucket's usage for its quotas with a throttled scan. Raises UnavailableError."""
+    async def review_quota(self, bucket: Bucket) -> None:
+        """Completes what a crash or a race has left undone in the quotas of a bucket. Raises UnavailableError.
+
+        It starts or stops enforcing the quota of an account or user that was changed while the bucket was being
+        created, and counts parts that were stored without being counted.
+        """
         ...
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:

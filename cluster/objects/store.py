@@ -36,18 +36,20 @@ from cluster.objects.model import (
     VersionListing,
     VersionPosition,
 )
+from cluster.objects.quotas.earlier_parts import count_earlier_parts
 from cluster.objects.quotas.enforcement import Quotas
 from cluster.objects.quotas.ledger import Ledger
-from cluster.objects.quotas.recount import recount
 from cluster.objects.read.get import find_object
 from cluster.objects.record_cache import RecordCache
 from cluster.objects.settings import ObjectSettings
 from cluster.objects.stop_notices import StopNotices
+from cluster.objects.usage import read_usage
 from cluster.objects.write.attributes import change_attributes
 from cluster.objects.write.delete import delete_key
 from cluster.objects.write.put import put_body, require_preconditions
 from cluster.objects.write.set_choice import SetChoice
 from cluster.objects.write_counts import WriteCounters, WriteCounts
+from cluster.register.counts import Counts
 from cluster.register.mutations import Precondition
 from cluster.register.records import Part, Upload, Version
 from cluster.topology.set_usage import UseSets, find_used_sets
@@ -82,7 +84,7 @@ class ObjectStore:
             read_times=ReadTimes(settings.hedge_share, settings.hedge_min_seconds),
             free_space=FreeSpaceMeter(), use_sets=use_sets,
             records=records,
-            quotas=Quotas(table, nursery), stop_notices=StopNotices(),
+            quotas=Quotas(table), stop_notices=StopNotices(),
         )  # fmt: skip
 
     def check_put(self, set_id: int) -> None:
@@ -126,7 +128,7 @@ class ObjectStore:
         """See Objects."""
         bucket = await self._buckets.create(name, owner, attributes, versioning, quota, creator)
         if quota is not None:
-            await self.context.quotas.begin(bucket, is_new=True)
+            await self.context.quotas.begin(owner, [bucket])
         return bucket
 
     async def first_quota(self, owner: str, creator: str) -> Quota | None:
@@ -153,11 +155,16 @@ class ObjectStore:
         """See Objects."""
         return await self._buckets.list()
 
+    async def usage(self, buckets: Sequence[Bucket]) -> Sequence[Counts]:
+        """Returns what each of these distinct buckets holds, without a scan. Raises QuorumError."""
+        placements = {bucket.bucket_id: bucket.placement_sets for bucket in buckets}
+        return await read_usage(self.context.table, placements)
+
     async def delete_bucket(self, bucket: Bucket) -> None:
         """See Objects."""
         await self._buckets.delete(bucket)
         if bucket.quota is not None:
-            await self.context.quotas.forget(bucket)
+            await self.context.quotas.forget(bucket.owner, [bucket])
 
     async def set_versioning(self, bucket: Bucket, versioning: Versioning) -> Bucket:
         """See Objects."""
@@ -182,7 +189,7 @@ class ObjectStore:
         await self._change_ledger(owner, lambda ledger: ledger.with_user_quota(user, quota))
 
     async def _change_ledger(self, owner: str, change: Callable[[Ledger], Ledger]) -> None:
-        """Changes the quotas in a ledger, then starts or stops counting the affected buckets."""
+        """Changes the quotas in a ledger, then starts or stops enforcing them in the affected buckets."""
         ledger = await self.context.quotas.change(owner, change)
         free = [b for b in await self.list_buckets() if b.owner == owner and not b.quota]
         counted = [b for b in free if b.quota is None and ledger.counts_for(b.creator)]
@@ -191,35 +198,36 @@ class ObjectStore:
         await self._set_quotas(uncounted, None)
 
     async def _set_quotas(self, buckets: Sequence[Bucket], quota: Quota | None) -> None:
-        """Sets the quota of each bucket, and starts a background count of those that were not counted before."""
+        """Sets the quota of some buckets of one account, and updates its ledger."""
+        if not buckets:
+            return
+        quotas, owner = self.context.quotas, buckets[0].owner
+        if quota is not None:
+            await quotas.begin(owner, buckets)
         changed = [await self._buckets.set_quota(bucket, quota) for bucket in buckets]
         if quota is None:
-            for bucket in changed:
-                await self.context.quotas.forget(bucket)
+            await quotas.forget(owner, changed)
             return
-        new = [now for now, was in zip(changed, buckets, strict=True) if was.quota is None]
-        for bucket in new:
-            await self.context.quotas.begin(bucket, is_new=False)
 
-        async def count() -> None:
-            for bucket in new:
-                with suppress(ClusterError):  # the daily recount makes up for it
-                    await self.recount(bucket)
+        async def count_parts() -> None:
+            for bucket in changed:
+                with suppress(ClusterError):  # the daily review makes up for it
+                    await self._count_earlier_parts(bucket)
 
-        if new:
-            self.context.nursery.start_soon(count)
+        self.context.nursery.start_soon(count_parts)
 
-    async def recount(self, bucket: Bucket) -> None:
-        """See Objects.
+    async def _count_earlier_parts(self, bucket: Bucket) -> None:
+        key_ref = partial(self.context.key_ref, bucket)
+        await count_earlier_parts(self, self.context.quotas, bucket, key_ref)
 
-        This also starts or stops counting a bucket that was created while the quota of its account or creator was being
-        set or removed.
-        """
+    async def review_quota(self, bucket: Bucket) -> None:
+        """See Objects."""
         wanted = bucket.quota or await self.first_quota(bucket.owner, bucket.creator)
         if wanted != bucket.quota:
             await self._set_quotas([bucket], wanted)
         elif wanted is not None:
-            await recount(self, self.context.quotas, bucket, partial(self.context.key_ref, bucket))
+            await self.context.quotas.begin(bucket.owner, [bucket])
+            await self._count_earlier_parts(bucket)
 
     # -- objects
 

@@ -39,6 +39,7 @@ from cluster.register.anti_entropy import (
     Sync,
     SyncPage,
 )
+from cluster.register.counts import DriveCounts, ReadCounts
 from cluster.register.records import BodyId, KeyState, Register, encode_state
 
 
@@ -206,6 +207,7 @@ Request = (
     | FindLacking
     | DropMissingShards
     | ListChecks
+    | ReadCounts
 )
 
 
@@ -326,6 +328,7 @@ Reply = (
     | MissingShardPage
     | Lacking
     | CheckPage
+    | DriveCounts
     | RowChanged
     | Done
     | NotVoting

@@ -1,6 +1,6 @@
 """The daily scan that applies lifecycle rules, and aborts abandoned multipart uploads.
 
-The scan also recounts the usage of buckets that have a quota. Nothing expires while the node's clock is not trusted;
+The scan also reviews which quotas apply to each bucket. Nothing expires while the node's clock is not trusted;
 the scan is repeated when it is trusted again.
 
 Each node scans a share of the buckets. It is safe for two nodes to scan the same bucket, because each deletion is
@@ -111,7 +111,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
             if is_done:
                 await trio.sleep(left)
             else:
-                with trio.move_on_after(left):  # quotas are still counted every day
+                with trio.move_on_after(left):  # quotas are still reviewed every day
                     await self._wait_for_trusted_clock()
             await trio.sleep(day / 100 * self.rng.random())
 
@@ -126,7 +126,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
                 try:
                     is_done &= await self._expire(bucket)
                     await self.wait_running()
-                    await self.objects.recount(bucket)
+                    await self.objects.review_quota(bucket)
                 except NotFoundError:
                     continue  # the bucket was deleted
                 except ClusterError as error:

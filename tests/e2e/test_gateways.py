@@ -212,23 +212,17 @@ def test_a_new_gateway_serves_the_certificate_in_force_if_the_files_are_unusable
 
 
 @pytest.mark.long
-def test_a_bucket_with_a_quota_is_recounted_after_a_gateway_has_died(node):
-    def is_full():
-        time.sleep(0.5)
-        with client_of(node) as client:  # the digest is wrong, so nothing is stored
-            headers = {"content-md5": "A" * 22 + "=="}
-            return client.ask("PUT", "/counted/more", bytes(6000), headers=headers)[0] == 403
-
+def test_a_quota_holds_at_once_after_the_gateways_have_died(node):
     gateways = gateways_of(node)
     with client_of(node) as client:
         assert client.ask("PUT", "/counted")[0] == 200
         done(node, "bucket", "quota", "counted", "--bytes", "10K")
-        until(lambda: "counting" not in done(node, "bucket", "list"))
         assert client.ask("PUT", "/counted/key", bytes(6000))[0] == 200
         for pid in gateways:
             os.kill(pid, signal.SIGKILL)
     until(lambda: len(set(gateways_of(node)) - set(gateways)) == 3)
-    until(is_full)
+    with client_of(node) as client:
+        assert client.ask("PUT", "/counted/more", bytes(6000))[0] == 403
 
 
 def test_a_gateway_that_hangs_keeps_no_new_client_waiting(node):

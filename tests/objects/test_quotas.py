@@ -1,4 +1,4 @@
-"""Quotas: the ledger by itself, and two nodes that keep one over the same drives in virtual time."""
+"""Quotas: the limits by themselves, and two nodes that enforce them over the same drives in virtual time."""
 
 import contextlib
 import functools
@@ -6,19 +6,18 @@ import random
 
 import pytest
 import trio
-from hypothesis import given, strategies as st
 from msgspec.structs import replace
 
 from cluster.base.errors import NotFoundError, PreconditionError, QuotaExceededError
-from cluster.base.ids import BucketId
 from cluster.objects.model import NULL_VERSION, PartChoice, Quota, Versioning
-from cluster.objects.quotas.ledger import BucketCount, Ledger, check_quota
-from cluster.objects.quotas.usage import RECORD_BYTES, Usage
+from cluster.objects.quotas.ledger import check_quota
+from cluster.objects.quotas.usage import Usage, stored_usage
+from cluster.register.counts import RECORD_BYTES, add_counts
 from tests.objects.local_store import Bytes, put_request
+from tests.objects.test_usage import check_usage
 from tests.sim.run import simulate
 from tests.sim.single_node import SingleNode
 
-ONE, OTHER = BucketId(b"1" * 16), BucketId(b"2" * 16)
 BARE = RECORD_BYTES + 1  # the metadata of a one-letter key without attributes
 SMALL = BARE + len(b"attributes")  # with those of put_request
 
@@ -44,39 +43,6 @@ def test_a_quota_says_what_fits(quota, added, fits):
         check_quota("bucket", "b", quota, Usage(60, 7), added)
 
 
-CHANGES = st.lists(st.integers(-50, 50), max_size=6)
-
-
-@given(st.integers(0, 500), st.integers(-300, 300), CHANGES, CHANGES, st.data())
-def test_a_count_leaves_no_error_but_what_was_written_meanwhile(
-    stored, error, before, while_, data
-):
-    """`error`: of the entry when the walk begins. The walk finds any part of what is written meanwhile."""
-    ledger = Ledger(buckets={ONE: BucketCount(usage=Usage(stored + error), is_complete=True)})
-    for change in before:
-        ledger, stored = ledger.with_changes({ONE: Usage(change)}), stored + change
-    begun = ledger.buckets[ONE]
-    seen = stored + sum(change for change in while_ if data.draw(st.booleans()))
-    for change in while_:
-        ledger, stored = ledger.with_changes({ONE: Usage(change)}), stored + change
-    ledger = ledger.with_count(ONE, Usage(seen), begun)
-    wrong = abs(ledger.buckets[ONE].usage.bytes - stored)
-    assert wrong <= min(abs(error), 2 * sum(map(abs, while_)))
-
-
-def test_the_first_count_of_a_bucket_takes_what_it_finds_and_what_came_since():
-    ledger = Ledger().with_changes({ONE: Usage(5, 1)})
-    assert ledger == Ledger()
-    ledger = ledger.with_bucket(ONE, is_new=False).with_bucket(OTHER, is_new=True)
-    ledger = ledger.with_changes({ONE: Usage(5, 1), OTHER: Usage(1, 1)})
-    begun = ledger.buckets[ONE]
-    ledger = ledger.with_changes({ONE: Usage(-2)}).with_changes({ONE: Usage(7, 1)})
-    ledger = ledger.with_count(ONE, Usage(100, 10), begun)
-    assert ledger.buckets[ONE].usage == Usage(105, 11)
-    assert ledger.total() == Usage(106, 12)
-    assert ledger.without(ONE).total() == Usage(1, 1)
-
-
 def with_two_nodes(test, seed=1):
     """A test in virtual time that gets two stores over the same drives."""
 
@@ -96,7 +62,8 @@ def with_two_nodes(test, seed=1):
 
 
 async def used(store, owner="root"):
-    return (await store.context.quotas.read(owner)).total()
+    buckets = [bucket for bucket in await store.list_buckets() if bucket.owner == owner]
+    return stored_usage(add_counts(await store.usage(buckets)))
 
 
 @with_two_nodes
@@ -104,13 +71,14 @@ async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
     await one.create_bucket("b", "root", b"")
     bucket = await one.get_bucket("b")
     await one.put(bucket, b"before", put_request(b"x" * 1000))
-    assert await used(one) == Usage()
     await one.set_quota("b", Quota(bytes=10_000, objects=5))
     bucket = await two.get_bucket("b")  # every node knows it at once
     with pytest.raises(QuotaExceededError, match="10000 bytes"):
         await two.put(bucket, b"large", put_request(b"x" * 10_001))
-    await trio.sleep(10)
-    assert await used(one) == Usage(1000, 1)
+    with pytest.raises(
+        QuotaExceededError, match="would hold 10001"
+    ):  # what it held before counts at once
+        await two.put(bucket, b"large", put_request(b"x" * 9001))
     await one.put(bucket, b"1", put_request(b"x" * 8000))
     with pytest.raises(QuotaExceededError):
         await one.put(bucket, b"2", put_request(b"x" * 1001))
@@ -129,7 +97,7 @@ async def test_two_nodes_keep_a_quota_within_two_seconds(one, two):
     assert await used(one) == Usage(1400 + 2 * SMALL, 5)
     await one.set_quota("b", Quota())
     assert (await two.get_bucket("b")).quota is None
-    assert await used(one) == Usage()
+    assert not (await one.context.quotas.read("root")).buckets
     await two.put(await two.get_bucket("b"), b"6", put_request(b"x" * 20_000))
 
 
@@ -196,7 +164,7 @@ async def test_an_account_has_a_quota_for_all_its_buckets(one, two):
     await two.put(await two.get_bucket("d"), b"k", put_request(b"x" * 600))
     await one.set_account_quota("sales", Quota())
     assert (await one.get_bucket("b")).quota is None
-    assert await used(one, "sales") == Usage()
+    assert not (await one.context.quotas.read("sales")).buckets
 
 
 @with_two_nodes
@@ -218,7 +186,7 @@ async def test_versions_and_uploads_count(one, two):
     await one.put_part(bucket, b"u", upload, 3, put_request(b"x" * 150))
     await trio.sleep(2)
     assert await used(one) == Usage(840 + 2 * BARE, 3)
-    await one.recount(bucket)
+    await one.review_quota(bucket)
     assert await used(one) == Usage(840 + 2 * BARE, 3)
     choices, seal = [PartChoice(number=1, etag=part.etag)], put_request(b"").seal
     await one.complete_upload(bucket, b"u", upload, choices, lambda *_: seal(0))
@@ -258,9 +226,6 @@ async def test_a_user_has_a_quota_for_the_buckets_that_it_has_created(one, two):
         await one.create_bucket(name, "root", b"", creator=creator)
         await one.put(await one.get_bucket(name), b"k", put_request(b"x" * 400))
     await one.set_user_quota("root", "ann", Quota(bytes=1000, objects=3))
-    await trio.sleep(30)
-    ledger = await one.context.quotas.read("root")
-    assert (ledger.total(), ledger.total_of("ann")) == (Usage(800, 2), Usage(800, 2))
     await one.create_bucket(
         "d", "root", b"", quota=await one.first_quota("root", "ann"), creator="ann"
     )
@@ -283,7 +248,7 @@ async def test_a_bucket_that_was_created_during_the_command_is_counted_the_next_
     await one.set_user_quota("root", "ann", Quota(objects=1))
     await one.create_bucket("b", "root", b"", creator="ann")  # as by a node that had not seen it
     await one.put(await one.get_bucket("b"), b"k", put_request(b"x"))
-    await one.recount(await one.get_bucket("b"))
+    await one.review_quota(await one.get_bucket("b"))
     await trio.sleep(10)
     with pytest.raises(QuotaExceededError):
         await one.put(await one.get_bucket("b"), b"l", put_request(b"x"))
@@ -291,32 +256,21 @@ async def test_a_bucket_that_was_created_during_the_command_is_counted_the_next_
 
 
 @with_two_nodes
-async def test_what_is_written_while_a_bucket_is_counted_for_the_first_time_counts(one, two):
-    await one.create_bucket("b", "root", b"")
-    await one.put(await one.get_bucket("b"), b"k", put_request(b"x" * 300))
-    await one.set_quota("b", Quota(bytes=100_000))
-    for number in range(32):  # before, during and after the first scan
-        await two.put(await two.get_bucket("b"), b"%d" % number, put_request(b"x" * 200))
-        await trio.sleep(0.25)
-    for _ in range(300):
-        await trio.sleep(0.1)
-        if (await one.context.quotas.read("root")).is_complete():
-            break
-    assert await used(one) == Usage(300 + 32 * 200, 33)  # no estimate was shown as the count
+async def test_a_process_that_dies_takes_no_counts_along(one, two):
+    bucket = await limited(one, Quota(bytes=1000))
+    await one.put(bucket, b"k", put_request(b"x" * 600))  # and `one` never does anything again
+    with pytest.raises(QuotaExceededError):
+        await two.put(bucket, b"l", put_request(b"x" * 600))
 
 
 @with_two_nodes
-async def test_the_walk_finds_what_a_node_took_along_when_it_died(one, two):
-    await one.create_bucket("b", "root", b"")
-    await one.set_quota("b", Quota(bytes=1000))
-    await trio.sleep(10)
-    bucket = await one.get_bucket("b")
-    await two.context.quotas.change(
-        "root", lambda ledger: ledger.with_changes({bucket.bucket_id: Usage(77, 7)})
-    )
-    await one.put(bucket, b"k", put_request(b"x" * 300))
-    await one.recount(bucket)
-    assert await used(one) == Usage(300, 1)
+async def test_a_steady_writer_fills_a_quota_exactly(one, two):
+    bucket = await limited(one, Quota(objects=40))
+    for number in range(40):  # across several readings of the usage
+        await one.put(bucket, b"%d" % number, put_request(b"x"))
+        await trio.sleep(0.1)
+    with pytest.raises(QuotaExceededError):
+        await one.put(bucket, b"more", put_request(b"x"))
 
 
 async def limited(store, quota, versioning=Versioning.UNVERSIONED):
@@ -405,7 +359,7 @@ async def test_parts_from_before_the_quota_count_until_their_upload_ends(one, tw
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_the_usage_equals_a_recount_after_races_on_one_key(seed):
+def test_the_usage_equals_a_listing_after_races_on_one_key(seed):
     rng = random.Random(seed)
 
     async def race(stores, bucket, key):
@@ -438,8 +392,6 @@ def test_the_usage_equals_a_recount_after_races_on_one_key(seed):
         for number in range(10):
             await race(stores, bucket, b"%d" % (number % 3))
         await trio.sleep(3)
-        counted = await used(stores[0])
-        await stores[0].recount(bucket)
-        assert counted == await used(stores[0])
+        await check_usage(stores[0], bucket)
 
     with_two_nodes(run, seed)()

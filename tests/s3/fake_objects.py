@@ -157,7 +157,7 @@ class FakeObjects:
             self.buckets[bucket.name] = now
         return now
 
-    async def recount(self, bucket: Bucket) -> None:
+    async def review_quota(self, bucket: Bucket) -> None:
         await trio.lowlevel.checkpoint()
 
     async def change_bucket(self, bucket: Bucket, change: Callable[[bytes], bytes]) -> Bucket:

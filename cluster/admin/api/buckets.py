@@ -10,7 +10,10 @@ _Limit = Annotated[int, msgspec.Meta(ge=0, lt=10**18, description="0 means no li
 
 
 class QuotaUsage(AdminResponse, frozen=True, kw_only=True):
-    """A quota and its usage. A limit is null if there is none, and the usage is null until it has been counted."""
+    """A quota, and the usage that counts towards it (docs/design/quotas.md). A limit is null if there is none.
+
+    The usage is null while an erasure set that holds some of the objects has no read quorum.
+    """
 
     bytes: int | None
     objects: int | None
@@ -27,6 +30,18 @@ class BucketInfo(QuotaUsage, frozen=True):
     created_ms: int
 
 
+class BucketUsage(AdminResponse, frozen=True, kw_only=True):
+    """What a bucket holds. Sizes are those before erasure coding."""
+
+    bucket: str
+    account: str
+    objects: int  # keys whose newest version is not a delete marker
+    versions: int  # current and noncurrent, without delete markers
+    delete_markers: int
+    uploads: int  # open multipart uploads
+    bytes: int  # of all versions
+
+
 class AccountInfo(QuotaUsage, frozen=True):
     """An account, with the numbers of its users and buckets."""
 
@@ -40,6 +55,13 @@ class ListAllBuckets(AdminRequest[list[BucketInfo]], frozen=True):
     """Lists the buckets of all accounts."""
 
     route = "GET /buckets"
+
+
+class ListBucketUsage(AdminRequest[list[BucketUsage]], frozen=True):
+    """Returns the usage of all buckets, or of the named one. It reads counters, and does not scan the buckets."""
+
+    route = "GET /buckets/usage"
+    bucket: str = ""
 
 
 class ListAccounts(AdminRequest[list[AccountInfo]], frozen=True):

@@ -1,54 +1,87 @@
 """Handles the operations on buckets, accounts and quotas."""
 
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+
 from cluster.admin.api import buckets as api
 from cluster.admin.service import AdminContext, AdminOperation
-from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.errors import ConfigError, NotFoundError, QuorumError
 from cluster.base.ids import DEFAULT_ACCOUNT
-from cluster.objects.model import Quota
-from cluster.objects.quotas.usage import Usage
+from cluster.objects.model import Bucket, Quota
+from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage
 
 
 def quota_fields(quota: Quota | None, usage: Usage | None) -> dict[str, int | None]:
-    """Returns the fields of a QuotaUsage. `usage` is None if it has not been counted."""
+    """Returns the fields of a QuotaUsage. `usage` is None if it is unknown."""
     return {
-        "bytes": None if usage is None else max(usage.bytes, 0),
-        "objects": None if usage is None else max(usage.objects, 0),
+        "bytes": None if usage is None else usage.bytes,
+        "objects": None if usage is None else usage.objects,
         "quota_bytes": (quota and quota.bytes) or None,
         "quota_objects": (quota and quota.objects) or None,
     }
 
 
+async def add_up_usage(
+    context: AdminContext, buckets: Sequence[Bucket], group_of: Callable[[Bucket], str]
+) -> Callable[[str], Usage | None]:
+    """Returns a function that gives the usage of a group of buckets, or None if a set has no read quorum."""
+    try:
+        found = await context.node.store.usage(buckets)
+    except QuorumError:
+        return lambda _: None
+    totals = defaultdict[str, Usage](lambda: NO_USAGE)
+    for bucket, counts in zip(buckets, found, strict=True):
+        totals[group_of(bucket)] += stored_usage(counts)
+    return totals.__getitem__
+
+
 async def _list_buckets(context: AdminContext, _: api.ListAllBuckets) -> list[api.BucketInfo]:
-    store = context.node.store
-    buckets = await store.list_buckets()
-    owners = {bucket.owner for bucket in buckets if bucket.quota is not None}
-    ledgers = {owner: await store.context.quotas.read(owner) for owner in owners}
-    rows = []
-    for bucket in buckets:
-        entry = (
-            None if bucket.quota is None else ledgers[bucket.owner].buckets.get(bucket.bucket_id)
+    buckets = await context.node.store.list_buckets()
+    usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.name)
+    return [
+        api.BucketInfo(
+            bucket=bucket.name,
+            account=bucket.owner,
+            created_by=bucket.creator or None,
+            created_ms=bucket.created_ms,
+            **quota_fields(bucket.quota, usage_of(bucket.name)),
         )
-        usage = entry.usage if entry is not None and entry.is_complete else None
-        rows.append(api.BucketInfo(
-            bucket=bucket.name, account=bucket.owner, created_by=bucket.creator or None,
-            created_ms=bucket.created_ms, **quota_fields(bucket.quota, usage),
-        ))  # fmt: skip
-    return rows
+        for bucket in buckets
+    ]
+
+
+async def _list_usage(context: AdminContext, request: api.ListBucketUsage) -> list[api.BucketUsage]:
+    store = context.node.store
+    buckets = (
+        [await store.get_bucket(request.bucket)] if request.bucket else await store.list_buckets()
+    )
+    return [
+        api.BucketUsage(
+            bucket=bucket.name,
+            account=bucket.owner,
+            objects=counts.objects,
+            versions=counts.versions,
+            delete_markers=counts.delete_markers,
+            uploads=counts.uploads,
+            bytes=counts.bytes,
+        )
+        for bucket, counts in zip(buckets, await store.usage(buckets), strict=True)
+    ]
 
 
 async def _list_accounts(context: AdminContext, _: api.ListAccounts) -> list[api.AccountInfo]:
     node = context.node
     users, buckets = await node.directory.users(), await node.store.list_buckets()
     created = [(account.name, account.created_ms) for account in await node.directory.accounts()]
+    usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.owner)
     rows = []
     for name, created_ms in [(DEFAULT_ACCOUNT, None), *created]:
         ledger = await node.store.context.quotas.read(name)
-        is_counted = bool(ledger.quota) and ledger.is_complete()
         rows.append(api.AccountInfo(
             account=name, created_ms=created_ms,
             users=sum(user.account == name for user in users),
             buckets=sum(bucket.owner == name for bucket in buckets),
-            **quota_fields(ledger.quota, ledger.total() if is_counted else None),
+            **quota_fields(ledger.quota, usage_of(name)),
         ))  # fmt: skip
     return rows
 
@@ -87,6 +120,7 @@ async def set_user_quota(context: AdminContext, request: api.SetUserQuota) -> No
 
 BUCKET_OPERATIONS = (
     AdminOperation(api.ListAllBuckets, _list_buckets),
+    AdminOperation(api.ListBucketUsage, _list_usage),
     AdminOperation(api.ListAccounts, _list_accounts),
     AdminOperation(api.CreateAccount, _create_account),
     AdminOperation(api.RemoveAccount, _remove_account),

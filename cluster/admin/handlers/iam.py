@@ -7,7 +7,7 @@ import attrs
 
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
-from cluster.admin.handlers.buckets import quota_fields, set_user_quota
+from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 
@@ -15,14 +15,14 @@ from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserInfo]:
     users, quotas = await context.node.directory.users(), context.node.store.context.quotas
     ledgers = {account: await quotas.read(account) for account in {user.account for user in users}}
+    buckets = await context.node.store.list_buckets()
+    usage_of = await add_up_usage(context, buckets, lambda bucket: bucket.creator)
     rows = []
     for user in users:
-        ledger = ledgers[user.account]
-        quota = ledger.users.get(user.name)
-        is_counted = quota is not None and ledger.is_complete(user.name)
+        quota = ledgers[user.account].users.get(user.name)
         rows.append(api.UserInfo(
             user=user.name, id=principal_id(user.name, user.user_id), account=user.account, disabled=user.disabled, policies=user.policies,
-            created_ms=user.created_ms, **quota_fields(quota, ledger.total_of(user.name) if is_counted else None),
+            created_ms=user.created_ms, **quota_fields(quota, usage_of(user.name)),
         ))  # fmt: skip
     return rows
 

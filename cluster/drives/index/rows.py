@@ -14,6 +14,7 @@ from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
+from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import is_object
 from cluster.register.messages import ScanRow, Skip
 from cluster.register.records import BodyId
@@ -30,10 +31,11 @@ class HeadRow(msgspec.Struct, frozen=True, gc=False):
     flags: int
     state: bytes
     bodies: bytes
+    counts: Counts = NO_COUNTS  # written for the totals of its bucket, and never read back
 
     @property
     def crc(self) -> int:
-        """The CRC32C of all columns except the flags, which LEARN updates in place. The page checksum covers those."""
+        """The CRC32C of the register. The page checksum covers the counts, and the flags, which LEARN updates."""
         return crc32c.crc32c(self.row + self.ballot.pack() + self.state + self.bodies)
 
 
@@ -190,6 +192,10 @@ class IndexReads(Protocol):
 
     def uploads(self, start: RowKey, stop: RowKey, limit: int) -> list[RowKey]:
         """Returns the keys of up to `limit` object rows that have open multipart uploads."""
+        ...
+
+    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+        """Returns the sum of the counts of each bucket's rows, in the same order. It does not read the rows."""
         ...
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:

@@ -16,7 +16,7 @@ import apsw
 import apsw.sqlite_extra
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import DataId, RowKey
+from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.drives.index.rows import (
     ROWS_PASSED,
     Batch,
@@ -27,16 +27,18 @@ from cluster.drives.index.rows import (
     unpack_control,
 )
 from cluster.drives.index.scans import read_heads, read_page
+from cluster.drives.index.totals import create_total_triggers, read_totals
 from cluster.drives.index.wal_link import keep_log, restore_log
 from cluster.drives.index.writes import create_triggers, transaction, write_batch
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
+from cluster.register.counts import Counts
 from cluster.register.messages import ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
 INDEX_FILE = "meta.db"
 CHECKSUM_VFS = "cksmvfs"
-SCHEMA_VERSION = 1
+SCHEMA_VERSION = 2
 PAGE_BYTES = 4096  # a page of 8,192 bytes would hold only one inline row, doubling the writes
 # Enough for the upper levels of the B-trees. The OS caches the file too, and every commit clears a reader's cache.
 _CACHE_KIB = 1024
@@ -48,7 +50,10 @@ _MAX_INT = 2**31 - 1  # largest value of a pragma
 _RESERVED_BYTES = 8  # at the end of every page, for its checksum
 _SCHEMA = """
 CREATE TABLE head(row BLOB PRIMARY KEY, ballot BLOB NOT NULL, flags INTEGER NOT NULL, state BLOB NOT NULL,
-                  bodies BLOB NOT NULL, crc INTEGER NOT NULL) WITHOUT ROWID;
+                  bodies BLOB NOT NULL, crc INTEGER NOT NULL,
+                  numbers INTEGER NOT NULL, bytes INTEGER NOT NULL, surplus INTEGER NOT NULL) WITHOUT ROWID;
+CREATE TABLE usage(bucket BLOB PRIMARY KEY, objects INTEGER, versions INTEGER, delete_markers INTEGER,
+                   uploads INTEGER, bytes INTEGER, quota_bytes INTEGER) WITHOUT ROWID;
 CREATE TABLE body(id INTEGER PRIMARY KEY, data BLOB NOT NULL, crc INTEGER NOT NULL);
 CREATE TABLE upload(row BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE shard(data_id BLOB, position INTEGER, owner BLOB NOT NULL, bytes INTEGER NOT NULL, digests BLOB,
@@ -60,13 +65,10 @@ CREATE TABLE garbage(data_id BLOB PRIMARY KEY, due_ms INTEGER NOT NULL) WITHOUT 
 CREATE INDEX garbage_due ON garbage(due_ms);
 CREATE TABLE fence(bucket BLOB PRIMARY KEY, epoch INTEGER NOT NULL, dead INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE ctl(name TEXT PRIMARY KEY, value BLOB NOT NULL) WITHOUT ROWID;
-"""
-# Tables and indexes that were added to schema version 1 later. Older programs ignore them.
-_LATER = """
-CREATE TABLE IF NOT EXISTS note(kind INTEGER, data_id BLOB, due_ms INTEGER NOT NULL, rank BLOB NOT NULL,
-                                packed BLOB NOT NULL, PRIMARY KEY(kind, data_id)) WITHOUT ROWID;
-CREATE INDEX IF NOT EXISTS note_due ON note(kind, due_ms);
-CREATE INDEX IF NOT EXISTS gone ON head(row, ballot) WHERE flags & 5 = 5;
+CREATE TABLE note(kind INTEGER, data_id BLOB, due_ms INTEGER NOT NULL, rank BLOB NOT NULL,
+                  packed BLOB NOT NULL, PRIMARY KEY(kind, data_id)) WITHOUT ROWID;
+CREATE INDEX note_due ON note(kind, due_ms);
+CREATE INDEX gone ON head(row, ballot) WHERE flags & 5 = 5;
 """
 # The condition must match that of the partial index `gone` literally, or SQLite cannot use the index.
 _GONE = "head INDEXED BY gone WHERE flags & 5 = 5 AND"
@@ -115,6 +117,7 @@ class Index:
             self._create()
             keep_log(self.path)
             create_triggers(self._db)
+            create_total_triggers(self._db)
         else:
             run("PRAGMA query_only=ON")
         self.drop_cache()  # SQLite preallocates 20 pages, which some connections never use
@@ -159,8 +162,6 @@ class Index:
                 f"its index has version {version}, and this program knows version {SCHEMA_VERSION} only: "
                 "start the storectl that wrote it"
             )
-        with transaction(self._db):
-            self._db.execute(_LATER, can_cache=False)
 
     def drop_cache(self) -> None:
         """Frees this connection's page cache."""
@@ -315,6 +316,10 @@ class Index:
         """See IndexReads."""
         sql = "SELECT row FROM upload WHERE row >= ? AND row < ? ORDER BY row LIMIT ?"
         return [RowKey(row) for (row,) in self._db.execute(sql, (start, stop, limit))]
+
+    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+        """See IndexReads."""
+        return read_totals(self._db, buckets)
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""

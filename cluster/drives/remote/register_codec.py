@@ -15,7 +15,7 @@ import msgspec
 from cluster.base.clock import BALLOT_BYTES, MAX_LOGICAL, MAX_PROPOSER, Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
 from cluster.base.wire import MAX_HLC, Bytes16, Wire, WireError
-from cluster.register import anti_entropy, messages
+from cluster.register import anti_entropy, counts, messages
 from cluster.register.anti_entropy import (
     BucketFence,
     DropHints,
@@ -95,6 +95,7 @@ _REQUESTS: dict[int, type] = {
     25: anti_entropy.FindLacking,
     26: anti_entropy.DropMissingShards,
     27: anti_entropy.ListChecks,
+    40: counts.ReadCounts,
 }
 _REPLIES: dict[int, type] = {
     1: messages.Promise,
@@ -118,6 +119,7 @@ _REPLIES: dict[int, type] = {
     20: anti_entropy.MissingShardPage,
     21: anti_entropy.Lacking,
     22: anti_entropy.CheckPage,
+    40: counts.DriveCounts,
 }
 
 
@@ -146,6 +148,8 @@ for _item in (ScanRow, SyncRow, BucketFence, MissingRow, MissingShard, Reference
 _FIELDS[Sequence[RowAt]] = Annotated[tuple[RowAt, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
 _FIELDS[Sequence[DataId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
 _FIELDS[Sequence[BucketId]] = Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MAX_PAGE_ROWS)]
+_FIELDS[Sequence[counts.Counts]] = tuple[counts.Counts, ...]
+_FIELDS[Sequence[int]] = Annotated[tuple[int, ...], msgspec.Meta(max_length=MAX_NAMED_ROWS)]
 _FIELDS[Sequence[Ballot | None]] = tuple[Ballot | None, ...]
 
 _Twins = dict[type, Any]

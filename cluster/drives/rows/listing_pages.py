@@ -1,4 +1,4 @@
-"""Serves pages of a drive's rows for listings. The rows are durable, but their chosen flags may not be yet."""
+"""Serves pages of a drive's rows for listings, and their totals. The rows are durable, but chosen flags may not be."""
 
 from functools import partial
 from typing import TypeAlias
@@ -11,15 +11,17 @@ from cluster.drives.index.rows import IndexReads
 from cluster.drives.rows.common_prefixes import roll_up
 from cluster.drives.rows.register_rows import RegisterRows
 from cluster.register.acceptor import Acceptor
-from cluster.register.keys import object_row, successor
+from cluster.register.counts import DriveCounts, ReadCounts
+from cluster.register.keys import AFTER_SYSTEM, object_row, successor
 from cluster.register.messages import CHOSEN, Failed, Page, ReplyTo, Scan, ScanRow, ScanUploads
 
 _Found: TypeAlias = tuple[list[ScanRow], RowKey | None]  # rows and next cursor
 _DURABLE = 0  # batch number for rows read from the index, which are always durable
+_SAMPLED_HINTS = 64
 
 
 class ListingPages:
-    """The handler of Scan and ScanUploads requests."""
+    """The handler of Scan, ScanUploads and ReadCounts requests."""
 
     def __init__(self, acceptor: Acceptor, reads: GroupRead, rows: RegisterRows) -> None:
         self._acceptor, self._reads, self._rows = acceptor, reads, rows
@@ -37,6 +39,22 @@ class ListingPages:
                 scan()
         else:
             self._scan_uploads(request, reply)
+
+    def show_counts(self, request: ReadCounts, reply: ReplyTo) -> None:
+        """Replies with the totals of some buckets."""
+
+        def work(index: IndexReads) -> DriveCounts:
+            hints = index.hints_after(AFTER_SYSTEM, None, _SAMPLED_HINTS)
+            return DriveCounts(index.totals(request.buckets), [missed for _, missed in hints])
+
+        def on_read(found: DriveCounts | None, error: str) -> None:
+            self._rows.reply_when_durable(_DURABLE, reply, found or Failed(error))
+
+        refusal = self._acceptor.check_vote(request.epoch)
+        if refusal is not None:
+            reply(refusal)
+        else:
+            self._rows.with_stored_flags(partial(self._reads.submit, work, on_read), reply)
 
     def _scan(self, request: Scan, reply: ReplyTo) -> None:
         def work(index: IndexReads) -> _Found:

@@ -24,6 +24,7 @@ from cluster.drives.rows.queues.reference_checks import ReferenceChecks
 from cluster.drives.rows.queues.undecided_rows import UndecidedRows
 from cluster.drives.rows.superseded import SupersededData
 from cluster.register.acceptor import Acceptor, MarkChosen, WriteRow
+from cluster.register.counts import count_register
 from cluster.register.keys import is_object, owner_row
 from cluster.register.messages import CHOSEN, GONE, LIVE, Failed, Reply, ReplyTo
 from cluster.register.records import BOTTOM, KeyState, Register, encode_state
@@ -289,4 +290,4 @@ def _head_row(key: RowKey, register: Register, encoded: bytes, row: Row) -> Head
     if register.chosen:
         flags |= CHOSEN
     bodies = pack_bodies(rowids.items()) if rowids else b""
-    return HeadRow(key, register.ballot, flags, encoded, bodies)
+    return HeadRow(key, register.ballot, flags, encoded, bodies, count_register(key, state))

@@ -27,6 +27,7 @@ from cluster.register.anti_entropy import (
     ListChecks,
     ListMissingShards,
 )
+from cluster.register.counts import ReadCounts
 from cluster.register.messages import (
     Accept,
     Accepted,
@@ -121,6 +122,8 @@ class Registers:
                 self.rows.with_row(request.row, then, reply, with_body=with_body)
         elif isinstance(request, Scan | ScanUploads):
             self._listings.handle(request, reply)
+        elif isinstance(request, ReadCounts):
+            self._listings.show_counts(request, reply)
         elif isinstance(request, Fence):
             self._fence(request, reply)
         elif isinstance(request, ListMissingShards | FindLacking | DropMissingShards | ListChecks):

@@ -1,12 +1,12 @@
 """Enforces the quotas of buckets, accounts and users, without a scan and without an extra write for each PUT.
 
-Each process counts its own writes in memory. Once a second it adds them to the account's ledger and reads what the
-other processes have added. Several processes together can therefore exceed a quota by what they write in two seconds.
-Counts that a process had not yet added when it died are restored by the next recount.
+A process reads the usage from the totals of the drives, and relies on it for one second. To this it adds its own writes
+since then, and what its running requests have reserved. Several processes together can therefore exceed a quota by what
+they write in a second. A process that dies takes no counts with it (ADR 37).
 """
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -14,94 +14,104 @@ import attrs
 import msgspec
 import trio
 
-from cluster.base.errors import OutcomeUnknownError, QuotaExceededError, UnavailableError
+from cluster.base.errors import QuotaExceededError, UnavailableError
 from cluster.base.ids import BucketId, UploadId
-from cluster.base.supervision import Background
 from cluster.metadata.document import Document
 from cluster.metadata.table import RegisterRef, Table
-from cluster.objects.model import Bucket, Source
-from cluster.objects.quotas.ledger import BucketCount, Ledger, check_quota
-from cluster.objects.quotas.usage import NO_USAGE, Usage, usage_change
+from cluster.objects.model import Bucket, Quota, Source
+from cluster.objects.quotas.ledger import Ledger, check_quota
+from cluster.objects.quotas.usage import NO_USAGE, Usage, stored_usage, usage_change
+from cluster.objects.usage import read_usage
+from cluster.register.counts import add_counts
 from cluster.register.keys import object_key
 from cluster.register.mutations import CountPart, Mutation, UploadOpen
 from cluster.register.proposer import Committed
 from cluster.register.records import EMPTY, KeyState
 
-EXCHANGE_SECONDS = 1.0  # between two updates of the ledger of an account that is in use
-_FRESH_SECONDS = 2.0  # the greatest age of a ledger that a request relies on
-_IDLE_SECONDS = 10.0  # an unused account is dropped from memory after this time
-_NO_ENTRY = BucketCount()
+_FRESH_SECONDS = 1.0  # how long a ledger, or a usage, is relied on after it was read
+_IDLE_SECONDS = 10.0  # between two removals of unused entries from memory
 
 _decoder = msgspec.msgpack.Decoder(Ledger)
 
 
 @attrs.define(eq=False)
-class _Account:
-    """The last ledger of an account that this process has read, and the changes that the ledger lacks."""
+class _Reading:
+    """Something that is read from the drives at most once a second, however many requests need it."""
+
+    expires: float = -math.inf
+    _lock: trio.Lock = attrs.field(factory=trio.Lock)
+
+    async def refresh(self, read: Callable[[], Awaitable[None]]) -> None:
+        """Calls `read` if the last reading has expired. Raises what it raises."""
+        asked = trio.current_time()
+        if asked > self.expires:
+            async with self._lock:
+                if asked > self.expires:
+                    await read()
+                    self.expires = trio.current_time() + _FRESH_SECONDS
+
+
+@attrs.define(eq=False)
+class _Account(_Reading):
+    """The last ledger of an account that this process has read."""
 
     ledger: Ledger = attrs.field(factory=Ledger)
-    total: Usage = NO_USAGE  # of the ledger
-    of_users: dict[str, Usage] = attrs.field(factory=dict)  # usage of each user with a quota
-    read_at: float = -math.inf  # when the last read of the ledger began
-    used_at: float = -math.inf
-    # Reservations and committed changes that the ledger lacks: by bucket, by creator, and in total.
-    local: dict[BucketId | str | None, Usage] = attrs.field(factory=dict)
-    pending: dict[BucketId, Usage] = attrs.field(factory=dict)  # the committed changes among them
-    creators: dict[BucketId, str] = attrs.field(factory=dict)
-    reservations: int = 0
-    exchanging: trio.Lock = attrs.field(factory=trio.Lock)
 
-    def check(self, bucket: Bucket, added: Usage) -> None:
-        """Raises QuotaExceededError if one of the bucket's quotas does not allow `added`."""
-        local, creator = self.local, bucket.creator
-        if bucket.quota:
-            used = self.ledger.buckets.get(bucket.bucket_id, _NO_ENTRY).usage
-            used += local.get(bucket.bucket_id, NO_USAGE)
-            check_quota("bucket", bucket.name, bucket.quota, used, added)
-        if creator in self.of_users:
-            used = self.of_users[creator] + local.get(creator, NO_USAGE)
-            check_quota("user", creator, self.ledger.users[creator], used, added)
-        if self.ledger.quota:
-            used = self.total + local.get(None, NO_USAGE)
-            check_quota("account", bucket.owner, self.ledger.quota, used, added)
 
-    def add_local(self, bucket: BucketId, change: Usage) -> None:
-        """Counts a change that the ledger lacks."""
-        for scope in (bucket, self.creators[bucket], None):
-            self.local[scope] = self.local.get(scope, NO_USAGE) + change
+@attrs.define(eq=False)
+class _Tally(_Reading):
+    """The usage that counts towards one quota."""
 
-    def learn(self, ledger: Ledger, read_at: float, changes: Mapping[BucketId, Usage]) -> None:
-        """Adopts a newer ledger that already includes the pending `changes`."""
-        self.ledger, self.total, self.read_at = ledger, ledger.total(), read_at
-        self.of_users = {name: ledger.total_of(name) for name in ledger.users}
-        for bucket, change in changes.items():
-            self.add_local(bucket, NO_USAGE - change)
-            self.pending[bucket] -= change
-            if not self.pending[bucket]:
-                del self.pending[bucket]
+    stored: Usage = NO_USAGE  # as read from the drives
+    written: Usage = NO_USAGE  # by this process, since that read began
+    reserved: Usage = NO_USAGE
+    users: int = 0  # the requests that rely on it now
+
+
+@attrs.frozen
+class _Limit:
+    """A quota that applies to a request."""
+
+    kind: str
+    name: str
+    quota: Quota
+    tally: _Tally
+    read: Callable[[], Awaitable[None]]  # updates the tally
 
 
 @attrs.define(eq=False)
 class _Reservation:
     """The share of a bucket's quotas that one request holds while it runs."""
 
-    account: _Account
-    bucket: Bucket
+    limits: list[_Limit] = attrs.field(factory=list)
     held: Usage = NO_USAGE
+
+    async def refresh(self) -> None:
+        """Reads each usage that is out of date. Raises UnavailableError."""
+        for limit in self.limits:
+            await limit.tally.refresh(limit.read)
+
+    def check(self, added: Usage) -> None:
+        """Raises QuotaExceededError if one of the quotas does not allow `added`."""
+        for limit in self.limits:
+            used = limit.tally.stored + limit.tally.written + limit.tally.reserved
+            check_quota(limit.kind, limit.name, limit.quota, used, added)
 
     def grow(self, added: Usage) -> None:
         """Reserves more. If that exceeds a quota, it releases everything and raises QuotaExceededError."""
         try:
-            self.account.check(self.bucket, added)
+            self.check(added)
         except QuotaExceededError:
             self.release()  # at once, so that competing uploads do not fail, too
             raise
         self.held += added
-        self.account.add_local(self.bucket.bucket_id, added)
+        for limit in self.limits:
+            limit.tally.reserved += added
 
     def release(self) -> None:
         """Releases the whole reservation."""
-        self.account.add_local(self.bucket.bucket_id, NO_USAGE - self.held)
+        for limit in self.limits:
+            limit.tally.reserved -= self.held
         self.held = NO_USAGE
 
 
@@ -119,6 +129,8 @@ class _MeteredSource:
 
     async def readinto(self, buffer: memoryview) -> int:
         """See Source. Raises QuotaExceededError."""
+        with suppress(UnavailableError):  # the commit checks again
+            await self._reservation.refresh()
         count = await self._source.readinto(buffer)
         self._reservation.grow(Usage(count))
         return count
@@ -127,10 +139,13 @@ class _MeteredSource:
 class Quotas:
     """The quota enforcement of one process. It adds no cost to buckets to which no quota applies."""
 
-    def __init__(self, table: Table, nursery: Background) -> None:
-        self._table, self._nursery = table, nursery
-        self._accounts: dict[str, _Account] = {}  # those in use
-        self._is_exchanging = False
+    def __init__(self, table: Table) -> None:
+        self._table = table
+        self._accounts: dict[str, _Account] = {}
+        self._tallies: dict[
+            BucketId | tuple[str, str | None], _Tally
+        ] = {}  # or by account and user
+        self._pruned_at = -math.inf
 
     @asynccontextmanager
     async def meter(self, bucket: Bucket, source: Source, *, objects: int) -> AsyncIterator[Source]:
@@ -140,7 +155,7 @@ class Quotas:
         the announced size does not fit, and otherwise as soon as the received bytes do not. Raises UnavailableError.
         """
         async with self._reserve(bucket) as reservation:
-            reservation.account.check(bucket, Usage(source.size_hint or 0, objects))
+            reservation.check(Usage(source.size_hint or 0, objects))
             yield _MeteredSource(source, reservation)
 
     @asynccontextmanager
@@ -185,10 +200,9 @@ class Quotas:
                 reservation.grow(Usage(max(expected.bytes, 0), max(expected.objects, 0)))
             done = await write()
             if done.wrote:
-                account, change = reservation.account, usage_change(key, mutation, done.base)
-                name = bucket.bucket_id
-                account.add_local(name, change)
-                account.pending[name] = account.pending.get(name, NO_USAGE) + change
+                change = usage_change(key, mutation, done.base)
+                for limit in reservation.limits:
+                    limit.tally.written += change
             return done
 
     async def read(self, owner: str) -> Ledger:
@@ -199,67 +213,79 @@ class Quotas:
         """Updates the ledger of an account, as Document.update does."""
         ledger = await self._document(owner).update(change)
         if owner in self._accounts:
-            self._accounts[owner].read_at = -math.inf  # the next request reads it
+            self._accounts[owner].expires = -math.inf  # the next request reads it
         return ledger
 
-    async def begin(self, bucket: Bucket, *, is_new: bool) -> None:
-        """Adds a bucket to the ledger. Raises UnavailableError."""
-        name, creator = bucket.bucket_id, bucket.creator
-        await self.change(
-            bucket.owner, lambda old: old.with_bucket(name, is_new=is_new, creator=creator)
-        )
+    async def begin(self, owner: str, buckets: Sequence[Bucket]) -> None:
+        """Adds buckets to the ledger of their account. Raises UnavailableError."""
+        await self.change(owner, lambda ledger: ledger.with_buckets(buckets))
 
-    async def forget(self, bucket: Bucket) -> None:
-        """Removes a bucket from the ledger. If there is no quorum, the entry remains, which is harmless."""
+    async def forget(self, owner: str, buckets: Sequence[Bucket]) -> None:
+        """Removes buckets from the ledger. If there is no quorum, the entries remain, which is harmless."""
         with suppress(UnavailableError):
-            await self.change(bucket.owner, lambda ledger: ledger.without(bucket.bucket_id))
+            await self.change(owner, lambda ledger: ledger.without(buckets))
 
     def _document(self, owner: str) -> Document[Ledger]:
         return Document(self._table, b"usage/" + owner.encode(), _decoder, Ledger())
 
     @asynccontextmanager
     async def _reserve(self, bucket: Bucket) -> AsyncIterator[_Reservation]:
-        """Yields an empty reservation, based on a ledger that is at most two seconds old."""
+        """Yields an empty reservation, based on readings that are at most a second old."""
+        self._prune()
         account = self._accounts.get(bucket.owner)
         if account is None:
             account = self._accounts[bucket.owner] = _Account()
-        account.used_at, account.creators[bucket.bucket_id] = trio.current_time(), bucket.creator
-        if not self._is_exchanging:
-            self._is_exchanging = True
-            self._nursery.start_soon(self._keep_exchanging)
-        reservation = _Reservation(account, bucket)
-        account.reservations += 1
+        await account.refresh(partial(self._read_ledger, bucket.owner, account))
+        reservation = _Reservation(self._find_limits(bucket, account.ledger))
+        for limit in reservation.limits:
+            limit.tally.users += 1
         try:
-            if account.used_at - account.read_at > _FRESH_SECONDS:
-                await self._exchange(bucket.owner, account)
+            await reservation.refresh()
             yield reservation
         finally:
-            account.reservations -= 1
             reservation.release()
+            for limit in reservation.limits:
+                limit.tally.users -= 1
 
-    async def _keep_exchanging(self) -> None:
-        """Updates the ledgers once a second, for as long as any account is in use."""
-        try:
-            while self._accounts:
-                await trio.sleep(EXCHANGE_SECONDS)
-                for name, account in list(self._accounts.items()):
-                    with suppress(UnavailableError):  # the changes stay pending
-                        await self._exchange(name, account)
-                    is_idle = trio.current_time() - account.used_at > _IDLE_SECONDS
-                    if is_idle and not (account.pending or account.reservations):
-                        del self._accounts[name]
-        finally:
-            self._is_exchanging = False
+    def _find_limits(self, bucket: Bucket, ledger: Ledger) -> list[_Limit]:
+        owner, creator, name = bucket.owner, bucket.creator, bucket.bucket_id
+        own = {name: bucket.placement_sets}
+        limits = []
+        for kind, label, quota, key, placements in (
+            ("bucket", bucket.name, bucket.quota, name, own.copy),
+            (
+                "user",
+                creator,
+                ledger.users.get(creator),
+                (owner, creator),
+                partial(ledger.placements, creator),
+            ),
+            ("account", owner, ledger.quota, (owner, None), ledger.placements),
+        ):
+            if quota:
+                tally = self._tallies.get(key)
+                if tally is None:
+                    tally = self._tallies[key] = _Tally()
+                read = partial(self._read_tally, tally, placements)
+                limits.append(_Limit(kind, label, quota, tally, read))
+        return limits
 
-    async def _exchange(self, owner: str, account: _Account) -> None:
-        """Adds the pending changes to a ledger, and reads those of other processes."""
-        asked = trio.current_time()
-        async with account.exchanging:
-            if account.read_at >= asked:
-                return  # another request has just done it
-            began, changes = trio.current_time(), dict(account.pending)
-            try:
-                ledger = await self._document(owner).update(lambda old: old.with_changes(changes))
-            except OutcomeUnknownError:  # adding them again could count them twice
-                ledger = account.ledger.with_changes(changes)
-            account.learn(ledger, began, changes)
+    async def _read_ledger(self, owner: str, account: _Account) -> None:
+        account.ledger = await self.read(owner)
+
+    async def _read_tally(
+        self, tally: _Tally, placements: Callable[[], Mapping[BucketId, Sequence[int]]]
+    ) -> None:
+        """Reads the usage. A write that is in flight meanwhile may count twice until the next reading."""
+        included = tally.written
+        tally.stored = stored_usage(add_counts(await read_usage(self._table, placements())))
+        tally.written -= included
+
+    def _prune(self) -> None:
+        now = trio.current_time()
+        if now - self._pruned_at > _IDLE_SECONDS:
+            self._pruned_at = now
+            self._accounts = {key: one for key, one in self._accounts.items() if one.expires > now}
+            self._tallies = {
+                key: one for key, one in self._tallies.items() if one.users or one.expires > now
+            }

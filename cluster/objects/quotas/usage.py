@@ -7,6 +7,7 @@ NumberOfObjects metric, noncurrent versions and delete markers count as objects.
 
 import msgspec
 
+from cluster.register.counts import Counts, counted_bytes
 from cluster.register.mutations import (
     AbortUpload,
     CompleteUpload,
@@ -21,8 +22,6 @@ from cluster.register.mutations import (
 )
 from cluster.register.records import KeyState, Upload, Version
 
-RECORD_BYTES = 128  # the fixed part of the metadata; the key and the attributes are added to it
-
 
 class Usage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A number of bytes and of objects, or a change of these numbers."""
@@ -36,19 +35,13 @@ class Usage(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     def __sub__(self, other: "Usage") -> "Usage":
         return Usage(self.bytes - other.bytes, self.objects - other.objects)
 
-    def __bool__(self) -> bool:
-        return bool(self.bytes or self.objects)
-
-    def __abs__(self) -> "Usage":
-        return Usage(abs(self.bytes), abs(self.objects))
-
 
 NO_USAGE = Usage()
 
 
-def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:
-    """Returns the bytes that count for a version or a part with `size` bytes of data."""
-    return max(size, RECORD_BYTES + len(key) + len(attributes))
+def stored_usage(counts: Counts) -> Usage:
+    """Returns the usage of what the drives have counted."""
+    return Usage(counts.quota_bytes, counts.versions + counts.delete_markers + counts.uploads)
 
 
 def version_usage(key: bytes, version: Version | None) -> Usage:

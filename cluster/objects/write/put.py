@@ -18,9 +18,10 @@ from cluster.metadata.commit import refusal_error
 from cluster.metadata.table import RegisterRef
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, PutRequest, Seal, Source
-from cluster.objects.quotas.usage import Usage, counted_bytes, version_usage
+from cluster.objects.quotas.usage import Usage, version_usage
 from cluster.objects.spill.registers import start_move
 from cluster.objects.write.sharded_put import store_shards
+from cluster.register.counts import counted_bytes
 from cluster.register.keys import part_row
 from cluster.register.mutations import (
     BelowVersionLimit,

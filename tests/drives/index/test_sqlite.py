@@ -30,6 +30,7 @@ from cluster.drives.index.sqlite import (
     IndexVersionError,
 )
 from cluster.drives.rows.common_prefixes import roll_up
+from cluster.register.counts import NO_COUNTS, Counts
 from cluster.register.keys import object_row
 from cluster.register.messages import CHOSEN, LIVE, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
@@ -165,7 +166,10 @@ def some_batch(rng, rowids):
 
     def new_head(row):
         ballot = Ballot(rng.randrange(99), 1, 2)
-        return HeadRow(row, ballot, rng.choice([0, LIVE]), rng.randbytes(9), rng.randbytes(24))
+        numbers = [rng.randint(1, 10_000) for _ in range(3)]
+        counts = Counts(rng.randrange(2), *numbers, rng.randrange(1 << 45), rng.randrange(1 << 45))
+        flags, counts = rng.choice([0, LIVE]), rng.choice([NO_COUNTS, counts, counts])
+        return HeadRow(row, ballot, flags, rng.randbytes(9), rng.randbytes(24), counts)
 
     heads = {row: rng.choice([None, new_head(row)]) for row in some(keys, lambda: 0)}
     shards, checks = (
@@ -205,6 +209,7 @@ def everything_in(index):
         "bodies": [index.body(number) for number in range(60)],
         "uploads": index.uploads(first, last, 99),
         "shards": [index.shards_of(d) for d in data],
+        "totals": index.totals([BucketId(b"x" * 16), BUCKET]),
         "heal": index.count("heal"),
         "hints": index.hints_after(first, None, 99),
         "garbage": sorted(index.due_garbage(99, 99)),

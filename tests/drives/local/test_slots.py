@@ -13,7 +13,7 @@ import trio
 from cluster.base.errors import ConfigError
 from cluster.base.ids import BucketId, DriveId
 from cluster.drives.drive import DriveState
-from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, Index
+from cluster.drives.index.sqlite import CHECKSUM_VFS, INDEX_FILE, SCHEMA_VERSION, Index
 from cluster.drives.local.directory_lock import DriveLock
 from cluster.drives.local.drive import LocalDrive
 from cluster.drives.local.file_ops import FileOps
@@ -161,7 +161,7 @@ async def test_a_drive_of_another_version_is_shown_and_the_others_start(machine)
         reason = (await slots.drives[1].status()).reason
         assert str(machine.directory(1)) in reason
         assert "version 99" in reason
-        set_version(1)
+        set_version(SCHEMA_VERSION)
         await until(slots, "active", "active", "active")
 
 

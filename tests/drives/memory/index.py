@@ -19,6 +19,8 @@ from cluster.drives.index.rows import (
 )
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
+from cluster.register.counts import NO_COUNTS, Counts, add_counts
+from cluster.register.keys import bucket_of
 from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
@@ -39,6 +41,7 @@ class MemoryIndex:
     ctl: dict[str, bytes] = attrs.field(factory=dict)
     _keys: list[RowKey] = attrs.field(factory=list)  # of rows, in order
     _bodies: dict[int, bytes] = attrs.field(factory=dict)
+    _counts: dict[RowKey, Counts] = attrs.field(factory=dict)
     _open_uploads: set[RowKey] = attrs.field(factory=set)
     _fences: dict[BucketId, tuple[int, bool]] = attrs.field(factory=dict)
 
@@ -77,13 +80,14 @@ class MemoryIndex:
 
     def _put_head(self, row: RowKey, head: HeadRow | None) -> None:
         self.corrupt.discard(row)
+        self._counts.pop(row, None)
         if head is None:
             if self.rows.pop(row, None) is not None:
                 del self._keys[bisect_left(self._keys, row)]
         else:
             if row not in self.rows:
                 insort(self._keys, row)
-            self.rows[row] = head
+            self.rows[row], self._counts[row] = replace(head, counts=NO_COUNTS), head.counts
 
     def _apply_shards(self, batch: Batch) -> None:
         for shard in batch.shards:
@@ -227,6 +231,11 @@ class MemoryIndex:
     def uploads(self, start: RowKey, stop: RowKey, limit: int) -> list[RowKey]:
         """See IndexReads."""
         return sorted(row for row in self._open_uploads if start <= row < stop)[:limit]
+
+    def totals(self, buckets: Sequence[BucketId]) -> list[Counts]:
+        """See IndexReads."""
+        rows = self._counts.items()
+        return [add_counts(one for row, one in rows if bucket_of(row) == b) for b in buckets]
 
     def shard(self, data_id: DataId, position: int) -> ShardRow | None:
         """See IndexReads."""

@@ -52,6 +52,7 @@ from cluster.register.anti_entropy import (
     SyncPage,
     SyncRow,
 )
+from cluster.register.counts import Counts, DriveCounts, ReadCounts
 from cluster.register.messages import (
     CHOSEN,
     LIVE,
@@ -147,6 +148,7 @@ REQUESTS = [
     FindLacking(data=[DataId(b"d" * 16)], epoch=1),
     DropMissingShards(data=[DataId(b"d" * 16)], epoch=1),
     ListChecks(after=DataId(bytes(16)), limit=10, epoch=1),
+    ReadCounts(buckets=[BucketId(b"b" * 16)], epoch=1),
 ]  # fmt: skip
 REPLIES = [
     Promise(REGISTER),
@@ -172,6 +174,7 @@ REPLIES = [
     MissingShardPage([MissingShard(DataId(b"d" * 16), ROW, None), MissingShard(DataId(b"e" * 16), ROW, 3)], None),
     Lacking([DataId(b"d" * 16)]),
     CheckPage([CHECK], DataId(b"d" * 16)),
+    DriveCounts([Counts(1, 2, 3, 4, 5, 6)], [0b100]),
     Done(),
     NotVoting("why"),
     StaleEpoch(4),
@@ -204,7 +207,7 @@ def test_every_message_has_a_number_and_its_bytes_are_pinned():
     assert {type(m) for m in REPLIES} == set(messages.Reply.__args__)
     stream = b"".join(request_codec.encode(pack_request(m)) for m in REQUESTS)
     stream += b"".join(reply_codec.encode(pack_reply(m)) for m in REPLIES)
-    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "8d1999a51e0301f3"
+    assert hashlib.blake2b(stream, digest_size=8).hexdigest() == "b36f87575aed201f"
 
 
 def damaged_ballots():

@@ -332,11 +332,11 @@ async def test_a_deletion_that_fails_ends_the_round_of_its_bucket_only(autojump_
     assert await expire_after(client, fail) == [ExpiryFailed(bucket="bkt", reason="no quorum")]
 
 
-async def test_a_round_has_every_bucket_counted(autojump_clock):
+async def test_a_round_reviews_the_quota_of_every_bucket(autojump_clock):
     counted = []
 
     class Counted(FakeObjects):
-        async def recount(self, bucket):
+        async def review_quota(self, bucket):
             counted.append(bucket.name)
 
     objects = Counted()

@@ -1,0 +1,135 @@
+"""Messages about what is happening in the cluster: requests, admin operations, log events, and active clients.
+
+The records of requests and of admin operations are also the lines of the audit log (docs/reference/audit-log.md).
+"""
+
+from datetime import datetime
+from typing import Annotated, Any, Literal, TypeAlias
+
+import msgspec
+
+from cluster.admin.api.base import AdminRequest, AdminResponse
+
+LogLevel: TypeAlias = Literal["debug", "info", "warning", "error"]
+# "admin" is a change, or an operation that was refused or has failed. "admin-read" is any other admin operation.
+FeedKind: TypeAlias = Literal["request", "admin", "admin-read", "log"]
+
+
+class _Record(AdminResponse, frozen=True, kw_only=True, tag_field="kind"):
+    """Base class of records. Text that a client has supplied is not escaped."""
+
+    time: datetime  # when it ended, by the clock of its node
+    node_name: str
+
+
+class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
+    """An S3 request whose response has ended."""
+
+    request_id: str
+    remote: str  # the client's address
+    account: str | None  # null if the request was not authenticated
+    user: str | None  # null for an account's own key
+    access_key: str | None
+    method: str
+    operation: str  # such as "GetObject"
+    bucket: str | None
+    key: str | None
+    version_id: str | None
+    status: int
+    code: str | None  # of an S3 error
+    reason: str | None  # the cause of a status of 500 or above
+    is_complete: bool  # the whole response was sent
+    seconds: float
+    first_byte_seconds: float
+    received_bytes: int
+    sent_bytes: int
+    scheme: str
+    host: str | None
+    user_agent: str | None
+
+
+class AdminRecord(_Record, frozen=True, kw_only=True, tag="admin"):
+    """An admin operation that has ended, or was refused."""
+
+    action: str  # such as "admin:AddUser"
+    is_change: bool
+    caller: str  # such as "local:uid=1000"
+    remote: str | None  # the client's address; null on the admin socket
+    via: str | None  # the node that has forwarded the request
+    request: str  # its fields in JSON, without secrets, and cut off after 1,024 characters
+    status: int
+    seconds: float
+
+
+class LogRecord(_Record, frozen=True, kw_only=True, tag="log"):
+    """An event of a node's log. docs/reference/log-events.md lists them."""
+
+    level: LogLevel
+    event: str
+    fields: dict[str, Any]
+
+
+FeedRecord: TypeAlias = RequestRecord | AdminRecord | LogRecord
+
+
+class FeedPage(AdminResponse, frozen=True, kw_only=True):
+    """The records that match a request, ordered by time."""
+
+    records: list[FeedRecord]
+    cursor: str  # to be passed in the next request
+    skipped: int  # records since the last cursor that were dropped, because they came faster than they were read
+    unreachable: list[str]  # the names of the nodes that did not answer
+
+
+class ReadFeed(AdminRequest[FeedPage], frozen=True):
+    """Returns the newest `limit` records of all nodes since `cursor`. It needs no quorum, and does not wait.
+
+    Poll it once or twice a second. Without a cursor, it returns the recent past. Each process always keeps its last
+    1,000 records of the kinds "log" and "admin". It keeps the other kinds only for 15 seconds after a poll that has
+    asked for them. A record must match all given filters; one that lacks the field of a filter does not match.
+    """
+
+    route = "GET /feed"
+    is_forwardable = True
+    cursor: Annotated[str, msgspec.Meta(max_length=65_536)] = ""
+    kinds: tuple[FeedKind, ...] = ()  # by default, all but "admin-read"
+    limit: Annotated[int, msgspec.Meta(ge=0, le=5000)] = 200
+    node: str = ""
+    bucket: str = ""
+    prefix: str = ""  # of the key
+    operation: str = ""  # an S3 operation, an admin action or a log event, in any case
+    caller: str = ""  # a user, an account, an access key, or a client's address
+    errors: bool = False  # only statuses of 400 and above, broken responses, warnings and errors
+    min_seconds: Annotated[float, msgspec.Meta(ge=0, le=86_400)] = 0
+    level: LogLevel = "debug"  # the lowest level of log records
+    text: str = ""  # occurs in the value of any field, in any case
+
+
+class ActiveShare(AdminResponse, frozen=True, kw_only=True):
+    """The recent S3 requests of one client, or to one bucket."""
+
+    name: str  # a bucket; or a user, "root of ACCOUNT" or "anonymous". "(others)" sums up what exceeds the limits.
+    remote: str  # the client's address; empty for a bucket
+    requests_per_second: float
+    errors_per_second: float  # status 400 and above
+    received_bytes_per_second: float
+    sent_bytes_per_second: float
+
+
+class Activity(AdminResponse, frozen=True, kw_only=True):
+    """Who has sent S3 requests in the last ten seconds, and to which buckets. The busiest come first."""
+
+    clients: list[ActiveShare]
+    buckets: list[ActiveShare]
+    unreachable: list[str]  # the names of the nodes that did not answer
+
+
+class GetActivity(AdminRequest[Activity], frozen=True):
+    """Returns the `limit` busiest clients and buckets of the cluster. It needs no quorum.
+
+    Requests are counted only for 15 seconds after each call, so the first call returns nothing. Poll it.
+    """
+
+    route = "GET /activity"
+    is_forwardable = True
+    limit: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 10

@@ -1,0 +1,67 @@
+"""The table `usage`, which holds the sum of the counts of each bucket's rows. See cluster.register.counts.
+
+Triggers on the table `head` maintain it, so no write can change a row without changing the total.
+"""
+
+from collections.abc import Sequence
+from contextlib import closing
+from typing import Any
+
+import apsw
+import msgspec
+
+from cluster.base.ids import BucketId
+from cluster.register.counts import Counts
+
+_TOTALS = Counts.__struct_fields__
+_BUCKET = "substr({0}.row, 1, 16)"
+# The totals in terms of the columns of a head row. See pack_counts.
+_OF_A_ROW = (
+    "({0}.numbers & 1)",
+    "({0}.numbers >> 1 & 65535)",
+    "({0}.numbers >> 17 & 65535)",
+    "({0}.numbers >> 33)",
+    "{0}.bytes",
+    "({0}.bytes + {0}.surplus)",
+)
+_ADD = f"""
+CREATE TEMP TRIGGER add_counts AFTER INSERT ON main.head WHEN new.numbers BEGIN
+INSERT INTO usage VALUES ({", ".join((_BUCKET, *_OF_A_ROW)).format("new")})
+ON CONFLICT(bucket) DO UPDATE SET {", ".join(f"{one} = {one} + excluded.{one}" for one in _TOTALS)};
+END"""
+_DECREMENTS = ", ".join(map("{0} = {0} - {1}".format, _TOTALS, _OF_A_ROW))
+_SUBTRACT = f"""
+CREATE TEMP TRIGGER subtract_counts AFTER DELETE ON main.head WHEN old.numbers BEGIN
+UPDATE usage SET {_DECREMENTS} WHERE bucket = {_BUCKET};
+DELETE FROM usage WHERE bucket = {_BUCKET} AND versions + delete_markers + uploads = 0;
+END""".format("old")
+# One step returns all totals, because a thread has to compete for the GIL after each step.
+_READ = f"""
+SELECT json_group_array(json_array({", ".join(f"ifnull({one}, 0)" for one in _TOTALS)}) ORDER BY key)
+FROM json_each(?) LEFT JOIN usage ON bucket = unhex(value)"""
+_decoder = msgspec.json.Decoder(list[Counts])
+
+
+def create_total_triggers(db: apsw.Connection) -> None:
+    """Makes the writes of this connection maintain the totals."""
+    db.execute(
+        "PRAGMA recursive_triggers=ON", can_cache=False
+    )  # or REPLACE would fire no DELETE trigger
+    db.execute(_ADD, can_cache=False)
+    db.execute(_SUBTRACT, can_cache=False)
+
+
+def pack_counts(counts: Counts) -> tuple[int, int, int]:
+    """Returns the columns `numbers`, `bytes` and `surplus` of a head row. A record has at most 10,000 versions."""
+    numbers = (
+        counts.objects | counts.versions << 1 | counts.delete_markers << 17 | counts.uploads << 33
+    )
+    return numbers, counts.bytes, counts.quota_bytes - counts.bytes
+
+
+def read_totals(db: apsw.Connection, buckets: Sequence[BucketId]) -> list[Counts]:
+    """Returns the totals of these buckets, in the same order."""
+    ids = msgspec.json.encode([bucket.hex() for bucket in buckets]).decode()
+    with closing(db.execute(_READ, (ids,))) as cursor:
+        found: Any = next(cursor)
+    return _decoder.decode(found[0])

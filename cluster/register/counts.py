@@ -1,0 +1,79 @@
+"""Defines what a register adds to the usage of its bucket, and the messages that read a drive's totals (ADR 37).
+
+A drive stores the counts of each row with the row, and updates the total of the bucket in the same transaction. The
+totals therefore always equal the sum over the drive's rows, whichever way the rows have come or gone.
+"""
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+
+from cluster.base.ids import BucketId, RowKey
+from cluster.register.keys import BUCKET_ID_BYTES, SPILL_ROW_BYTES, is_object, is_spill
+from cluster.register.records import KeyState
+
+RECORD_BYTES = 128  # the fixed part of the metadata; the key and the attributes are added to it
+
+
+class Counts(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+    """What one register, or a whole bucket, holds."""
+
+    objects: int = 0  # keys whose newest version is not a delete marker
+    versions: int = 0  # without delete markers
+    delete_markers: int = 0
+    uploads: int = 0
+    bytes: int = 0  # of the versions' data
+    quota_bytes: int = 0  # see counted_bytes; it includes delete markers and open uploads
+
+
+NO_COUNTS = Counts()
+
+
+class ReadCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """Requests a voting drive's totals for these buckets, including all states that it has accepted so far."""
+
+    buckets: Sequence[BucketId]
+    epoch: int
+
+
+class DriveCounts(msgspec.Struct, frozen=True):
+    """The reply to ReadCounts, in the order of the request.
+
+    `hints` is a sample of the drive's hints. Each is a bitmap of the positions that have missed a row, and whose totals
+    may therefore be out of date.
+    """
+
+    counts: Sequence[Counts]
+    hints: Sequence[int]
+
+
+def counted_bytes(key: bytes, size: int, attributes: bytes = b"") -> int:
+    """Returns the bytes that a version or a part counts towards a quota: its data, or its metadata if that is larger.
+
+    Data and metadata together therefore never exceed twice the quota.
+    """
+    return max(size, RECORD_BYTES + len(key) + len(attributes))
+
+
+def count_register(row: RowKey, state: KeyState) -> Counts:
+    """Returns what a register holds. Parts and system registers count nothing."""
+    if is_object(row):
+        key, objects = row[BUCKET_ID_BYTES + 1 :], int(state.live is not None)
+    elif is_spill(row):
+        key, objects = row[SPILL_ROW_BYTES:], 0
+    else:
+        return NO_COUNTS
+    markers = size = quota_bytes = 0
+    for version in state.versions:
+        markers += version.delete_marker
+        size += version.size
+        quota_bytes += counted_bytes(key, version.size, version.attributes)
+    for upload in state.uploads:
+        quota_bytes += counted_bytes(key, 0, upload.attributes) + upload.counted_bytes
+    versions = len(state.versions) - markers
+    return Counts(objects, versions, markers, len(state.uploads), size, quota_bytes)
+
+
+def add_counts(counts: Iterable[Counts]) -> Counts:
+    """Returns the sum, field by field."""
+    return Counts(*map(sum, zip(*map(msgspec.structs.astuple, counts), strict=True)))
