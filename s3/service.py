@@ -21,7 +21,7 @@ from s3.answered import RequestTrace
 from s3.authorization.access import RequestAccess
 from s3.authorization.cached_buckets import (
     CACHED_BUCKET_OPERATIONS,
-    MAX_REPLAYED_BYTES,
+    MAX_CACHED_BUCKET_BYTES,
     run_on_cached_bucket,
 )
 from s3.authorization.facts import RequestFacts
@@ -276,7 +276,7 @@ class S3Service:
                     raise S3Error("AccessDenied") from None
                 raise
 
-        is_short = body.length is not None and body.length <= MAX_REPLAYED_BYTES
+        is_short = body.length is not None and body.length <= MAX_CACHED_BUCKET_BYTES
         if is_short and operation.name in self._use_cached_bucket and is_bucket_name(target.bucket):
             cached = context.objects.cached_bucket(target.bucket)
             if cached is not None:

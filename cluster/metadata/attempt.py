@@ -24,6 +24,7 @@ from cluster.register.messages import (
     Promise,
     Reply,
     Request,
+    StaleBucket,
     ignore_reply,
 )
 from cluster.register.proposer import (
@@ -45,23 +46,59 @@ FetchBodies = Callable[[KeyState], Awaitable[Mapping[BodyId, bytes] | None]]
 class EarlyPrepare:
     """A PREPARE that is sent before its operation is ready, and that buffers the replies (ADR 7).
 
-    It lets a PUT collect its promises while its shards become durable, which saves a round trip. It must be either
-    passed to an Attempt or closed.
+    It lets a PUT collect its promises while its shards become durable, which saves a round trip. It goes to the nearest
+    read quorum, and to the other voters after a refusal. It must be either passed to an Attempt or closed.
     """
 
     def __init__(self, members: Members, timer: RoundTimer, message: Prepare) -> None:
         self.members, self.message = members, message
+        self.sent_at = trio.current_time()
         self.answers: list[tuple[int, Reply]] = []
         self.on_reply: Callable[[int, Reply], bool] | None = None
         self.round = Round(members.drives, self._on_reply, timer)
-        for index in members.readers:
+        self._promised = self._refused = 0  # bitmaps of drives
+        self._is_fenced = self._is_awaited = False
+        voters = order_by_distance(members.drives, members.readers)
+        nearest = members.electorate.read.needed
+        self.unasked: Sequence[int] = voters[nearest:]
+        for index in voters[:nearest]:
             self.round.ask(index, message)
+
+    async def wait_promised(self, *, hedge_seconds: float, round_seconds: float) -> bool:
+        """Waits for the replies. Returns whether a read quorum has promised, and no drive has refused the bucket."""
+        if not self._is_decided:
+            self._is_awaited = True
+            self.round.hedge_at, self.round.on_hedge = (
+                self.sent_at + hedge_seconds,
+                self._ask_others,
+            )
+            await self.round.wait(round_seconds)
+            self._is_awaited, self.round.on_hedge = False, None
+            self.round.reopen()
+        return not self._is_fenced and self.members.electorate.read.is_met(self._promised)
+
+    @property
+    def _is_decided(self) -> bool:
+        read = self.members.electorate.read
+        return self._is_fenced or read.is_met(self._promised) or read.is_lost(self._refused)
+
+    def _ask_others(self) -> None:
+        others, self.unasked = self.unasked, ()
+        for index in others:
+            self.round.ask(index, self.message)
 
     def _on_reply(self, index: int, reply: Reply) -> bool:
         if self.on_reply is not None:
             return self.on_reply(index, reply)
         self.answers.append((index, reply))
-        return False
+        if isinstance(reply, Promise):
+            self._promised |= 1 << index
+        elif isinstance(reply, StaleBucket):
+            self._is_fenced = True
+        else:
+            self._refused |= 1 << index
+            self._ask_others()
+        return self._is_awaited and self._is_decided
 
     def close(self) -> None:
         """Abandons the PREPARE, and ignores further replies."""
@@ -113,16 +150,17 @@ class Attempt:
         self._round.shielded = self._proposer.first_accept is not None
         message = self._proposer.begin(ballot, members.epoch, members.electorate).message
         self._prepare = message
+        self._round.on_hedge = self._ask_others
         if self._early is None:
             voters = order_by_distance(members.drives, members.readers)
             nearest = members.electorate.read.needed if self._proposer.tries == 1 else len(voters)
             self._unasked = voters[nearest:]
             self._round.hedge_at = trio.current_time() + hedge_seconds
-            self._round.on_hedge = self._ask_others
             self._broadcast(message, voters[:nearest])
         else:
             # Drop the reference, because `early` is about to refer back to this attempt.
             early, self._early = self._early, None
+            self._unasked, self._round.hedge_at = early.unasked, early.sent_at + hedge_seconds
             self._use_early(early)
         try:
             await self._wait(round_seconds)

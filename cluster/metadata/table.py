@@ -275,6 +275,25 @@ class Table:
         )
         return EarlyPrepare(members, self.timer, message)
 
+    async def validate(self, ref: RegisterRef) -> EarlyPrepare:
+        """Validates a cached bucket record by collecting the promises for a later `commit`. See `prepare`.
+
+        Raises:
+            StaleBucketError: The record is stale, or no read quorum has promised. The caller should look the bucket up.
+        """
+        early, settings = self.prepare(ref), self._settings
+        if early is None:
+            raise StaleBucketError
+        try:
+            if not await early.wait_promised(
+                hedge_seconds=settings.hedge_seconds, round_seconds=settings.round_seconds
+            ):
+                raise StaleBucketError  # noqa: TRY301 - it closes the round like any other error
+        except BaseException:
+            early.close()
+            raise
+        return early
+
     async def confirm(self, ref: RegisterRef, *, rewrite: bool = False) -> Register:
         """Returns the chosen state of a register, writing it back at a new ballot unless it is known to be chosen.
 

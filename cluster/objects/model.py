@@ -143,12 +143,16 @@ class PutRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A body to store, with the digests to compute and the preconditions of the write.
 
     `seal` is called with the body's size after the last byte. It can raise an error to reject the body.
+
+    Unless the request `is_repeatable`, a cached bucket record is validated before the first byte is read, and
+    StaleBucketError is raised only then.
     """
 
     source: Source
     digests: Sequence[Digest] = ()  # slowest first, because the first gets its own thread
     seal: Callable[[int], Seal]
     expect: tuple[Precondition, ...] = ()
+    is_repeatable: bool = False
 
 
 class UploadInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -27,6 +27,10 @@ class Medium(enum.Enum):
     TCP = "tcp"  # with TLS 1.3
 
 
+# TCP needs far less CPU for bulk data (ADR 17).
+PREFERRED_MEDIUM = {Traffic.CALLS: Medium.QUIC, Traffic.SHARDS: Medium.TCP}
+
+
 class TransportError(Exception):
     """An RPC failed in the network. Unless the subclass says otherwise, the peer may have executed it."""
 
@@ -53,6 +57,9 @@ Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
 
 class CallStream(HalfCloseableStream):
     """A stream to a peer, with two fast paths that avoid a task switch for latency-critical messages."""
+
+    # New streams use another connection now. A long-lived stream should be replaced when that is convenient.
+    is_superseded = False
 
     def send_now(self, data: bytes, *, close: bool = False) -> bool:
         """Sends all of `data` at once, and with `close` closes the stream. Returns False if `send_all` must be used."""

@@ -10,7 +10,13 @@ from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
-from cluster.transport.base import Medium, PeerDownError, PeerRefusedError, Traffic
+from cluster.transport.base import (
+    PREFERRED_MEDIUM,
+    Medium,
+    PeerDownError,
+    PeerRefusedError,
+    Traffic,
+)
 from cluster.transport.greeting import Hello, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
@@ -39,13 +45,19 @@ class Dialler:
             self._protocols.append((Medium.TCP, self._dial_tcp))
 
     async def dial(
-        self, peer: NodeId, traffic: Traffic, address: str, on_stream: OnStream
+        self,
+        peer: NodeId,
+        traffic: Traffic,
+        address: str,
+        on_stream: OnStream,
+        *,
+        may_fall_back: bool = True,
     ) -> tuple[MuxLink, Medium]:
         """Connects to the peer, and exchanges the greeting. Raises PeerDownError."""
         hello = Hello(self._keyring.name, peer, traffic, self._gateway)
-        protocols = list(self._protocols)
-        if traffic is Traffic.SHARDS:
-            protocols.reverse()  # TCP needs far less CPU for bulk data (ADR 17)
+        protocols = [one for one in self._protocols if one[0] is PREFERRED_MEDIUM[traffic]]
+        if may_fall_back:
+            protocols += [one for one in self._protocols if one not in protocols]
         errors = []
         for medium, dial in protocols:
             try:

@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.base.ids import NodeId
 from cluster.layout.document import NOT_A_MEMBER
-from cluster.transport.base import Medium, Traffic
+from cluster.transport.base import PREFERRED_MEDIUM, Medium, Traffic
 from cluster.transport.mux.link import MuxLink
 
 SWEEP_SECONDS: Final = 1.0
@@ -53,6 +53,11 @@ class LinkEntry:
         return self.peer, self.traffic, self.gateway
 
     @property
+    def is_fallback(self) -> bool:
+        """Whether the other protocol is preferred for its traffic."""
+        return self.medium is not PREFERRED_MEDIUM[self.traffic]
+
+    @property
     def status(self) -> LinkStatus:
         """The state of the connection, for status output."""
         return LinkStatus(
@@ -63,9 +68,9 @@ class LinkEntry:
 class Links:
     """The established connections.
 
-    Two nodes may dial each other at the same time. Both then use the connection that the node with the lower id
-    dialled, and close the other one after its last stream. A connection from a gateway carries only that gateway's
-    RPCs.
+    Two nodes may have several connections for the same traffic. Both then use the one with the preferred protocol, or
+    else the one that the node with the lower id dialled, and close the others after their last stream. A connection
+    from a gateway carries only that gateway's RPCs.
     """
 
     def __init__(self, me: NodeId, is_member: Callable[[NodeId], bool]) -> None:
@@ -81,7 +86,7 @@ class Links:
         """Adds a connection. Of two dialled by the same node, the newer is used, since the node may have restarted."""
         entries = self._entries.setdefault(entry.key, [])
         entries.insert(0, entry)
-        entries.sort(key=lambda one: one.dialler)
+        entries.sort(key=lambda one: (one.is_fallback, one.dialler))
 
     def remove(self, entry: LinkEntry) -> None:
         """Removes a connection that has ended."""
@@ -97,6 +102,16 @@ class Links:
                 return entry.link
         return None
 
+    def find_fallbacks(self) -> list[LinkEntry]:
+        """Returns the connections in use that this process has dialled with a protocol that is not preferred."""
+        return [
+            entry
+            for entry in self
+            if entry.is_fallback
+            and entry.dialler == self._me
+            and entry.link is self.find((entry.peer, entry.traffic))
+        ]
+
     def close_silent(self, peer: NodeId, since: float) -> None:
         """See Transport.disconnect_silent."""
         for entry in self:
@@ -110,8 +125,10 @@ class Links:
         self._swept_at = now
         for entry in self:
             link = entry.link
-            is_unused = link is not self.find((entry.peer, entry.traffic)) and not link.open_streams
-            is_redundant = is_unused and entry.dialler == self._me
+            is_superseded = not entry.gateway and link is not self.find((entry.peer, entry.traffic))
+            if is_superseded:
+                link.supersede()
+            is_redundant = is_superseded and not link.open_streams and entry.dialler == self._me
             entry.unused_sweeps = entry.unused_sweeps + 1 if is_redundant else 0
             if not self._is_member(entry.peer):
                 link.close(f"node {entry.peer} {NOT_A_MEMBER}")

@@ -32,6 +32,8 @@ from cluster.transport.sockets import NetworkSockets, open_sockets
 from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
+_RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
+
 
 @attrs.define
 class _Dial:
@@ -179,7 +181,22 @@ class PeerTransport:
         if entry is not None:
             await self._run_link(entry)
 
-    async def _connect(self, peer: NodeId, traffic: Traffic, address: str | None) -> LinkEntry:
+    async def _leave_fallbacks(self) -> None:
+        """Dials the preferred protocol again wherever it has failed, since the cause is often a brief stall."""
+
+        async def dial(old: LinkEntry) -> None:
+            with suppress(PeerDownError):
+                entry = await self._connect(old.peer, old.traffic, old.address, may_fall_back=False)
+                await self._run_link(entry)
+
+        while True:
+            await trio.sleep(_RETURN_SECONDS)
+            for fallback in self._links.find_fallbacks():
+                self._background.start_soon(dial, fallback)
+
+    async def _connect(
+        self, peer: NodeId, traffic: Traffic, address: str | None, *, may_fall_back: bool = True
+    ) -> LinkEntry:
         """Dials the peer at an address. Raises PeerDownError."""
         if address is None or self._peers.why_refused(peer):
             raise PeerDownError(f"node {peer} is not in the layout")
@@ -188,7 +205,9 @@ class PeerTransport:
         if self.is_cut_off:
             await trio.sleep(DIAL_SECONDS)
             raise PeerDownError("no answer")
-        link, medium = await self._dialler.dial(peer, traffic, address, self._stream_callback(peer))
+        link, medium = await self._dialler.dial(
+            peer, traffic, address, self._stream_callback(peer), may_fall_back=may_fall_back
+        )
         return LinkEntry(link, peer, traffic, medium, address, dialler=self._keyring.name.node)
 
     async def _run_accepted(
@@ -239,7 +258,10 @@ class PeerTransport:
 
     def start(self, sockets: NetworkSockets, rng: Random) -> None:
         """Starts accepting peers on the sockets and sending keepalives."""
-        services: dict[str, Callable[[], Awaitable[object]]] = {"keepalive": self._sweep}
+        services: dict[str, Callable[[], Awaitable[object]]] = {
+            "keepalive": self._sweep,
+            "the return from fallbacks": self._leave_fallbacks,
+        }
         for udp in sockets.udp:
             self._quic.append(QuicListener(udp, self._keyring, rng, self._acceptor.accept_quic))
             services[f"QUIC at {join_address(*udp.address)}"] = self._quic[-1].run

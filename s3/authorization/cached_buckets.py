@@ -13,11 +13,11 @@ from cluster.base.errors import ClusterError, NotFoundError, OutcomeUnknownError
 from cluster.objects.model import Bucket
 from s3.authorization.access import RequestAccess
 from s3.errors import S3Error
-from s3.protocol.messages import RequestBody, Response
+from s3.protocol.messages import RequestBody, Response, is_replayable
 
 CACHED_BUCKET_OPERATIONS = frozenset({"GetObject", "HeadObject", "PutObject"})
-# A body is kept in memory for the second run. Requests with longer bodies look their bucket up first.
-MAX_REPLAYED_BYTES = 64 * 1024
+# A longer PUT would outlast the promises that validate the record, so it looks its bucket up.
+MAX_CACHED_BUCKET_BYTES = 4 << 20
 
 
 async def run_on_cached_bucket(
@@ -30,7 +30,8 @@ async def run_on_cached_bucket(
 
     Args:
         cached: A result of Objects.cached_bucket.
-        body: The unread body of the request, of at most MAX_REPLAYED_BYTES.
+        body: The unread body of the request, of at most MAX_CACHED_BUCKET_BYTES. Unless it `is_replayable`,
+            the operation must validate the record before it reads the body.
         new_access: Creates an authorizer that uses the given record, or that looks the bucket up.
         run: Authorizes the request and runs its operation.
     """
@@ -38,11 +39,13 @@ async def run_on_cached_bucket(
     try:
         return await run(access, replayable)
     except StaleBucketError:
+        if replayable.is_spent:
+            raise
         access = new_access(None)
     except OutcomeUnknownError:
         raise  # a write may have taken effect, so its promises have validated the record
     except (S3Error, ClusterError):
-        if access.has_read_key:
+        if access.has_read_key or replayable.is_spent:
             raise
         access = new_access(None)
         if _has_same_content(cached, await access.look_up(cached.name)):
@@ -58,12 +61,13 @@ def _has_same_content(cached: Bucket, current: Bucket | NotFoundError) -> bool:
 
 
 class _ReplayableBody:
-    """A RequestBody that keeps the bytes that were read from it."""
+    """A RequestBody that keeps the bytes that were read from it, if it is short."""
 
     def __init__(self, body: RequestBody) -> None:
         self._body, self.length = body, body.length
         self._kept = bytearray()
         self._position = 0
+        self.is_spent = False  # bytes were read that were not kept
 
     def rewind(self) -> None:
         """Makes the next read begin at the first byte."""
@@ -71,6 +75,9 @@ class _ReplayableBody:
 
     async def readinto(self, buffer: memoryview) -> int:
         """See RequestBody."""
+        if not is_replayable(self._body):
+            self.is_spent = True
+            return await self._body.readinto(buffer)
         count = min(len(buffer), len(self._kept) - self._position)
         if count:
             buffer[:count] = self._kept[self._position : self._position + count]

@@ -41,7 +41,7 @@ from s3.objects.metadata import (
 )
 from s3.ops.new_objects import in_bucket, parse_new_object
 from s3.ops.object_lock import remove
-from s3.protocol.messages import Response, http_date
+from s3.protocol.messages import Response, http_date, is_replayable
 from s3.protocol.preconditions import (
     applicable_range,
     check_read,
@@ -112,7 +112,13 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         # Fail early to spare the client the upload. The commit checks the preconditions again.
         await context.objects.check(bucket, request.key, expect)
     meta, key = await with_key(context, meta, request.headers)
-    put = PutRequest(source=body, digests=body.digests, seal=seal, expect=expect)
+    put = PutRequest(
+        source=body,
+        digests=body.digests,
+        seal=seal,
+        expect=expect,
+        is_repeatable=is_replayable(request.raw_body),
+    )
     version = await store_object(context, bucket, request.key, put, key, meta.encryption)
     headers = [
         (b"ETag", quoted(version.etag)),

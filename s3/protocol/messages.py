@@ -193,3 +193,11 @@ class Handler(Protocol):
     def refuse(self, remote: str, status: int, code: str, message: str) -> Response:
         """Returns the response to a request that could not be parsed."""
         ...
+
+
+_MAX_REPLAYED_BYTES = 64 * 1024
+
+
+def is_replayable(body: RequestBody) -> bool:
+    """Returns whether a body is short enough to be kept in memory for a second run of its request (ADR 33)."""
+    return body.length is not None and body.length <= _MAX_REPLAYED_BYTES

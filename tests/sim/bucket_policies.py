@@ -11,6 +11,7 @@ from random import Random
 import attrs
 import trio
 
+from s3.ops.objects import read_body
 from s3.policies.language import EVERYTHING
 from s3.request import Context, Credential, Identity
 from s3.service import S3Service, S3ServiceSettings
@@ -20,6 +21,7 @@ from tests.s3.test_service import ACCESS, NOW, SECRET, FixedHealth, OneKey, requ
 from tests.sim.checkers import Op, ViolationError, check_key
 from tests.sim.gateways import GatewayWorld
 
+LONG = 70_000  # a body that is not kept for a second run
 POLICIES = 6
 _ROOT = Credential(
     identity=Identity(access_key=ACCESS, owner="root", grants=EVERYTHING), secret=SECRET
@@ -38,7 +40,9 @@ async def send(store, method, target, body=b"", *, signed=True, headers=()):
         method, target, "good" if signed else "none", more=more, payload=UNSIGNED_PAYLOAD
     )
     response = await service.handle(head, Raw(body))
-    return response.status, response.body
+    if isinstance(response.body, bytes):
+        return response.status, response.body
+    return response.status, await read_body(response.body, response.length)
 
 
 _SETTINGS = S3ServiceSettings()
@@ -119,7 +123,7 @@ class _Clients:
             if method == "PUT":
                 target, body = (
                     f"/sim/{number}/{start}",
-                    self.rng.randbytes(self.rng.choice([10, 5000])),
+                    self.rng.randbytes(self.rng.choice([10, 5000, LONG])),
                 )
                 status = await self._send(method, target, body)
                 self.uploads[target] = status, body

@@ -1,15 +1,18 @@
 """A cached bucket record never decides a request once the bucket has been changed (I21)."""
 
+import itertools
 from random import Random
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from cluster.base.errors import QuorumError, StaleBucketError
+from cluster.metadata.table import Table
 from cluster.objects.buckets import catalog
 from cluster.objects.model import Quota, Versioning
 from s3.authorization import cached_buckets
-from tests.sim.bucket_policies import policy, scenario, send
+from tests.sim.bucket_policies import LONG, policy, scenario, send
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
@@ -45,8 +48,13 @@ MUTANTS = {
     "no fence": (catalog.Buckets._change_record, "await self._fence(name, marked)", "pass"),
     "a denial is not verified": (
         cached_buckets.run_on_cached_bucket,
-        "if access.has_read_key:",
+        "if access.has_read_key or replayable.is_spent:",
         "if True:",
+    ),
+    "a long PUT does not wait for its promises": (
+        Table.validate,
+        "if not await early.wait_promised(",
+        "if False and not await early.wait_promised(",
     ),
 }
 
@@ -60,6 +68,10 @@ async def _replace_policy(_, here, there):
         if (await send(there, method, f"/sim/{key}", signed=False))[0] != expected:
             raise ViolationError(f"policy {number} is not in force")
     assert (await send(here, "GET", "/sim/2/key"))[0] == 404
+    for number, key, expected in [(5, "4/long", 403), (6, "6/long", 200)]:
+        assert (await send(here, "PUT", "/sim?policy", policy(number)))[0] == 204
+        if (await send(there, "PUT", f"/sim/{key}", bytes(LONG), signed=False))[0] != expected:
+            raise ViolationError(f"policy {number} is not in force")
 
 
 def test_a_new_policy_decides_the_next_request_on_another_node():
@@ -107,17 +119,19 @@ def test_every_change_refuses_the_cached_record(name):
         await CHANGES[name](here, await here.get_bucket("sim"))
         with pytest.raises(StaleBucketError):
             await there.get(cached, b"1/key")
-        for size in (10, 10_000):
+        for size, is_repeatable in itertools.product((10, 10_000), (False, True)):
+            put = replace(put_request((1, size), Random(1)), is_repeatable=is_repeatable)
             with pytest.raises(StaleBucketError):
-                await there.put(cached, b"new", put_request((1, size), Random(1)))
+                await there.put(cached, b"new", put)
 
     with_cached_bucket(work)
 
 
-def test_a_body_is_stored_under_the_settings_that_replaced_the_cached_ones():
+@pytest.mark.parametrize("size", [20_000, LONG])
+def test_a_body_is_stored_under_the_settings_that_replaced_the_cached_ones(size):
     async def work(_, here, there):
         await here.set_versioning(await here.get_bucket("sim"), Versioning.ENABLED)
-        body = Random(1).randbytes(20_000)
+        body = Random(1).randbytes(size)
         assert (await send(there, "PUT", "/sim/1/key", body, signed=False))[0] == 200
         assert await send(here, "GET", "/sim/1/key") == (200, body)
         assert (await send(here, "GET", "/sim?versions"))[1].count(b"<Version>") == 2
@@ -165,7 +179,7 @@ def test_changes_fail_no_write_that_is_under_way():
                 assert (await send(there, "PUT", f"/sim/{number}", bytes(size)))[0] == 200
 
         async with trio.open_nursery() as nursery:
-            for number, size in enumerate([10, 10, 10, 5000]):
+            for number, size in enumerate([10, 10, 10, 5000, LONG]):
                 nursery.start_soon(write, number, size)
                 await trio.sleep(DELAY / 3)
             for number in range(2, 4):

@@ -12,11 +12,13 @@ import trio
 
 from cluster.base.errors import NotFoundError
 from cluster.drives.remote import messages as rpc
+from cluster.drives.remote.drive_requests import Caller
 from cluster.drives.remote.node import RemoteNode
-from cluster.drives.remote.register_codec import unpack_request
+from cluster.drives.remote.register_codec import unpack_reply, unpack_request
 from cluster.metadata.commit import TableSettings
 from cluster.metadata.rounds import TICK_SECONDS
-from tests.sim.bucket_policies import send
+from cluster.register.messages import Accepted
+from tests.sim.bucket_policies import LONG, send
 from tests.sim.cluster import NODES
 from tests.sim.content import put_request
 from tests.sim.quiet import quiet_world
@@ -146,8 +148,8 @@ CALLS = {
     "list": {"Scan": 1},
     "bucket": {"Query": 1},
     "get 1 MB": {"ReadBlocks": 2},  # four shards, two of them from here
-    # A stream for each shard. All drives are asked for promises: there is time for them.
-    "put 1 MB": {"OpenStage": 4, **WRITE, "Prepare": 2},
+    # A stream for each shard.
+    "put 1 MB": {"OpenStage": 4, **WRITE},
 }
 
 
@@ -175,6 +177,15 @@ def test_each_operation_takes_as_many_calls_as_the_protocol_says(monkeypatch):
 # Method, target, body and signature; then status, round trips, and Query RPCs. The bucket is cached.
 REQUESTS = [
     ("PUT", "/sim/key", bytes(100), True, 200, 2, 0),
+    (
+        "PUT",
+        "/sim/long",
+        bytes(LONG),
+        True,
+        200,
+        4,
+        0,
+    ),  # PREPARE, two for the streamed shards, ACCEPT
     ("GET", "/sim/key", b"", True, 200, 1, 1),
     ("HEAD", "/sim/key", b"", True, 200, 1, 1),
     ("GET", "/sim/missing", b"", True, 404, 1, 1),
@@ -234,3 +245,20 @@ def test_a_write_waits_for_a_silent_node_no_longer_than_a_read(silent):
             assert took < 2 * TRIP + 2 * COMMIT + settings.hedge_seconds + 2 * TICK_SECONDS
 
     simulate(main, seed=1)
+
+
+@pytest.mark.sim
+def test_the_drives_of_a_node_answer_a_request_in_one_message(monkeypatch):
+    sizes, answer = [], Caller.answer
+
+    def counted(self, answers):
+        sizes.append(sum(isinstance(unpack_reply(one.reply), Accepted) for one in answers))
+        return answer(self, answers)
+
+    async def work(store, bucket, measure):
+        await trio.sleep(1)
+        monkeypatch.setattr(Caller, "answer", counted)
+        await measure("put", lambda: store.put(bucket, b"small", put_request((1, 100), Random(1))))
+
+    costs(work, 0)
+    assert [size for size in sizes if size] == [2, 2]

@@ -22,6 +22,7 @@ class Relay:
     damage: float = 0.0  # the chance that a byte is changed
     tcp: bool = True  # without it a firewall swallows what is sent over TCP
     is_silent: bool = False
+    datagrams: int = 0  # passed on, in both directions
     rng: Random = attrs.field(factory=lambda: Random(1))
     sockets: list = attrs.field(factory=list)
 
@@ -36,6 +37,7 @@ class Relay:
             if self.is_silent or len(data) > self.largest or self.rng.random() < self.loss:
                 continue
             data = self._damage(data)
+            self.datagrams += 1
             for _ in range(2 if self.rng.random() < self.duplicate else 1):
                 if self.rng.random() < self.late:
                     nursery.start_soon(self._send_late, target, data, address)
@@ -65,6 +67,7 @@ class Relay:
             if self.is_silent or len(data) > self.largest or self.rng.random() < self.loss:
                 continue
             data = self._damage(data)
+            self.datagrams += 1
             for _ in range(2 if self.rng.random() < self.duplicate else 1):
                 if self.rng.random() < self.late:
                     nursery.start_soon(self._send_late, back, data, None)

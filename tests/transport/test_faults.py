@@ -10,9 +10,16 @@ import trio
 
 from cluster.base.clock import HybridClock
 from cluster.base.errors import ConfigError
+from cluster.base.ids import DriveId
+from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, RemoteNode
 from cluster.drives.remote.server import DriveServer
+from cluster.register.messages import Value
+from cluster.transport import peer_transport
 from cluster.transport.base import Medium, Traffic
+from cluster.transport.quic import link, path
+from tests.drives.memory.drive import MemoryDrive
+from tests.transport import pair
 from tests.transport.networks import CLUSTER, ONE, TWO, Cluster, Nodes, RealRuntime
 from tests.transport.relay import open_relay
 from tests.transport.test_contract import read_all
@@ -70,6 +77,50 @@ async def test_where_udp_does_not_get_through_tcp_does():
         await nodes.connect()
         await nodes.connect(Traffic.SHARDS)
         assert {status.medium for status in nodes.one.statuses()} == {Medium.TCP}
+
+
+@in_time
+async def test_register_operations_return_to_quic_without_a_pause_or_a_failure(monkeypatch):
+    monkeypatch.setattr(peer_transport, "_RETURN_SECONDS", 0.2)
+    monkeypatch.setattr(peer_transport, "SWEEP_SECONDS", 0.05)
+    monkeypatch.setattr(path, "_ATTEMPT_SECONDS", (0.15,))
+    async with over_relay(loss=1.0) as (nodes, relay), trio.open_nursery() as nursery:
+        runtime = RealRuntime()
+        clock = HybridClock(runtime.wall_ms, 1)
+        drive = MemoryDrive(DriveId(bytes(16)), runtime, nursery)
+        server = DriveServer(
+            cluster=CLUSTER,
+            node=TWO,
+            epoch=lambda: 1,
+            drives=lambda: {drive.drive_id: drive},
+            clock=clock,
+            runtime=runtime,
+        )
+        me = CallerIdentity(cluster=CLUSTER, node=ONE, epoch=lambda: 1, start=1)
+        peer = RemoteNode(nodes.one, TWO, me=me, clock=clock, runtime=runtime, numbers=count())
+        nursery.start_soon(nodes.two.serve, server.handle)
+        nursery.start_soon(peer.run)
+        await peer.wait_up()
+        assert [status.medium for status in nodes.one.statuses()] == [Medium.TCP]
+        relay.loss = 0.0
+        while [status.medium for status in nodes.one.statuses()] != [Medium.QUIC]:
+            assert isinstance(await pair.ask(RemoteDrive(peer, drive.drive_id, position=0)), Value)
+        nursery.cancel_scope.cancel()
+
+
+@in_time
+async def test_acknowledgements_travel_with_requests_and_replies(monkeypatch):
+    monkeypatch.setattr(link, "_ACK_DELAY_SECONDS", 5.0)  # the machine may be busy
+    async with over_relay(prefer="quic") as (nodes, relay):
+        ends = await nodes.connect()
+        before = relay.datagrams
+        for _ in range(20):
+            for end in ends:  # the messages cross, so each arrives while another is unacknowledged
+                await end.send_all(b"!")
+            for end in ends:
+                await end.receive_some()
+            await trio.sleep(0.006)
+        assert relay.datagrams - before < 60
 
 
 @in_time

@@ -16,8 +16,12 @@ class FakeLink:
     is_up: bool = True
     is_cut: bool = False
     open_streams: int = 0
+    is_superseded: bool = False
     pings: int = 0
     reason: str = ""
+
+    def supersede(self):
+        self.is_superseded = True
 
     def ping(self):
         self.pings += 1
@@ -87,3 +91,14 @@ def test_who_is_no_member_any_more_is_cut_off():
     table, links = make(members=(OTHER,), calls=PEER)
     sweep(table, 0)
     assert links["calls"].reason == "node 1 is not in the layout"
+
+
+def test_the_preferred_protocol_supersedes_a_fallback_whoever_has_dialled():
+    table, links = make(medium=Medium.TCP, calls=ME, shards=ME)
+    assert [entry.link for entry in table.find_fallbacks()] == [links["calls"]]
+    quic = FakeLink()
+    table.add(LinkEntry(quic, PEER, Traffic.CALLS, Medium.QUIC, "", OTHER))
+    sweep(table, 0)
+    assert table.find((PEER, Traffic.CALLS)) is quic
+    assert [link.is_superseded for link in (*links.values(), quic)] == [True, False, False]
+    assert not table.find_fallbacks()

@@ -17,6 +17,7 @@ from cluster.transport.mux.stream import Waiter
 from cluster.transport.rpc.calls import Call
 from cluster.transport.rpc.framing import MAX_MESSAGE
 
+_GATHER_SECONDS = 0.003  # how long an answer waits for those of the node's other drives
 NO_SUCH_DRIVE = rpc.DriveFailure(rpc.FailureKind.FAILED, "the node has no such drive", None)
 
 
@@ -52,11 +53,15 @@ class Caller(msgspec.Struct, frozen=True):
 
 
 class RegisterAnswers:
-    """Collects and sends the answers to the register operations of one RPC. `run` must be running."""
+    """Collects and sends the answers to the register operations of one RPC. `run` must be running.
+
+    The drives that got the same request share one message, unless one of them is late (ADR 34).
+    """
 
     def __init__(self, caller: Caller, drives: Callable[[], Mapping[DriveId, Drive]]) -> None:
         self._caller, self._drives = caller, drives
         self._answers: list[rpc.Answer] = []
+        self._is_due = False  # `_answers` completes a request, or a refusal is to be sent
         self._answered = Waiter()
         self._refused: CallRefused | None = None
         self.open = 0  # operations without an answer
@@ -67,6 +72,7 @@ class RegisterAnswers:
         requests = [unpack_request(operation.request) for operation in submit.operations]
         drives = self._drives()
         for request, operation in zip(requests, submit.operations, strict=True):
+            pending = {number for _, number in operation.drives if number is not None}
             for drive_id, number in operation.drives:
                 drive = drives.get(DriveId(drive_id))
                 if number is None:
@@ -75,13 +81,13 @@ class RegisterAnswers:
                     continue
                 self.open += 1
                 if drive is None:
-                    self._add(number, None, Failed("the node has no such drive"))
+                    self._add(pending, number, None, Failed("the node has no such drive"))
                 else:
-                    drive.submit(request, partial(self._add, number, drive))
+                    drive.submit(request, partial(self._add, pending, number, drive))
 
     def refuse(self, refused: CallRefused) -> None:
         """Ends the RPC with a refusal."""
-        self._refused = refused
+        self._refused, self._is_due = refused, True
         self._answered.wake()
 
     async def run(self) -> None:
@@ -89,17 +95,23 @@ class RegisterAnswers:
         while self._refused is None:
             if not self._answers:
                 await self._answered.sleep()
-            answers, self._answers = self._answers, []
+            if not self._is_due:
+                with trio.move_on_after(_GATHER_SECONDS):
+                    while not self._is_due:
+                        await self._answered.sleep()
+            answers, self._answers, self._is_due = self._answers, [], False
             self.open -= len(answers)
             if answers:
                 await self._caller.answer(answers)
         await self._caller.reply(self._refused, last=True)
 
-    def _add(self, number: int, drive: Drive | None, reply: Reply) -> None:
+    def _add(self, pending: set[int], number: int, drive: Drive | None, reply: Reply) -> None:
         if isinstance(reply, Page):
             reply = fit_page(reply, rpc.MAX_BATCH)
         state = None if drive is None else drive.state
         self._answers.append(rpc.Answer(number, state, pack_reply(reply)))
+        pending.discard(number)
+        self._is_due = self._is_due or not pending
         self._answered.wake()
 
 

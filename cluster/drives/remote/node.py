@@ -305,6 +305,8 @@ class RemoteNode:
                 with trio.move_on_after(_LINGER_SECONDS):
                     while not self._operations.is_urgent:
                         await self._submitted.sleep()
+            if call.is_superseded and not self._operations.awaits_answers:
+                self._exchanging.cancel()  # `run` continues on the better connection
             # a cancelled RPC must not dequeue operations
             await trio.lowlevel.checkpoint_if_cancelled()
             operations = self._operations.take()

@@ -55,6 +55,11 @@ class OpenOperations:
         return self.is_urgent or bool(self._one_way)
 
     @property
+    def awaits_answers(self) -> bool:
+        """Whether an operation that was sent has yet to be answered."""
+        return next(iter(self._open), self._unsent) < self._unsent
+
+    @property
     def is_urgent(self) -> bool:
         """Whether an operation that needs an answer has yet to be sent."""
         return self._unsent < self._next

@@ -33,6 +33,9 @@ from cluster.register.proposer import Committed
 from cluster.register.records import INLINE_LIMIT, BodyId, BodyRef, Part, Version
 
 _COUNT_SECONDS = 60.0  # time limit for counting a part, even after its client has disconnected
+# Older promises are requested again. A fence or another writer may have voided them, which is harmless to a PREPARE,
+# but leaves the outcome of an ACCEPT unknown.
+_PROMISE_SECONDS = 0.25
 
 
 async def put_body(
@@ -52,7 +55,11 @@ async def put_body(
     ref = context.key_ref(bucket, key)
     if upload_id is not None:
         ref = replace(ref, row=part_row(bucket.bucket_id, upload_id, number, key))
-    receive = partial(_receive, context, bucket, ref, number=number, upload_id=upload_id)
+    early = None
+    if bucket.is_cached and not request.is_repeatable:
+        early = await context.table.validate(ref)
+        bucket = replace(bucket, is_cached=False)
+    receive = partial(_receive, context, bucket, ref, early, number=number, upload_id=upload_id)
     if bucket.quota is None:
         version, bodies, begun, early = await receive(request)
     else:
@@ -115,6 +122,7 @@ async def _receive(
     context: StoreContext,
     bucket: Bucket,
     ref: RegisterRef,
+    early: EarlyPrepare | None,
     request: PutRequest,
     *,
     number: int,
@@ -130,16 +138,16 @@ async def _receive(
     bodies: dict[BodyId, bytes] = {}
     body: BodyRef | None = None
     parts: tuple[Part, ...] = ()
-    early: EarlyPrepare | None = None
     home = context.table.members_of(ref.set_id)
     home.require_free_space()
     # A full drive's reserve is kept for deletions, so it must not be spent on new inline objects.
     is_inline = filled <= INLINE_LIMIT and (not filled or home.takes_bodies)
     if upload_id is not None or not is_inline:
-        staged = _StagedBody(context, ref, bucket.placement_sets)
+        staged = _StagedBody(context, ref, bucket.placement_sets, early)
         part, seal = await staged.store(request, first[:filled], number)
         size, parts, early = part.size, (part,), staged.early
     else:
+        early = _if_fresh(early)
         data = bytes(memoryview(first)[:filled])
         for digest in request.digests:
             digest.update(data)
@@ -215,16 +223,20 @@ class _StagedBody:
                 on_closing=self._prepare,
             )
         except BaseException:
-            self._close()
+            if self.early is not None:
+                self.early.close()
             raise
 
     def _prepare(self) -> None:
-        self._close()  # discards the PREPARE of an earlier attempt
-        self.early = self._context.table.prepare(self._ref)
+        self.early = _if_fresh(self.early) or self._context.table.prepare(self._ref)
 
-    def _close(self) -> None:
-        if self.early is not None:
-            self.early.close()
+
+def _if_fresh(early: EarlyPrepare | None) -> EarlyPrepare | None:
+    """Returns a PREPARE if it is still worth using, and closes it otherwise."""
+    if early is not None and trio.current_time() > early.sent_at + _PROMISE_SECONDS:
+        early.close()
+        return None
+    return early
 
 
 def committed_version(done: Committed, template: Version, *, named: bool) -> Version:

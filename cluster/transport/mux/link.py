@@ -63,6 +63,11 @@ class MuxLink:
         self._streams[stream.number] = stream
         return stream
 
+    def supersede(self) -> None:
+        """Tells the open streams that new streams use another connection."""
+        for stream in self._streams.values():
+            stream.is_superseded = True
+
     def ping(self) -> None:
         """Sends a PING. The peer's PONG updates `heard_at`."""
         self._mux.ping()

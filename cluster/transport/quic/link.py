@@ -19,7 +19,11 @@ _STREAM: Final = 0  # the first client-initiated bidirectional stream
 _CONFIRM_SECONDS: Final = 0.3  # for the peer to refute an ICMP "port unreachable"
 # An acknowledgement waits this long to be sent along with data. Peers allow 25 ms (RFC 9000, section 13.2.1).
 _ACK_DELAY_SECONDS: Final = 0.02
-_ACK_BYTES: Final = 8 << 10  # this many received bytes are acknowledged without delay
+# This many received bytes are acknowledged without delay, or two full datagrams if they are larger (section 13.2.2).
+_ACK_BYTES: Final = 8 << 10
+# aioquic adds an acknowledgement to a packet only after this time, so a quick reply would be followed by a second
+# datagram. Arrivals are therefore dated back by it, which shortens the measured round trips by as much.
+_AIOQUIC_ACK_DELAY_SECONDS: Final = 0.001
 
 
 class QuicLink(Stream):
@@ -39,6 +43,9 @@ class QuicLink(Stream):
         self._has_failed = False  # aioquic has raised an error, and is not used any more
         self._unreachable_at: float | None = None
         self._unacknowledged = 0  # bytes received since the last datagram was sent
+        self._ack_bytes = max(_ACK_BYTES, 2 * core.configuration.max_datagram_size)
+        self._is_held_up = False  # written bytes may be waiting for the peer's acknowledgements
+        self._written = 0  # bytes written since the last call of `take_datagrams`
         self._greeting = bytearray()  # bytes received before `run` was called
         self._has_ended = False
         self._receive: Callable[[bytes], None] | None = None  # see `run`
@@ -120,6 +127,7 @@ class QuicLink(Stream):
         if not self.reason:
             with self._isolated():
                 self.core.send_stream_data(_STREAM, data)
+            self._written += len(data)
             self._flush(self)
 
     def close(self, reason: str) -> None:
@@ -143,6 +151,8 @@ class QuicLink(Stream):
     def receive(self, data_untrusted: bytes, now: float) -> None:
         """Passes a received datagram to aioquic. Call `take_events` afterwards."""
         self._unacknowledged += len(data_untrusted)
+        if self.is_established:
+            now -= _AIOQUIC_ACK_DELAY_SECONDS
         if not self._has_failed:
             with self._isolated():
                 self.core.receive_datagram(data_untrusted, self.address, now)
@@ -172,13 +182,18 @@ class QuicLink(Stream):
                 datagrams, self.timer = self.core.datagrams_to_send(now), self.core.get_timer()
         if datagrams:
             self._unacknowledged = 0
+        if self._written:
+            # Headers count as payload here, so a few held bytes can go unnoticed. They are sent by `timer`.
+            self._is_held_up |= sum(len(data) for data, _ in datagrams) < self._written
+            self._written = 0
         if self._unreachable_at is not None and not self.reason:
             self.timer = min(self.timer or math.inf, self._unreachable_at)
         return datagrams
 
     def delay_ack(self, now: float) -> float | None:
-        """Delays the acknowledgement of a few small datagrams. Returns the new `timer`, or None to flush at once."""
-        is_urgent = self.reason or self.core.buffered or self._unacknowledged >= _ACK_BYTES
+        """Delays the acknowledgement of a few datagrams. Returns the new `timer`, or None to flush at once."""
+        self._is_held_up = self._is_held_up and self.core.buffered > 0
+        is_urgent = self.reason or self._is_held_up or self._unacknowledged >= self._ack_bytes
         if is_urgent or not self.is_established:
             return None
         self.timer = min(self.timer or math.inf, now + _ACK_DELAY_SECONDS)

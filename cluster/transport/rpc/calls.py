@@ -22,6 +22,11 @@ class Call:
         self._reader = FrameReader()
         self._is_closed = False
 
+    @property
+    def is_superseded(self) -> bool:
+        """See CallStream."""
+        return self._stream.is_superseded
+
     async def send(self, message: bytes, body: Sequence[Blob] = (), *, last: bool = False) -> None:
         """Sends a message and the body that it announces. With `last`, the stream is then closed.
 
