@@ -1,4 +1,7 @@
-"""Resolves an access key to its holder from cached registers, or lists the registers that must be read first."""
+"""Resolves an access key or a session to its holder from cached registers, or lists those that must be read first."""
+
+import hashlib
+from collections.abc import Iterable
 
 import attrs
 import msgspec
@@ -6,34 +9,52 @@ import msgspec
 from cluster.access.leases import KnownKey, KnownRecord, LeaseEntry, Leases
 from cluster.access.records import (
     BUILT_IN_POLICIES,
+    PROVIDERS,
     ROOT,
+    SIGN_OUTS,
+    TOKENS,
+    Group,
     Policy,
+    Providers,
     User,
+    group_name,
     is_key_id,
     key_name,
     policy_name,
     user_name,
 )
+from cluster.access.session_tokens import (
+    KeyOrigin,
+    Origin,
+    RootOrigin,
+    Session,
+    UserOrigin,
+    WebOrigin,
+)
+from cluster.base.errors import UnavailableError
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.state.secrets import KeyPair
 
 
 @attrs.frozen(kw_only=True, cache_hash=True)
 class Holder:
-    """The user of an access key, with the key's secret and the user's policies."""
+    """The user of an access key or a session, with the policies that apply to it."""
 
     user: str  # empty for the root key pair, which may do everything
+    origin: Origin
     account: str = DEFAULT_ACCOUNT
     user_id: str = ""  # see principal_id
     account_id: str = DEFAULT_ACCOUNT
-    secret: str = attrs.field(repr=False)
+    secret: str = attrs.field(default="", repr=False)  # of the access key; a session has its own
     documents: tuple[str, ...] = ()  # the documents of the stored policies
     built_in: tuple[str, ...] = ()  # the names of the built-in policies
-    lacks_policy: bool = False  # an attached policy is missing, and may have contained a Deny
+    lacks_policy: bool = False  # a policy or a group is missing, and may have contained a Deny
+    key_policy: str = ""  # the document that narrows the access key
+    expires_ms: int | None = None  # of the access key
 
 
 class Resolved(msgspec.Struct, frozen=True):
-    """The result of a lookup. `holder` is None if the key does not exist or is disabled."""
+    """The result of a lookup. `holder` is None if the key or the session does not exist or has been revoked."""
 
     holder: Holder | None
     began: float  # the start time of the oldest read that the result is based on
@@ -46,54 +67,158 @@ class ReadFirst(msgspec.Struct, frozen=True):
 
 
 def resolve_key(
-    access_key: str, leases: Leases, *, now: float, since: float
+    access_key: str | Session, leases: Leases, *, now: float, since: float
 ) -> Resolved | ReadFirst:
-    """Follows an access key to its user and the user's policies, as far as they are cached.
+    """Follows an access key or a session to its user, groups and policies, as far as they are cached.
 
     Expired entries are still followed to find the registers that depend on them, so that all can be refreshed in one
     round.
     """
-    holder, found = _follow(access_key, leases)
+    walk = _Walk(leases)
+    holder = walk.follow(access_key)
     names = tuple(
         name
-        for name, kept in found.items()
+        for name, kept in walk.found.items()
         if kept is None or not leases.is_usable(kept, now=now, since=since)
     )
     if names:
         return ReadFirst(names)
-    return Resolved(holder, min(kept.began for kept in found.values() if kept is not None))
+    return Resolved(holder, min(kept.began for kept in walk.found.values() if kept is not None))
 
 
-def _follow(
-    access_key: str, leases: Leases
-) -> tuple[Holder | None, dict[bytes, LeaseEntry | None]]:
-    """Returns the holder according to the cache, and the entries of all registers that were consulted."""
-    found: dict[bytes, LeaseEntry | None] = {}
+def resolve_last_known(
+    access_key: str | Session, leases: Leases, root: KeyPair | None
+) -> Holder | None:
+    """Returns the holder according to cached records of any age, or None if they show that there is none.
 
-    def find(name: bytes) -> KnownRecord | None:
-        kept = found[name] = leases.find(name)
+    `root` is the root key pair, unless the cache has one. A session counts as neither signed out nor removed unless the
+    cache says so.
+
+    Raises:
+        UnavailableError: A record that the answer depends on is not cached.
+    """
+    walk = _Walk(leases, root)
+    if isinstance(access_key, Session):
+        if walk.has_ended(access_key):
+            return None
+        walk.found.clear()
+    holder = walk.follow(access_key)
+    optional = (SIGN_OUTS, TOKENS) if root is None else (SIGN_OUTS, TOKENS, ROOT)
+    if any(kept is None and not name.startswith(optional) for name, kept in walk.found.items()):
+        raise UnavailableError("this node cannot verify the credential while there is no quorum")
+    return holder
+
+
+def user_origin(user: User, *, by_password: bool) -> UserOrigin:
+    """Returns the origin of a user's sessions. With `by_password`, they end when the password is set again."""
+    password = _fingerprint(user.password) if by_password else None
+    return UserOrigin(user.name, user.user_id, user.generation, password)
+
+
+def _fingerprint(data: bytes) -> bytes:
+    return hashlib.sha256(data).digest()[:16]
+
+
+@attrs.define
+class _Walk:
+    """Follows references through the cache, and notes the entries of all registers that it consults."""
+
+    _leases: Leases
+    _root: KeyPair | None = None
+    found: dict[bytes, LeaseEntry | None] = attrs.field(factory=dict)
+
+    def follow(self, access_key: str | Session) -> Holder | None:
+        if isinstance(access_key, Session):
+            return None if self.has_ended(access_key) else self._of_origin(access_key.origin)
+        root = self._find(ROOT) or self._root
+        if isinstance(root, KeyPair) and root.access_key == access_key:
+            return _root_holder(root)
+        if not is_key_id(access_key) or self._find(key_name(access_key)) is None:
+            return None
+        del self.found[ROOT]  # A user's key is never the root key, so that need not be fresh.
+        return self._of_key(access_key)
+
+    def has_ended(self, session: Session) -> bool:
+        """Returns whether the cache shows that a session was signed out, or that its admin token was removed."""
+        if session.token_id:
+            name = TOKENS + session.token_id.encode()
+            return self._find(name) is None and self.found[name] is not None
+        name = SIGN_OUTS + session.session_id.encode()
+        return session.kind == "sign-in" and self._find(name) is not None
+
+    def _find(self, name: bytes) -> KnownRecord | None:
+        kept = self.found[name] = self._leases.find(name)
         return None if kept is None else kept.known
 
-    root = find(ROOT)
-    if isinstance(root, KeyPair) and root.access_key == access_key:
-        return Holder(user="", secret=root.secret_key), found
-    key = find(key_name(access_key)) if is_key_id(access_key) else None
-    if not isinstance(key, KnownKey):
-        return None, found
-    del found[ROOT]  # A user's key is never the root key, so the root register need not be fresh.
-    if key.disabled:
-        return None, found
-    user = find(user_name(key.user))
-    if not isinstance(user, User) or user.disabled or user.user_id != key.user_id:
-        return None, found
-    built_in = tuple(name for name in user.policies if name in BUILT_IN_POLICIES)
-    stored = [find(policy_name(name)) for name in user.policies if name not in BUILT_IN_POLICIES]
-    documents = tuple(policy.document for policy in stored if isinstance(policy, Policy))
-    if len(documents) < len(stored):
-        documents, built_in = (), ()
-    holder = Holder(
-        user=user.name, account=user.account, secret=key.secret, documents=documents, built_in=built_in,
-        lacks_policy=len(documents) < len(stored), user_id=principal_id(user.name, user.user_id),
-        account_id=principal_id(user.account, user.account_id),
-    )  # fmt: skip
-    return holder, found
+    def _of_origin(self, origin: Origin) -> Holder | None:
+        holder = None
+        match origin:
+            case RootOrigin():
+                root = self._find(ROOT) or self._root
+                holder = _root_holder(root) if isinstance(root, KeyPair) else None
+            case KeyOrigin():
+                holder = self._of_key(origin.key_id)
+            case UserOrigin():
+                user = self._find(user_name(origin.name))
+                if isinstance(user, User) and not user.disabled:
+                    by_password = origin.password is not None
+                    holder = self._of_user(user, user_origin(user, by_password=by_password))
+            case WebOrigin():
+                holder = self._of_web_identity(origin)
+        return holder if holder is not None and holder.origin == origin else None
+
+    def _of_key(self, key_id: str) -> Holder | None:
+        key = self._find(key_name(key_id))
+        if not isinstance(key, KnownKey) or key.disabled:
+            return None
+        user = self._find(user_name(key.user))
+        if not isinstance(user, User) or user.disabled or user.user_id != key.user_id:
+            return None
+        holder = self._of_user(user, KeyOrigin(key_id, key.generation, user.generation))
+        return attrs.evolve(
+            holder, secret=key.secret, key_policy=key.policy, expires_ms=key.expires_ms
+        )
+
+    def _of_user(self, user: User, origin: Origin) -> Holder:
+        holder = Holder(
+            user=user.name,
+            origin=origin,
+            account=user.account,
+            user_id=principal_id(user.name, user.user_id),
+            account_id=principal_id(user.account, user.account_id),
+        )
+        found = [self._find(group_name(name)) for name in user.groups]
+        groups = [group for group in found if isinstance(group, Group)]
+        if len(groups) < len(found):
+            return attrs.evolve(holder, lacks_policy=True)
+        of_groups = [name for group in groups if not group.disabled for name in group.policies]
+        return self._with_policies(holder, [*user.policies, *of_groups])
+
+    def _of_web_identity(self, origin: WebOrigin) -> Holder | None:
+        known = self._find(PROVIDERS)
+        for provider in known.providers if isinstance(known, Providers) else ():
+            if (provider.name, provider.generation) == (origin.provider, origin.generation):
+                name = f"oidc:{provider.name}:{origin.subject}"  # neither the name nor the id of a user
+                holder = Holder(
+                    user=name,
+                    origin=origin,
+                    account=provider.account,
+                    user_id=name,
+                    account_id=principal_id(provider.account, provider.account_id),
+                )
+                return self._with_policies(holder, origin.policies)
+        return None
+
+    def _with_policies(self, holder: Holder, policies: Iterable[str]) -> Holder:
+        names = sorted(set(policies))
+        stored = [self._find(policy_name(name)) for name in names if name not in BUILT_IN_POLICIES]
+        documents = tuple(policy.document for policy in stored if isinstance(policy, Policy))
+        if len(documents) < len(stored):
+            return attrs.evolve(holder, lacks_policy=True)
+        built_in = tuple(name for name in names if name in BUILT_IN_POLICIES)
+        return attrs.evolve(holder, documents=documents, built_in=built_in)
+
+
+def _root_holder(root: KeyPair) -> Holder:
+    origin = RootOrigin(_fingerprint(f"{root.access_key} {root.secret_key}".encode()))
+    return Holder(user="", origin=origin, secret=root.secret_key)
