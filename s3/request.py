@@ -34,6 +34,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     # Permissions are granted to ids, because a name can be reused. An id defaults to the name.
     owner_id: str = ""
     user_id: str = ""
+    claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
+    has_signed_in: bool = False  # with the user's password
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
@@ -49,13 +51,24 @@ class Credential:
 
     identity: Identity
     secret: str = attrs.field(repr=False)
+    token: str = attrs.field(default="", repr=False)  # the session token of a temporary credential
 
 
 class Credentials(Protocol):
     """Looks up access keys."""
 
-    async def find(self, access_key: str) -> Credential | None:
-        """Returns the credential of an access key, or None if it is unknown or unusable. Raises UnavailableError."""
+    async def find(
+        self, access_key: str, token: str = "", *, has_begun: bool = False
+    ) -> Credential | None:
+        """Returns the credential of an access key, or None if it is unknown, expired or revoked.
+
+        `token` is the session token of a temporary credential. `has_begun` means that the request was authenticated
+        before, in which case the expiry of its session does not end it.
+
+        Raises:
+            S3Error: InvalidToken or ExpiredToken.
+            UnavailableError: There is no quorum.
+        """
         ...
 
 

@@ -60,7 +60,7 @@ from s3.protocol.unsupported import refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
-from s3.signatures.presigned import with_headers_of_query
+from s3.signatures.presigned import session_token_of, with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 
 _SECONDS_FOR_CORS = 5
@@ -331,7 +331,7 @@ class S3Service:
                 "InvalidRequest",
                 "Signature Version 2 is turned off here: use AWS4-HMAC-SHA256.",
             )
-        known = await self._credentials.find(signed.access_key)
+        known = await self._credentials.find(signed.access_key, session_token_of(head))
         secret = None if known is None else known.secret
         if isinstance(signed, sigv2.SignedV2):
             if signed.presigned or head.method not in {"GET", "HEAD"}:

@@ -1,6 +1,5 @@
 """The S3 front end of one process: the HTTP server and the S3 API, on that process's view of the store."""
 
-import functools
 import random
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -12,19 +11,17 @@ from cli.serve.machine import (
     trio_clock_offset,
 )
 from cli.serve.shared_state import SharedState
-from cluster.access.resolve import Holder
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
+from ext.identity.authenticator import Authenticator
 from s3.delegation import DelegatedS3
-from s3.errors import S3Error
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
 from s3.http.proxies import TrustedProxies
 from s3.http.rate_limits import RateLimit, RateLimits
 from s3.http.server import HttpServer, ServerSettings
-from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of
-from s3.request import Context, Credential, Identity
+from s3.request import Context
 from s3.service import S3Service, S3ServiceSettings
 
 
@@ -58,7 +55,7 @@ class FrontEnd:
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
         )
-        self.credentials = _NodeCredentials(core, refusal)
+        self.credentials = Authenticator(core, refusal=refusal)
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
@@ -126,34 +123,3 @@ def load_certificate(
     return Certificate(
         Path(config.tls_certificate), Path(config.tls_key), machine.emit, machine.now, fallback
     )
-
-
-class _NodeCredentials:
-    """A node's implementation of s3.request.Credentials."""
-
-    def __init__(self, core: Coordinator, refusal: Callable[[], str]) -> None:
-        self._core, self._refusal = core, refusal
-
-    async def find(self, access_key: str) -> Credential | None:
-        """See Credentials."""
-        if reason := self._refusal():
-            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),), reason=reason)
-        holder = await self._core.credentials.find(access_key)
-        return None if holder is None else _credential(access_key, holder)
-
-
-@functools.lru_cache(maxsize=1024)
-def _credential(access_key: str, holder: Holder) -> Credential:
-    identity = Identity(
-        access_key=access_key, owner=holder.account, grants=_grants(holder), user=holder.user,
-        owner_id=holder.account_id, user_id=holder.user_id,
-    )  # fmt: skip
-    return Credential(identity=identity, secret=holder.secret)
-
-
-def _grants(holder: Holder) -> Grants:
-    if not holder.user:
-        return EVERYTHING
-    if holder.lacks_policy:
-        return DENIED
-    return grants_of((*holder.documents, *(BUILT_IN[name] for name in holder.built_in)))

@@ -1,33 +1,40 @@
-"""Looks up access keys, from memory while their lease lasts and otherwise by quorum reads (ADR 9)."""
+"""Looks up access keys and sessions, from memory while their lease lasts and otherwise by quorum reads (ADR 9)."""
 
 import hmac
-from collections.abc import Iterable
+import math
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 import attrs
 import trio
 
-from cluster.access.leases import KnownKey, KnownRecord, LeaseEntry, Leases, LeaseSettings
+from cluster.access.leases import NEVER, KnownKey, KnownRecord, LeaseEntry, Leases, LeaseSettings
 from cluster.access.records import (
     KEYS,
+    PROVIDERS,
     ROOT,
-    USERS,
     AccessKey,
-    Policy,
+    Provider,
+    Providers,
     RecordError,
-    User,
+    record_type,
     tag_key_id,
 )
-from cluster.access.registers import read_record, read_version_ballot
-from cluster.access.resolve import Holder, Resolved, resolve_key
+from cluster.access.registers import list_names, read_record, read_version_ballot
+from cluster.access.resolve import Holder, Resolved, resolve_key, resolve_last_known
+from cluster.access.session_tokens import Session
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, OverloadedError, SealedError, UnavailableError
 from cluster.base.supervision import Background
 from cluster.metadata.table import Table
 from cluster.state.secrets import KeyPair, Vault
 
-_MAX_ROUNDS = 8  # rounds of reads: key, user, policies, and retries after concurrent changes
+_MAX_ROUNDS = (
+    8  # rounds of reads: key, user, groups, policies, and retries after concurrent changes
+)
 MAX_ANSWERS = 10_000
 MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
+_KEY_LIST_SECONDS = 10.0  # how often the ids of all keys are listed during a flood of forged ones
 
 
 @attrs.define(eq=False)
@@ -51,15 +58,21 @@ class AccessKeyLookup:
     ) -> None:  # fmt: skip
         self._table, self._vault, self._nursery = table, vault, nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
-        self._answers: dict[str, Resolved] = {}  # by access key; cleared when any record changes
+        self._answers: dict[str | Session, Resolved] = {}  # cleared when any record changes
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
         self._unknown = 0  # reads in progress that count against MAX_UNKNOWN
+        self._listed_keys: frozenset[bytes] = frozenset()  # as of the last flood
+        self._listed_at = NEVER
+        # The master key and the root key pair of the state directory, for a node that has started without a quorum.
+        self.saved_keys: tuple[bytes, KeyPair] | None = None
         self.root: KeyPair | None = None  # as last read
         self.root_changed = trio.Event()  # set and replaced whenever `root` changes
 
-    async def find(self, access_key: str) -> Holder | None:
-        """Returns the holder of an access key, or None if the key does not exist or is disabled.
+    async def find(self, access_key: str | Session) -> Holder | None:
+        """Returns the holder of an access key or a session, or None if it does not exist or has been revoked.
+
+        The caller must check the holder's expiry.
 
         Raises:
             UnavailableError: No quorum responds, and the cached records are too old.
@@ -75,13 +88,36 @@ class AccessKeyLookup:
                 if step.holder is not None:
                     self._answers[access_key] = step
                 return step.holder
-            for name, read in [(name, self._start_read(name)) for name in step.names]:
-                await read.done.wait()
-                if read.error is not None and not self._extend(name):
-                    raise UnavailableError(read.error)
+            await self._read_all(step.names)
         raise UnavailableError("the records of this access key change faster than they can be read")
 
-    def _find_answer(self, access_key: str) -> Resolved | None:
+    def find_last_known(self, access_key: str | Session) -> Holder | None:
+        """Like `find`, but from cached records of any age. See resolve_last_known."""
+        root = self.root or (self.saved_keys[1] if self.saved_keys else None)
+        return resolve_last_known(access_key, self.leases, root)
+
+    async def find_providers(self) -> Sequence[Provider]:
+        """Returns the OpenID Connect providers. Raises UnavailableError."""
+        known = await self.find_record(PROVIDERS)
+        return known.providers if isinstance(known, Providers) else ()
+
+    async def find_record(self, name: bytes) -> KnownRecord | None:
+        """Returns the content of one register under its lease. Raises UnavailableError."""
+        since = trio.current_time()
+        for _ in range(_MAX_ROUNDS):
+            kept = self.leases.find(name)
+            if kept and self.leases.is_usable(kept, now=trio.current_time(), since=since):
+                return kept.known
+            await self._read_all([name])
+        raise UnavailableError(f"{name.decode()} changes faster than it can be read")
+
+    async def _read_all(self, names: Iterable[bytes]) -> None:
+        for name, read in [(name, self._start_read(name)) for name in names]:
+            await read.done.wait()
+            if read.error is not None and not self._extend(name):
+                raise UnavailableError(read.error)
+
+    def _find_answer(self, access_key: str | Session) -> Resolved | None:
         """Returns the cached result for a key, unless any record has changed since it was computed."""
         if self._answers_as_of != self.leases.changes or len(self._answers) > MAX_ANSWERS:
             self._answers.clear()
@@ -105,15 +141,24 @@ class AccessKeyLookup:
             kept = self.leases.find(name)
             is_unknown = (kept is None or kept.known is None) and self._looks_forged(name)
             if is_unknown and self._unknown >= MAX_UNKNOWN:
+                if trio.current_time() > self._listed_at + _KEY_LIST_SECONDS:
+                    self._listed_at = math.inf
+                    self._nursery.start_soon(self._list_keys)
                 raise OverloadedError("too many unknown access keys are being looked up")
             self._unknown += is_unknown
             read = self._reads[name] = _Read()
             self._nursery.start_soon(self._run_read, name, read, kept, is_unknown)
         return read
 
+    async def _list_keys(self) -> None:
+        """Learns the ids of all keys, because those that an operator has chosen carry no tag."""
+        with suppress(ClusterError):
+            self._listed_keys = frozenset(await list_names(self._table, KEYS))
+        self._listed_at = trio.current_time()
+
     def _looks_forged(self, name: bytes) -> bool:
         """Returns whether the register belongs to a key id that was not issued under the current master key."""
-        if not name.startswith(KEYS):
+        if not name.startswith(KEYS) or name in self._listed_keys:
             return False  # only the record of a real key leads to users and policies
         key_id = name.removeprefix(KEYS).decode()
         try:
@@ -160,14 +205,18 @@ class AccessKeyLookup:
         if name.startswith(KEYS):
             key = await read_record(self._table, name, AccessKey)
             return (None, None) if key is None else (self._decrypt_key(key[0]), key[1])
-        if name.startswith(USERS):
-            return await read_record(self._table, name, User) or (None, None)
-        return await read_record(self._table, name, Policy) or (None, None)
+        return await read_record(self._table, name, record_type(name)) or (None, None)
 
     def _decrypt_key(self, key: AccessKey) -> KnownKey:
         pair = self._vault.unseal(key.sealed)
         if pair.access_key != key.key_id:
             raise RecordError(f"access key {key.key_id} holds the secret of another key")
         return KnownKey(
-            user=key.user, user_id=key.user_id, disabled=key.disabled, secret=pair.secret_key
+            user=key.user,
+            user_id=key.user_id,
+            disabled=key.disabled,
+            secret=pair.secret_key,
+            expires_ms=key.expires_ms,
+            policy=key.policy,
+            generation=key.generation,
         )

@@ -1,95 +1,61 @@
-"""Manages accounts, users, access keys and policies, and notifies the peers of each change.
+"""Manages accounts, users, groups, access keys and policies."""
 
-A change is one compare-and-set on one register. Once it is acknowledged, it takes effect immediately on every node that
-received the notification, and on all other nodes when their lease expires (ADR 9).
-"""
-
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-import msgspec
-import trio
 from msgspec.structs import replace
 
 from cluster.access.credentials import AccessKeyLookup
+from cluster.access.editor import Notify, RecordEditor, notify_no_peers
 from cluster.access.records import (
     ACCOUNTS,
     BUILT_IN_POLICIES,
+    GROUPS,
     KEYS,
     MAX_DOCUMENT,
+    MAX_GROUPS,
     MAX_POLICIES,
     POLICIES,
+    PROVIDERS,
     ROOT,
     USERS,
     AccessKey,
     Account,
     Policy,
-    R,
-    Record,
+    Provider,
+    Providers,
     User,
+    UserGroup,
     account_name,
     check_account_name,
+    check_given_key,
     check_name,
-    document_name,
+    group_name,
     is_name,
     key_name,
     policy_name,
+    sorted_names,
     tag_key_id,
     user_name,
 )
-from cluster.access.registers import list_records, read_record, remove_record, write_record
-from cluster.base.clock import Ballot
+from cluster.access.registers import list_records, read_record
 from cluster.base.errors import (
     ConfigError,
     ExistsError,
     NotFoundError,
     OutcomeUnknownError,
-    PreconditionError,
     UnavailableError,
 )
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.base.runtime import Runtime
-from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.metadata.table import Table
 from cluster.state.secrets import KeyPair, Vault, draw_key_pair
 
-_MAX_TRIES = 8
-Notify = Callable[[Sequence[bytes]], Awaitable[None]]
-
-
-async def notify_no_peers(_names: Sequence[bytes]) -> None:
-    """Does nothing. It is the `notify` callback of a node without peers."""
-
-
-def notify_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
-    """Returns a `notify` callback that invalidates the registers on all reachable peers concurrently.
-
-    Unreachable peers read the registers again when their lease expires.
-    """
-
-    async def notify(names: Sequence[bytes]) -> None:
-        async with trio.open_nursery() as nursery:
-            for peer in peers():
-                if peer.is_up:
-                    nursery.start_soon(_notify_peer, peer, names)
-
-    return notify
-
-
-async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
-    with suppress(*CALL_ERRORS):
-        await peer.invalidate_documents(names)
-
-
-class AccessChanged(msgspec.Struct, frozen=True):
-    """The event that an account, user, access key or policy was changed. It contains no secrets."""
-
-    register: str
-    certain: bool  # False if the outcome of the change is unknown
+_WithPolicies = type[User] | type[UserGroup]
 
 
 class Directory:
-    """The operations that create, modify, list and remove accounts, users, access keys and policies.
+    """The operations that create, modify, list and remove accounts, users, groups, access keys and policies.
 
     Every asynchronous method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
     """
@@ -99,7 +65,7 @@ class Directory:
         notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
         self._table, self._runtime, self._vault = table, runtime, vault
-        self._credentials, self._notify = credentials, notify
+        self.editor = RecordEditor(table, runtime, vault, credentials, notify)
 
     # -- accounts
 
@@ -113,7 +79,7 @@ class Directory:
             created_ms=self._runtime.wall_ms(),
             account_id=self._runtime.rng.randbytes(16),
         )
-        await self._create(account, exists)
+        await self.editor.create(account, exists)
 
     async def accounts(self) -> Sequence[Account]:
         """Returns all accounts except the built-in one, sorted by name."""
@@ -152,7 +118,10 @@ class Directory:
         users = [user.name for user in await self.users() if user.account == name]
         if users:
             raise ConfigError(f"account {name} has {_abbreviate(users)}: remove the users first")
-        await self._remove(account_name(name), Account)
+        for provider in await self._providers():
+            if provider.account == name:
+                raise ConfigError(f"the provider {provider.name} uses account {name}: remove it")
+        await self.editor.remove(account_name(name), Account)
 
     # -- users
 
@@ -168,15 +137,15 @@ class Directory:
         """
         account_id = b""
         if account != DEFAULT_ACCOUNT:
-            account_id = (await self._read(account_name(account), Account))[0].account_id
+            account_id = (await self.editor.read(account_name(account), Account))[0].account_id
         user = User(
             name=check_name("user", name), user_id=self._runtime.rng.randbytes(16), disabled=False,
             policies=_policies(policies), created_ms=self._runtime.wall_ms(), account=account,
             account_id=account_id,
         )  # fmt: skip
         for policy in user.policies:
-            await self._require_policy(policy)
-        await self._create(user, f"user {name} exists")
+            await self.require_policy(policy)
+        await self.editor.create(user, f"user {name} exists")
         return user
 
     async def users(self) -> Sequence[User]:
@@ -184,26 +153,36 @@ class Directory:
         return await list_records(self._table, USERS, User)
 
     async def set_user_disabled(self, name: str, *, disabled: bool) -> None:
-        """Disables or enables a user. All keys of a disabled user are refused. Raises NotFoundError("user")."""
-        await self._change(user_name(name), User, lambda user: replace(user, disabled=disabled))
+        """Disables or enables a user. Disabling ends its sessions for good. Raises NotFoundError("user")."""
+        await self.editor.change(
+            user_name(name),
+            User,
+            lambda user: replace(user, disabled=disabled, generation=user.generation + disabled),
+        )
 
-    async def attach(self, name: str, policy: str) -> None:
-        """Attaches a policy to a user. Raises NotFoundError if either is missing, or ConfigError at MAX_POLICIES."""
-        await self._require_policy(policy)
-        await self._change(
-            user_name(name), User,
-            lambda user: replace(user, policies=_policies([*user.policies, policy])),
-        )  # fmt: skip
+    async def attach(self, name: str, policy: str, kind: _WithPolicies = User) -> None:
+        """Attaches a policy to a user or a group. Raises NotFoundError, or ConfigError at MAX_POLICIES."""
+        await self.require_policy(policy)
+        await self._change_policies(name, kind, lambda policies: _policies([*policies, policy]))
 
-    async def detach(self, name: str, policy: str) -> None:
-        """Detaches a policy from a user. Raises NotFoundError if the user is missing or does not have the policy."""
+    async def detach(self, name: str, policy: str, kind: _WithPolicies = User) -> None:
+        """Detaches a policy from a user or a group. Raises NotFoundError if that is missing or lacks the policy."""
+        what = "user" if kind is User else "group"
 
-        def without(user: User) -> User:
-            if policy not in user.policies:
-                raise NotFoundError("policy", f"{policy} of user {name}")
-            return replace(user, policies=tuple(p for p in user.policies if p != policy))
+        def without(policies: tuple[str, ...]) -> tuple[str, ...]:
+            if policy not in policies:
+                raise NotFoundError("policy", f"{policy} of {what} {name}")
+            return tuple(other for other in policies if other != policy)
 
-        await self._change(user_name(name), User, without)
+        await self._change_policies(name, kind, without)
+
+    async def _change_policies(
+        self, name: str, kind: _WithPolicies, change: Callable[[tuple[str, ...]], tuple[str, ...]]
+    ) -> None:
+        def changed(old: User | UserGroup) -> User | UserGroup:
+            return replace(old, policies=change(old.policies))
+
+        await self.editor.change((user_name if kind is User else group_name)(name), kind, changed)
 
     async def remove_user(self, name: str) -> None:
         """Removes a user and then its access keys, which stop working as soon as the user is removed.
@@ -211,40 +190,138 @@ class Directory:
         Raises:
             NotFoundError: There is no such user.
         """
-        user = await self._remove(user_name(name), User)
+        user = await self.editor.remove(user_name(name), User)
         try:
             for key in await self.keys():
                 if key.user_id == user.user_id:
                     with suppress(NotFoundError):
-                        await self._remove(key_name(key.key_id), AccessKey, notify=False)
+                        await self.editor.remove(key_name(key.key_id), AccessKey, notify=False)
         except UnavailableError as error:
             raise OutcomeUnknownError(
                 f"user {name} is gone, and its keys are refused; some are still listed: {error}"
             ) from error
 
+    # -- groups
+
+    async def add_group(self, name: str, policies: Sequence[str] = ()) -> None:
+        """Creates a group without members. Raises the errors of `add_user`."""
+        now = self._runtime.wall_ms()
+        group = UserGroup(check_name("group", name), False, _policies(policies), now)
+        for policy in group.policies:
+            await self.require_policy(policy)
+        await self.editor.create(group, f"group {name} exists")
+
+    async def groups(self) -> Sequence[UserGroup]:
+        """Lists all groups by name."""
+        return await list_records(self._table, GROUPS, UserGroup)
+
+    async def set_group_disabled(self, name: str, *, disabled: bool) -> None:
+        """Suspends or restores the effect of a group's policies. Raises NotFoundError("group")."""
+        await self.editor.change(
+            group_name(name), UserGroup, lambda group: replace(group, disabled=disabled)
+        )
+
+    async def add_member(self, group: str, name: str) -> None:
+        """Makes a user a member of a group. Raises NotFoundError, or ConfigError at MAX_GROUPS."""
+
+        def joined(user: User) -> User:
+            groups = sorted_names([*user.groups, group], "groups per user", MAX_GROUPS)
+            return replace(user, groups=groups)
+
+        await self.editor.read(group_name(group), UserGroup)
+        await self.editor.change(user_name(name), User, joined)
+
+    async def remove_member(self, group: str, name: str) -> None:
+        """Takes a user out of a group. Raises NotFoundError if the user is missing or no member."""
+
+        def left(user: User) -> User:
+            if group not in user.groups:
+                raise NotFoundError("user", f"{name} in group {group}")
+            return replace(user, groups=tuple(other for other in user.groups if other != group))
+
+        await self.editor.change(user_name(name), User, left)
+
+    async def remove_group(self, name: str) -> None:
+        """Removes a group. A user who joins it concurrently is denied everything until it leaves the group.
+
+        Raises:
+            NotFoundError: There is no such group.
+            ConfigError: The group still has members.
+        """
+        members = [user.name for user in await self.users() if name in user.groups]
+        if members:
+            raise ConfigError(f"group {name} has {_abbreviate(members)}: remove the members first")
+        await self.editor.remove(group_name(name), UserGroup)
+
     # -- access keys
 
-    async def create_key(self, user: str) -> KeyPair:
-        """Creates a key pair for a user. Its secret cannot be retrieved later. Raises NotFoundError("user")."""
-        found, _ = await self._read(user_name(user), User)
-        pair = draw_key_pair(self._runtime.rng)
+    async def create_key(
+        self,
+        user: str,
+        *,
+        access_key: str = "",
+        secret: str = "",
+        expires_ms: int | None = None,
+        policy: str = "",
+    ) -> KeyPair:
+        """Creates a key pair for a user. An id or a secret that is not given is drawn at random.
+
+        `policy` is a document that narrows the user's permissions. The caller must have validated it.
+
+        Raises:
+            NotFoundError: There is no such user.
+            ConfigError: The id or the secret cannot be used, or the expiry has passed.
+            ExistsError: The id is taken.
+        """
+        found, _ = await self.editor.read(user_name(user), User)
+        rng, now = self._runtime.rng, self._runtime.wall_ms()
+        drawn = draw_key_pair(rng)
         pair = KeyPair(
-            access_key=tag_key_id(pair.access_key, self._vault.key), secret_key=pair.secret_key
+            access_key=access_key or tag_key_id(drawn.access_key, self._vault.key),
+            secret_key=secret or drawn.secret_key,
         )
+        check_given_key(pair.access_key, pair.secret_key)
+        if expires_ms is not None and expires_ms <= now:
+            raise ConfigError("the expiry of a new access key must be in the future")
+        root = await self._table.read_document(ROOT) if access_key else None
+        if root is not None and self._vault.unseal(root[0]).access_key == access_key:
+            raise ExistsError(f"key {access_key} is the root access key")
         key = AccessKey(
-            key_id=pair.access_key, sealed=self._vault.seal(pair, self._runtime.rng), user=found.name,
-            user_id=found.user_id, disabled=False, created_ms=self._runtime.wall_ms(),
-        )  # fmt: skip
-        await self._create(key, f"key {key.key_id} exists")
+            key_id=pair.access_key,
+            sealed=self._vault.seal(pair, rng),
+            user=found.name,
+            user_id=found.user_id,
+            disabled=False,
+            created_ms=now,
+            expires_ms=expires_ms,
+            policy=_check_size("of the key", policy),
+            generation=rng.randbytes(8),
+        )
+        await self.editor.create(key, f"key {key.key_id} exists")
         return pair
 
-    async def rotate_key(self, key_id: str) -> KeyPair:
-        """Replaces the secret of an access key. Raises NotFoundError("access key")."""
-        secret = draw_key_pair(self._runtime.rng).secret_key
-        pair = KeyPair(access_key=key_id, secret_key=secret)
-        sealed = self._vault.seal(pair, self._runtime.rng)
-        await self._change(key_name(key_id), AccessKey, lambda key: replace(key, sealed=sealed))
+    async def rotate_key(self, key_id: str, secret: str = "") -> KeyPair:
+        """Replaces the secret of an access key, by default with a random one. Raises NotFoundError, ConfigError."""
+        rng = self._runtime.rng
+        pair = KeyPair(access_key=key_id, secret_key=secret or draw_key_pair(rng).secret_key)
+        if secret:
+            check_given_key(key_id, secret)
+        sealed, generation = self._vault.seal(pair, rng), rng.randbytes(8)
+        await self.editor.change(
+            key_name(key_id),
+            AccessKey,
+            lambda key: replace(key, sealed=sealed, generation=generation),
+        )
         return pair
+
+    async def limit_key(self, key_id: str, *, expires_ms: int | None, policy: str) -> None:
+        """Replaces the expiry and the narrowing policy of an access key. Raises NotFoundError, ConfigError."""
+        _check_size("of the key", policy)
+        await self.editor.change(
+            key_name(key_id),
+            AccessKey,
+            lambda key: replace(key, expires_ms=expires_ms, policy=policy),
+        )
 
     def has_secret(self, key: AccessKey) -> bool:
         """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""
@@ -255,12 +332,17 @@ class Directory:
         return await list_records(self._table, KEYS, AccessKey)
 
     async def set_key_disabled(self, key_id: str, *, disabled: bool) -> None:
-        """Disables or enables an access key. Raises NotFoundError("access key")."""
-        await self._change(key_name(key_id), AccessKey, lambda key: replace(key, disabled=disabled))
+        """Disables or enables an access key. Disabling ends its sessions for good. Raises NotFoundError."""
+
+        def switched(key: AccessKey) -> AccessKey:
+            generation = self._runtime.rng.randbytes(8) if disabled else key.generation
+            return replace(key, disabled=disabled, generation=generation)
+
+        await self.editor.change(key_name(key_id), AccessKey, switched)
 
     async def remove_key(self, key_id: str) -> None:
         """Removes an access key. Raises NotFoundError("access key")."""
-        await self._remove(key_name(key_id), AccessKey)
+        await self.editor.remove(key_name(key_id), AccessKey)
 
     # -- the root key pair
 
@@ -275,9 +357,9 @@ class Directory:
         try:
             await self._table.write_document(ROOT, sealed)
         except OutcomeUnknownError:
-            await self._announce(ROOT, certain=False)
+            await self.editor.announce(ROOT, certain=False)
             raise
-        await self._announce(ROOT)
+        await self.editor.announce(ROOT)
 
     # -- policies
 
@@ -289,20 +371,12 @@ class Directory:
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
-        if len(document.encode()) > MAX_DOCUMENT:
-            raise ConfigError(f"policy {name}: more than {MAX_DOCUMENT} bytes")
-        policy = Policy(name=check_name("policy", name), document=document)
-        for _ in range(_MAX_TRIES):
-            found = await read_record(self._table, document_name(policy), Policy)
-            try:
-                return await self._write(policy, None if found is None else found[1])
-            except PreconditionError:
-                continue
-        raise UnavailableError(f"policy {name} is being changed concurrently: try again")
+        policy = Policy(name=check_name("policy", name), document=_check_size(name, document))
+        await self.editor.put(policy_name(name), Policy, lambda _: policy)
 
     async def policy(self, name: str) -> str:
         """Reads the document of a stored policy. Raises NotFoundError("policy")."""
-        found, _ = await self._read(policy_name(name), Policy)
+        found, _ = await self.editor.read(policy_name(name), Policy)
         return found.document
 
     async def policies(self) -> Sequence[Policy]:
@@ -317,75 +391,31 @@ class Directory:
 
         Raises:
             NotFoundError: There is no such policy.
-            ConfigError: The policy is built in, or still attached to users.
+            ConfigError: The policy is built in, or still attached to users, groups or providers.
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
         holders = [user.name for user in await self.users() if name in user.policies]
+        holders += [
+            f"group {group.name}" for group in await self.groups() if name in group.policies
+        ]
+        holders += [
+            f"provider {provider.name}"
+            for provider in await self._providers()
+            if any(rule.policy == name for rule in provider.rules)
+        ]
         if holders:
             raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
-        await self._remove(policy_name(name), Policy)
+        await self.editor.remove(policy_name(name), Policy)
 
-    async def _require_policy(self, name: str) -> None:
+    async def _providers(self) -> Sequence[Provider]:
+        found = await read_record(self._table, PROVIDERS, Providers)
+        return () if found is None else found[0].providers
+
+    async def require_policy(self, name: str) -> None:
+        """Raises NotFoundError unless a policy with this name is built in or stored."""
         if name not in BUILT_IN_POLICIES:
-            await self._read(policy_name(name), Policy)
-
-    # -- one register
-
-    async def _read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
-        found = await read_record(self._table, name, kind)
-        if found is None:
-            what, _, own = name.decode().removeprefix("access/").partition("/")
-            raise NotFoundError("access key" if kind is AccessKey else what, own)
-        return found
-
-    async def _create(self, record: Record, otherwise: str) -> None:
-        try:
-            await self._write(record, None)
-        except PreconditionError:
-            raise ExistsError(otherwise) from None
-
-    async def _change(self, name: bytes, kind: type[R], change: Callable[[R], R]) -> None:
-        for _ in range(_MAX_TRIES):
-            record, version_ballot = await self._read(name, kind)
-            try:
-                return await self._write(change(record), version_ballot)
-            except PreconditionError:
-                continue  # another request has changed the record
-        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
-
-    async def _remove(self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
-        """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
-        for _ in range(_MAX_TRIES):
-            record, version_ballot = await self._read(name, kind)
-            try:
-                await remove_record(self._table, name, version_ballot)
-            except PreconditionError:
-                continue
-            except OutcomeUnknownError:
-                await self._announce(name, certain=False)
-                raise
-            if notify:
-                await self._announce(name)
-            else:
-                self._credentials.invalidate([name])
-            return record
-        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
-
-    async def _write(self, record: Record, over: Ballot | None) -> None:
-        try:
-            await write_record(self._table, record, over)
-        except OutcomeUnknownError:
-            await self._announce(document_name(record), certain=False)
-            raise
-        await self._announce(document_name(record))
-
-    async def _announce(self, name: bytes, *, certain: bool = True) -> None:
-        """Invalidates a register here and on the peers. After one lease it stops waiting, as their copies expire."""
-        self._runtime.emit(AccessChanged(name.decode(), certain))
-        self._credentials.invalidate([name])
-        with trio.move_on_after(self._credentials.leases.settings.lease):
-            await self._notify([name])
+            await self.editor.read(policy_name(name), Policy)
 
 
 def _abbreviate(names: Sequence[str]) -> str:
@@ -393,7 +423,10 @@ def _abbreviate(names: Sequence[str]) -> str:
 
 
 def _policies(names: Sequence[str]) -> tuple[str, ...]:
-    distinct = tuple(sorted(set(names)))
-    if len(distinct) > MAX_POLICIES:
-        raise ConfigError(f"at most {MAX_POLICIES} policies per user")
-    return distinct
+    return sorted_names(names, "policies per user or group", MAX_POLICIES)
+
+
+def _check_size(name: str, document: str) -> str:
+    if len(document.encode()) > MAX_DOCUMENT:
+        raise ConfigError(f"policy {name}: more than {MAX_DOCUMENT} bytes")
+    return document

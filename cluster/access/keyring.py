@@ -68,6 +68,10 @@ class ClusterKeys:
     _sharing: trio.Lock = attrs.field(factory=trio.Lock, init=False)
     _shared: bytes | None = attrs.field(default=None, init=False, repr=False)
 
+    async def recall(self) -> None:
+        """Loads the keys of the state directory, which authenticate requests for the status until a quorum answers."""
+        self._credentials.saved_keys = await self._runtime.offload(self.directory.read_keys)
+
     async def open(self, *, may_make: bool = True, has_peers: bool = False) -> None:
         """Loads the master key and the root key pair, creating them if the cluster has none and `may_make` is true.
 
@@ -212,3 +216,4 @@ class ClusterKeys:
         async with self._saving:
             await self._runtime.offload(partial(self.directory.write_credentials, pair))
             self._saved = pair
+            self._credentials.saved_keys = self._vault.key, pair

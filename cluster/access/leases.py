@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import attrs
 
-from cluster.access.records import Policy, User
+from cluster.access.records import SIGN_OUTS, Record
 from cluster.base.clock import Ballot
 from cluster.state.secrets import KeyPair
 
@@ -24,9 +24,12 @@ class KnownKey:
     user_id: bytes
     disabled: bool
     secret: str = attrs.field(repr=False)
+    expires_ms: int | None = None
+    policy: str = ""
+    generation: bytes = b""
 
 
-KnownRecord = User | KnownKey | Policy | KeyPair  # KeyPair is the root key pair
+KnownRecord = Record | KnownKey | KeyPair  # KeyPair is the root key pair
 
 
 @attrs.frozen(kw_only=True)
@@ -72,7 +75,7 @@ class Leases:
         return now - kept.failed_at <= self.settings.lease and self._lasts_in_outage(kept, now)
 
     def _lasts_in_outage(self, kept: LeaseEntry, now: float) -> bool:
-        return kept.known is not None and now - kept.began <= self.settings.outage
+        return now - kept.began <= self.settings.outage
 
     def keep(
         self, name: bytes, known: KnownRecord | None, version_ballot: Ballot | None, began: float
@@ -91,7 +94,8 @@ class Leases:
 
     def extend_in_outage(self, name: bytes, now: float) -> bool:
         """Extends an entry's lease after a read found no quorum. Returns False if it is missing or too old."""
-        kept = self._known.get(name)
+        # The absence of a sign-out is what keeps a session valid.
+        kept = self.find(name) if name.startswith(SIGN_OUTS) else self._known.get(name)
         if kept is None or not self._lasts_in_outage(kept, now):
             return False
         kept.failed_at = now

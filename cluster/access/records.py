@@ -1,8 +1,9 @@
-"""The stored records of accounts, users, access keys and policies (docs/formats/access.md), and their registers."""
+"""The stored records of identities and their permissions (docs/formats/access.md), and their registers."""
 
 import base64
 import hmac
 import re
+from collections.abc import Iterable
 from typing import TypeVar
 
 import msgspec
@@ -13,15 +14,19 @@ from cluster.base.ids import DEFAULT_ACCOUNT
 _MAGIC = b"SCAC"
 _VERSION = 1
 MAX_DOCUMENT = 20_480  # maximum bytes of a policy, as for bucket policies in AWS
-MAX_POLICIES = 16  # per user
+MAX_POLICIES = 16  # per user, and per group
+MAX_GROUPS = 16  # per user
 # These are never stored. The S3 front end defines their documents.
-BUILT_IN_POLICIES = frozenset({"readonly", "readwrite"})
+BUILT_IN_POLICIES = frozenset({"consoleAdmin", "readonly", "readwrite", "writeonly"})
 
 ROOT = b"root-key"  # holds the encrypted root key pair, in the format of `AccessKey.sealed`
 USERS, KEYS, POLICIES = b"access/user/", b"access/key/", b"access/policy/"
-ACCOUNTS = b"access/account/"
+ACCOUNTS, GROUPS = b"access/account/", b"access/group/"
+TOKENS, SIGN_OUTS = b"access/token/", b"access/sign-out/"
+PROVIDERS = b"access/providers"
 _NAME = re.compile(r"[A-Za-z0-9._+=@-]{1,64}")
-_KEY_ID = re.compile(r"SK[A-Z2-7]{18}")
+# A comma or a space would end the access key in an Authorization header.
+_KEY_ID = re.compile(r"[!-+\--~]{3,128}")
 
 R = TypeVar("R", bound="Record")
 
@@ -52,6 +57,18 @@ class User(_Record, frozen=True, tag="user"):
     created_ms: int
     account: str = DEFAULT_ACCOUNT
     account_id: bytes = b""  # empty for DEFAULT_ACCOUNT
+    groups: tuple[str, ...] = ()  # sorted names
+    password: bytes = b""  # its hash, encrypted like the secret of a key; empty if there is none
+    generation: int = 0  # raised to end the user's sessions
+
+
+class UserGroup(_Record, frozen=True, tag="group"):
+    """A group, whose policies apply to its members unless it is disabled. Each user lists its own groups."""
+
+    name: str
+    disabled: bool
+    policies: tuple[str, ...]  # sorted names
+    created_ms: int
 
 
 class AccessKey(_Record, frozen=True, tag="key"):
@@ -63,6 +80,9 @@ class AccessKey(_Record, frozen=True, tag="key"):
     user_id: bytes
     disabled: bool
     created_ms: int
+    expires_ms: int | None = None
+    policy: str = ""  # a document that narrows the user's permissions
+    generation: bytes = b""  # random; drawn again to end the sessions that came from this key
 
 
 class Policy(_Record, frozen=True, tag="policy"):
@@ -72,11 +92,67 @@ class Policy(_Record, frozen=True, tag="policy"):
     document: str
 
 
-Record = Account | User | AccessKey | Policy
+class AdminToken(_Record, frozen=True, tag="token"):
+    """An admin token, without its secret. The token is valid only while this record exists."""
+
+    token_id: str
+    label: str
+    user: str  # empty for the root key pair
+    created_ms: int
+    expires_ms: int
+
+
+class SignOut(_Record, frozen=True, tag="sign-out"):
+    """The marker that a session has been ended before its expiry."""
+
+    session_id: str
+
+
+class ClaimRule(_Record, frozen=True):
+    """Grants a policy to a web identity if each of these claims has a value that matches its pattern."""
+
+    policy: str
+    claims: tuple[tuple[str, str], ...]
+
+
+class Provider(_Record, frozen=True, kw_only=True):
+    """An OpenID Connect provider. cluster.admin.api.providers.ProviderSettings describes the fields."""
+
+    name: str
+    generation: bytes  # random; drawn again at every change, which ends the provider's sessions
+    issuer: str
+    audiences: tuple[str, ...]
+    rules: tuple[ClaimRule, ...]
+    policy_claim: str
+    claims: tuple[str, ...]
+    account: str
+    account_id: bytes
+    client_id: str
+    client_secret: bytes  # encrypted like the secret of a key; empty for a public client
+    scopes: tuple[str, ...]
+    label: str
+    ca_certificates: str
+    keys: str
+
+
+class Providers(_Record, frozen=True, tag="providers"):
+    """All OpenID Connect providers. They share one register, so that an unknown issuer causes no read."""
+
+    providers: tuple[Provider, ...] = ()  # sorted by name
+
+
+Record = Account | User | UserGroup | AccessKey | Policy | AdminToken | SignOut | Providers
 _decoder: msgspec.msgpack.Decoder[Record] = msgspec.msgpack.Decoder(Record)
 _PREFIXES: dict[type[Record], bytes] = {
-    Account: ACCOUNTS, User: USERS, AccessKey: KEYS, Policy: POLICIES,
-}  # fmt: skip
+    Account: ACCOUNTS,
+    User: USERS,
+    UserGroup: GROUPS,
+    AccessKey: KEYS,
+    Policy: POLICIES,
+    AdminToken: TOKENS,
+    SignOut: SIGN_OUTS,
+    Providers: PROVIDERS,
+}
 
 
 def account_name(name: str) -> bytes:
@@ -99,10 +175,20 @@ def policy_name(name: str) -> bytes:
     return POLICIES + name.encode()
 
 
+def group_name(name: str) -> bytes:
+    """Returns the register name of a group."""
+    return GROUPS + name.encode()
+
+
 def document_name(record: Record) -> bytes:
-    """Returns the register name of a record."""
-    own = record.key_id if isinstance(record, AccessKey) else record.name
+    """Returns the register name of a record, which ends with its first field."""
+    own = "" if isinstance(record, Providers) else getattr(record, record.__struct_fields__[0])
     return _PREFIXES[type(record)] + own.encode()
+
+
+def record_type(name: bytes) -> type[Record]:
+    """Returns the type of the record that a register other than ROOT holds."""
+    return next(kind for kind, prefix in _PREFIXES.items() if name.startswith(prefix))
 
 
 def is_name(text: str) -> bool:
@@ -127,8 +213,26 @@ def check_account_name(name: str) -> str:
 
 
 def is_key_id(text: str) -> bool:
-    """Returns whether the text has the format of a user's access key id. Other ids are never looked up."""
+    """Returns whether the text can be the id of a user's access key. Other ids are never looked up."""
     return _KEY_ID.fullmatch(text) is not None
+
+
+def check_given_key(key_id: str, secret: str) -> None:
+    """Raises ConfigError unless an access key can have this id and this secret. The minimum lengths are MinIO's."""
+    if not is_key_id(key_id):
+        raise ConfigError(
+            f"access key {key_id!r}: an id must be 3 to 128 ASCII characters, without spaces and commas"
+        )
+    if not (8 <= len(secret) <= 256 and secret.isprintable()):
+        raise ConfigError(f"access key {key_id}: a secret must be 8 to 256 printable characters")
+
+
+def sorted_names(names: Iterable[str], what: str, most: int) -> tuple[str, ...]:
+    """Returns the distinct names in order. Raises ConfigError if there are more than `most` of `what`."""
+    distinct = tuple(sorted(set(names)))
+    if len(distinct) > most:
+        raise ConfigError(f"at most {most} {what}")
+    return distinct
 
 
 def tag_key_id(key_id: str, master_key: bytes) -> str:

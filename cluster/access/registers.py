@@ -45,18 +45,24 @@ async def remove_record(table: Table, name: bytes, over: Ballot) -> None:
     )
 
 
-async def list_records(table: Table, prefix: bytes, kind: type[R]) -> Sequence[R]:
-    """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
+async def list_names(table: Table, prefix: bytes, *, below: bytes = b"") -> list[bytes]:
+    """Returns the names of the registers that start with `prefix`, in order. Raises QuorumError.
+
+    With `below`, the list ends before that name.
+    """
     low = system_row(prefix)
-    high = successor(low)
+    high = system_row(below) if below else successor(low)
     assert high is not None
-    records: list[R] = []
+    names: list[bytes] = []
     cursor: RowKey | None = low
     while cursor is not None:
         span = Span(start=cursor, stop=RowKey(high), bucket_epoch=0)
         rows, cursor = await Scanner(table).scan([SYSTEM], span, _PAGE)
-        for row in rows:
-            found = await read_record(table, prefix + row.row[len(low) :], kind)
-            if found is not None:
-                records.append(found[0])
-    return records
+        names += [prefix + row.row[len(low) :] for row in rows]
+    return names
+
+
+async def list_records(table: Table, prefix: bytes, kind: type[R]) -> Sequence[R]:
+    """Returns all records whose register names start with `prefix`, in order. Raises QuorumError or RecordError."""
+    found = [await read_record(table, name, kind) for name in await list_names(table, prefix)]
+    return [one[0] for one in found if one is not None]

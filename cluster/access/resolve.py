@@ -13,10 +13,10 @@ from cluster.access.records import (
     ROOT,
     SIGN_OUTS,
     TOKENS,
-    Group,
     Policy,
     Providers,
     User,
+    UserGroup,
     group_name,
     is_key_id,
     key_name,
@@ -188,7 +188,7 @@ class _Walk:
             account_id=principal_id(user.account, user.account_id),
         )
         found = [self._find(group_name(name)) for name in user.groups]
-        groups = [group for group in found if isinstance(group, Group)]
+        groups = [group for group in found if isinstance(group, UserGroup)]
         if len(groups) < len(found):
             return attrs.evolve(holder, lacks_policy=True)
         of_groups = [name for group in groups if not group.disabled for name in group.policies]

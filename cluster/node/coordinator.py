@@ -11,9 +11,12 @@ import attrs
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.directory import Directory, notify_peers
+from cluster.access.directory import Directory
+from cluster.access.editor import notify_peers
 from cluster.access.key_encryption_keys import KeyEncryptionKeys
 from cluster.access.leases import LeaseSettings
+from cluster.access.passwords import Passwords
+from cluster.access.sessions import Sessions
 from cluster.base.clock import HybridClock
 from cluster.base.ids import DriveId, NodeId
 from cluster.base.runtime import Runtime
@@ -134,6 +137,8 @@ class Coordinator(abc.ABC):
         self.directory = Directory(
             table=self.table, runtime=runtime, vault=self.vault, credentials=self.credentials, notify=self._notify,
         )  # fmt: skip
+        self.passwords = Passwords(self.directory.editor)
+        self.sessions = Sessions(self.directory.editor, self.clock_doubt)
 
     @property
     def layout(self) -> Layout:

@@ -285,6 +285,7 @@ async def open_node(
             state, given, core.table, core.vault, core.credentials, core.directory, runtime, shares,
             state.members_secret,
         )  # fmt: skip
+        await keyring.recall()
         member = ClusterMember(port, config, state, core) if port is not None else None
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)

@@ -138,6 +138,14 @@ class StateDirectory(msgspec.Struct, frozen=True):
             path.rename(_unused(path.with_name(f"{KEY_FILE}.old")))
         write_private(path, key.hex().encode() + b"\n")
 
+    def read_keys(self) -> tuple[bytes, KeyPair] | None:
+        """Returns the master key and the root key pair, or None if either is missing or unreadable."""
+        try:
+            fields = json.loads((self.path / CREDENTIALS_FILE).read_bytes())
+            return self.read_key(), KeyPair(**fields)
+        except (OSError, ValueError, TypeError, SealedError):
+            return None
+
     def write_credentials(self, pair: KeyPair) -> None:
         """Writes the root key pair to a file for the operator."""
         fields = {"access_key": pair.access_key, "secret_key": pair.secret_key}

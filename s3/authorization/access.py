@@ -226,7 +226,7 @@ class RequestAccess:
         """Decides on a permission whose bucket has been looked up. `attributes` is None if the version is unread."""
         identity = self._facts.identity
         own = identity.grants
-        if own.everything and need.action in _ALWAYS_FOR_ROOT:
+        if own.everything and not own.limits and need.action in _ALWAYS_FOR_ROOT:
             return Decision.ALLOW
         meta = None if attributes is None else decode(attributes)
         owner, of_bucket, ownership = (
@@ -246,7 +246,7 @@ class RequestAccess:
                     of_bucket = of_bucket.denials()
         is_signed = bool(identity.access_key)
         is_foreign = is_signed and ownership.owner_id != identity.owner_id
-        if own.everything and not (is_foreign or own.statements or of_bucket):
+        if own.everything and not (is_foreign or own.statements or own.limits or of_bucket):
             return Decision.ALLOW
         facts = PermissionFacts(self._facts, need, owner, None if meta is None else meta.tags)
         question = Question(

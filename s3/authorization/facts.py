@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from s3.policies.decision import UnknownFactError
-from s3.policies.language import EXISTING_TAG, REQUEST_TAG
+from s3.policies.language import CLAIM, EXISTING_TAG, REQUEST_TAG
 from s3.policies.principals import ACCOUNT_ID
 from s3.protocol.dates import parse_date
 from s3.protocol.messages import RequestHead
@@ -89,6 +89,8 @@ class PermissionFacts(msgspec.Struct, frozen=True):
         elif key == "s3:versionid":
             has_key = need.version_id is not None and "Version" in need.action
             value = version_text(need.version_id) if has_key else None
+        elif key.startswith(CLAIM):
+            return _claim(self.request.identity, key.removeprefix(CLAIM))
         elif key.startswith(EXISTING_TAG):
             return (
                 _tag(self.existing_tags, key.removeprefix(EXISTING_TAG)) if need.existing else None
@@ -122,6 +124,16 @@ def _tag(tags: Mapping[str, str] | None, name: str) -> Sequence[str] | None:
     if tags is None or len(values) > 1:
         raise UnknownFactError(name)
     return tuple(values) or None
+
+
+def _claim(identity: Identity, name: str) -> Sequence[str] | None:
+    """Looks up a claim of a web identity. One that its session does not carry is unknown, and not absent."""
+    for claim, values in identity.claims:
+        if claim == name:
+            return values or None
+    if identity.claims:
+        raise UnknownFactError(name)
+    return None
 
 
 def _header(facts: RequestFacts, name: bytes) -> str | None:

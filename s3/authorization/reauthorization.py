@@ -44,7 +44,7 @@ async def identify_again(credentials: Credentials, credential: Credential | None
     if credential is None:
         return ANONYMOUS
     access_key = credential.identity.access_key
-    current = await credentials.find(access_key)
+    current = await credentials.find(access_key, credential.token, has_begun=True)
     if current is None or current.secret != credential.secret:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=access_key)
     return current.identity

@@ -155,7 +155,7 @@ async def _verify(
         return unsigned, None
     if not policy:
         raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'policy'.")
-    known = await credentials.find(access_key)
+    known = await credentials.find(access_key, fields.get("x-amz-security-token", ""))
     expected = sign(DUMMY_SECRET if known is None else known.secret)
     equal = hmac.compare_digest(expected, given.encode())
     if known is None:

@@ -1,7 +1,8 @@
 """Combines the caller's policies with a bucket's policy and ACLs ("Policy evaluation logic", IAM User Guide).
 
 An explicit Deny always wins. Otherwise one Allow is enough within an account, while access to a bucket of another
-account needs one from the caller's own policies and one from the bucket.
+account needs one from the caller's own policies and one from the bucket. The policy of an access key or a session
+grants nothing, but must allow the request, too.
 """
 
 import enum
@@ -13,6 +14,7 @@ from s3.policies.language import Grants, Statement, Statements
 from s3.policies.patterns import Facts
 
 _LITERAL_START = re.compile(r"[^*?$]*")
+_NO_STATEMENTS = Statements()
 
 
 class UnknownFactError(Exception):
@@ -71,6 +73,10 @@ def evaluate(
             if not statement.allow:
                 return Decision.EXPLICIT_DENY
             allowed[side] = True
+    for limit in own.limits:
+        decision = evaluate(question, Grants(limit), _NO_STATEMENTS, is_foreign=False)
+        if decision is not Decision.ALLOW:
+            return decision
     is_allowed = all(allowed) if is_foreign else any(allowed)
     return Decision.ALLOW if is_allowed else Decision.IMPLICIT_DENY
 

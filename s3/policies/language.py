@@ -32,7 +32,9 @@ PrincipalIds: TypeAlias = tuple[tuple[PrincipalName, str], ...]
 MAX_COST = 4096
 ARN = "arn:aws:s3:::"
 _VERSIONS = frozenset({"2012-10-17", "2008-10-17"})  # the older one has no variables
-_ACTION = re.compile(r"\*|s3:[A-Za-z0-9*?]+")
+ADMIN_SERVICE = "admin:"  # the prefix of the actions of admin operations
+CLAIM = "jwt:"  # followed by the name of a claim of a web identity
+_ACTION = re.compile(r"\*|(s3|admin|sts):[A-Za-z0-9*?]+")
 _DOCUMENT_FIELDS = frozenset({"Version", "Id", "Statement"})
 _STATEMENT_FIELDS = frozenset(
     {"Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition"}
@@ -57,15 +59,19 @@ REQUEST_TAG = "s3:requestobjecttag/"  # followed by the key of a tag
 EXISTING_TAG = "s3:existingobjecttag/"
 
 
-def _allow(*actions: str) -> str:
+def allow_everywhere(*actions: str) -> str:
+    """Returns a policy document that allows these actions on all resources."""
     statement: dict[str, Any] = {"Effect": "Allow", "Action": list(actions), "Resource": ["*"]}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-# Policies that every cluster has. Their names are reserved in cluster.access.records.
+# Policies that every cluster has. Their names are reserved in cluster.access.records. They grant no more than MinIO's
+# policies of the same names, so `readonly` does not allow listings.
 BUILT_IN: Mapping[str, str] = {
-    "readonly": _allow("s3:Get*", "s3:List*"),
-    "readwrite": _allow("s3:*"),
+    "consoleAdmin": allow_everywhere("admin:*", "s3:*"),
+    "readonly": allow_everywhere("s3:GetBucketLocation", "s3:GetObject"),
+    "readwrite": allow_everywhere("s3:*"),
+    "writeonly": allow_everywhere("s3:PutObject"),
 }
 
 
@@ -85,7 +91,13 @@ class Statement:
     own_account_only: bool = False  # applies only to callers in the bucket's account
 
     def names(self, action: str) -> bool:
-        """Returns whether the statement covers this action."""
+        """Returns whether the statement covers this action.
+
+        An admin action is allowed only by a pattern that begins with "admin:", and never by "*" or by NotAction.
+        """
+        if self.allow and action.startswith(ADMIN_SERVICE):
+            named = (p for p in self.actions if p.text.startswith(ADMIN_SERVICE))
+            return not self.not_action and any(pattern.matches(action) for pattern in named)
         return any(pattern.matches(action) for pattern in self.actions) is not self.not_action
 
     @property
@@ -151,6 +163,8 @@ class Grants:
 
     statements: Statements = attrs.field(factory=Statements, converter=_statements)
     everything: bool = False  # within its own account, except for what a statement denies
+    # The policies of the access key and of the session. Each must allow a request, whatever else allows it.
+    limits: tuple[Statements, ...] = ()
 
 
 EVERYTHING = Grants(everything=True)
@@ -165,6 +179,12 @@ def grants_of(documents: tuple[str, ...]) -> Grants:
         return Grants(tuple(s for document in documents for s in parse_policy(document)))
     except PolicyError:
         return DENIED
+
+
+def limit_grants(grants: Grants, documents: Sequence[str]) -> Grants:
+    """Narrows grants to what each of these policies allows ("Session policies", IAM User Guide)."""
+    limits = tuple(grants_of((document,)).statements for document in documents)
+    return attrs.evolve(grants, limits=grants.limits + limits) if limits else grants
 
 
 def bucket_arn(bucket: str) -> str:
@@ -210,14 +230,20 @@ def parse_policy(
         _statement(statement, f"statement {number}", of_bucket, bound)
         for number, statement in enumerate(statements, 1)
     )
-    cost = sum(pattern.cost for s in parsed for pattern in (*s.actions, *s.resources))
-    cost += sum(condition.cost for s in parsed for condition in s.conditions)
-    if of_bucket and cost > MAX_COST:
+    if of_bucket:
+        check_cost(parsed)
+    return parsed
+
+
+def check_cost(statements: Sequence[Statement]) -> None:
+    """Raises PolicyError if a policy that a tenant has written costs more than MAX_COST."""
+    cost = sum(pattern.cost for s in statements for pattern in (*s.actions, *s.resources))
+    cost += sum(condition.cost for s in statements for condition in s.conditions)
+    if cost > MAX_COST:
         raise PolicyError(
             f"the policy is too expensive to evaluate (cost {cost}, limit {MAX_COST}): "
             "use fewer variables, and less text and fewer question marks between two stars"
         )
-    return parsed
 
 
 def _refuse_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -245,10 +271,16 @@ def _statement(value: Any, where: str, bucket: str, ids: Mapping[PrincipalName, 
     if fields.get("Effect") not in ("Allow", "Deny"):
         raise PolicyError(f'{where}: Effect must be "Allow" or "Deny"')
     actions, not_action = _texts(fields, "Action", where)
-    resources, not_resource = _texts(fields, "Resource", where)
     for action in actions:
-        if not _ACTION.fullmatch(action):
-            raise PolicyError(f'{where}: Action {action!r} must be "*" or "s3:Name"')
+        if not _ACTION.fullmatch(action) or (bucket and not action.startswith(("*", "s3:"))):
+            others = "" if bucket else ', "admin:Name", "sts:Name"'
+            raise PolicyError(f'{where}: Action {action!r} must be "*"{others} or "s3:Name"')
+    is_global = [not not_action and a.startswith((ADMIN_SERVICE, "sts:")) for a in actions]
+    if all(is_global) and "NotResource" not in fields:
+        fields = {"Resource": "*", **fields}  # MinIO's policies leave it out
+    resources, not_resource = _texts(fields, "Resource", where)
+    if any(is_global) and (not_resource or not {"*", f"{ARN}*"} & set(resources)):
+        raise PolicyError(f'{where}: admin: and sts: actions need the Resource "*"')
     for resource in resources:
         if resource != "*" and not (resource.startswith(ARN) and len(resource) > len(ARN)):
             raise PolicyError(f'{where}: Resource {resource!r} must be "*" or begin with {ARN}')
@@ -299,7 +331,7 @@ def _conditions(value: Any, where: str) -> tuple[Condition, ...]:
 
 def _condition(operator: str, name: str, given: Any) -> Condition:
     key = name.lower()
-    if key not in KEYS and not key.startswith((REQUEST_TAG, EXISTING_TAG)):
+    if key not in KEYS and not key.startswith((REQUEST_TAG, EXISTING_TAG, CLAIM)):
         raise PolicyError(f"condition key {name} is not supported")
     texts = []
     for value in given if isinstance(given, list) else [given]:

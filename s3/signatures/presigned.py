@@ -22,6 +22,14 @@ _VALUE = re.compile(rb"[^\x00-\x08\x0a-\x1f\x7f]*")  # what s3.http.guard allows
 _EMPTY_BODY_CHECKSUM = (b"x-amz-checksum-crc32", b"AAAAAA==")
 
 
+def session_token_of(head: RequestHead) -> str:
+    """Returns the session token of a request, from its header or its presigned URL, or "" if it has none."""
+    token = head.headers.get(b"x-amz-security-token")
+    if token is None and head.parameters:
+        token = next((v for name, v in head.parameters if name == "X-Amz-Security-Token"), None)
+    return token or ""
+
+
 def with_headers_of_query(head: RequestHead) -> RequestHead:
     """Returns the request with the headers added that its presigned URL carries as parameters.
 

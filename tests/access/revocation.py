@@ -9,7 +9,7 @@ import contextlib
 import attrs
 import trio
 
-from cluster.access.directory import notify_no_peers
+from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.errors import ClusterError, ExistsError, OutcomeUnknownError, UnavailableError
 from cluster.topology.changes.system_set import begin_system_change

@@ -7,7 +7,7 @@ import trio
 from msgspec.structs import replace
 
 from cluster.access.credentials import MAX_UNKNOWN
-from cluster.access.directory import AccessChanged, notify_no_peers
+from cluster.access.editor import AccessChanged, notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.access.records import AccessKey, key_name
 from cluster.access.registers import read_record, write_record
@@ -70,7 +70,7 @@ async def test_concurrent_lookups_share_one_read_and_strangers_are_remembered(wo
     await trio.sleep(2.1)
     await look()
     assert len(node.reads) == 4
-    assert await node.credentials.find("AKIAIOSFODNN7EXAMPLE") is None
+    assert await node.credentials.find("no key") is None
     assert len(node.reads) == 4  # no key of a user looks like that
 
 

@@ -25,8 +25,8 @@ KEY = AccessKey(
 POLICY = Policy(name="mine", document="{}")
 ACCOUNT = Account(name="sales", created_ms=9, account_id=b"a" * 16)
 PINNED = {
-    USER: "534341430198a475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c400",
-    KEY: "534341430197a36b6579b4534b" + "41" * 18 + "c40178a3616e6ec410" + "75" * 16 + "c308",
+    USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c40000",
+    KEY: "53434143019aa36b6579b4534b" + "41" * 18 + "c40178a3616e6ec410" + "75" * 16 + "c308c0a0c400",
     POLICY: "534341430193a6706f6c696379a46d696e65a27b7d",
     ACCOUNT: "534341430194a76163636f756e74a573616c657309c410" + "61" * 16,
 }  # fmt: skip
@@ -74,16 +74,10 @@ def test_names_that_no_account_can_have(name):
 
 
 def test_the_shape_of_key_ids():
-    assert is_key_id("SK" + "A2" * 9)
-    for text in (
-        "",
-        "SK",
-        "AK" + "A" * 18,
-        "SK" + "A" * 19,
-        "SK" + "a" * 18,
-        "SK" + "A" * 18 + "\n",
-    ):
-        assert not is_key_id(text)  # fmt: skip
+    for text in ("SK" + "A2" * 9, "minioadmin", "app", "a/b:c", "x" * 128):
+        assert is_key_id(text)
+    for text in ("", "SK", "a,b", "a b", "x" * 129, "ännä", "SK" + "A" * 18 + "\n"):
+        assert not is_key_id(text)
 
 
 def test_a_sealed_secret_does_not_show():

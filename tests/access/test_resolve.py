@@ -77,4 +77,4 @@ def test_the_root_key_pair_is_found_whatever_its_name_looks_like(access_key):
     holder = resolve_key(access_key, leases, now=1, since=1).holder
     assert (holder.user, holder.secret) == ("", "buried")
     assert resolve_key(access_key, leases, now=2.1, since=2.1) == ReadFirst((ROOT,))
-    assert resolve_key("AKOTHER", leases, now=1, since=1) == Resolved(None, 0.0)
+    assert resolve_key("no key", leases, now=1, since=1) == Resolved(None, 0.0)

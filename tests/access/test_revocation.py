@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 import trio
 
-from cluster.access.directory import notify_no_peers
+from cluster.access.editor import notify_no_peers
 from tests.access.revocation import AccessWorld, Change, Lookup, check_lookup, revocations
 from tests.sim.checkers import ViolationError
 from tests.sim.cluster import NODES

@@ -4,7 +4,8 @@ import attrs
 import trio
 
 from cluster.access.credentials import AccessKeyLookup
-from cluster.access.directory import Directory, notify_no_peers
+from cluster.access.directory import Directory
+from cluster.access.editor import notify_no_peers
 from cluster.access.leases import LeaseSettings
 from cluster.base.supervision import Background
 from cluster.metadata.table import Table

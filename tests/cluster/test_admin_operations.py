@@ -141,7 +141,7 @@ async def test_users_keys_and_policies_from_end_to_end(world, make):
             assert "secret" not in json.dumps(row)
     assert await call(directory, "GET", "/policy?policy=mine") == (200, {"document": document})
     assert [row["policy"] for row in (await call(directory, "GET", "/policies"))[1]] == [
-        "readonly", "readwrite", "mine"
+        "consoleAdmin", "readonly", "readwrite", "writeonly", "mine"
     ]  # fmt: skip
     rotated = await tell("/key/rotate", key=pair["access_key"])
     assert rotated["access_key"] == pair["access_key"]

@@ -264,7 +264,7 @@ def test_commands_show_what_there_is_and_say_what_is_wrong(node, root, tmp_path)
     assert "cid" in done(node, "key", "list")
     assert "secret" not in done(node, "key", "list", "--json")
     assert "built in" in done(node, "policy", "list")
-    assert "s3:Get*" in done(node, "policy", "show", "readonly")
+    assert "s3:GetObject" in done(node, "policy", "show", "readonly")
     bad = tmp_path / "bad.json"
     statement = {"Effect": "Allow", "Action": "s3:*", "Resource": "*", "Principal": "*"}
     bad.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
@@ -312,7 +312,7 @@ def test_when_too_few_drives_answer_what_is_known_is_used_and_changes_fail(tmp_p
         node.stop()
         node.settings = {**node.settings, "STORECTL_ACCESS_OUTAGE_SECONDS": "8"}
         node.start()
-        pair, fay = new_user(node, "fay", "readonly")
+        pair, fay = new_user(node, "fay", "readwrite")
 
         def ask():
             """A request that reaches no drive once the key is let in: such a bucket there cannot be."""

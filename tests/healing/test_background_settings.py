@@ -4,7 +4,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from cluster.access.directory import notify_no_peers
+from cluster.access.editor import notify_no_peers
 from cluster.base.errors import ConfigError, QuorumError
 from cluster.drives.throttle import BackgroundSettings, BackgroundSwitch
 from cluster.healing.background_settings import BACKGROUND_DOCUMENT, BackgroundControl

@@ -282,7 +282,7 @@ async def test_a_star_in_a_key_is_no_pattern():
 
 async def test_when_it_cannot_be_said_who_asks_the_answer_is_503_and_not_403():
     class Away:
-        async def find(self, access_key):
+        async def find(self, access_key, token="", *, has_begun=False):
             raise UnavailableError("no quorum")
 
     subject = gateway(Untouchable(), [])

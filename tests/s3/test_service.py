@@ -63,7 +63,7 @@ class OneKey:
     def __init__(self, credential):
         self.credential = credential
 
-    async def find(self, access_key):
+    async def find(self, access_key, token="", *, has_begun=False):
         return self.credential if access_key == ACCESS else None
 
 

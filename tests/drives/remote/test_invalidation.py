@@ -6,7 +6,7 @@ import msgspec
 import pytest
 import trio
 
-from cluster.access.directory import notify_peers
+from cluster.access.editor import notify_peers
 from cluster.base.wire import Header, WireError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import RefusedError

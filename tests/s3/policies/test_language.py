@@ -8,6 +8,7 @@ import pytest
 from hypothesis import example, given, strategies as st
 
 from cluster.access.records import BUILT_IN_POLICIES
+from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
 from s3.policies.decision import Decision, Question, evaluate
 from s3.policies.language import (
@@ -416,11 +417,12 @@ def test_actions_without_effect_are_named():
     assert without_effect(statements, ["s3:GetObject"]) == ["s3:GetObjct"]
 
 
-def test_the_built_in_policies_say_what_their_names_do():
+def test_the_built_in_policies_grant_what_those_of_minio_do():
     assert BUILT_IN.keys() == BUILT_IN_POLICIES
-    readonly, readwrite = (grants_of((BUILT_IN[n],)) for n in ("readonly", "readwrite"))
-    for action in ("s3:GetObject", "s3:ListBucket", "s3:ListAllMyBuckets"):
-        assert may(readonly, action, "arn:aws:s3:::b/k")
-    for action in ("s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload", "s3:CreateBucket"):
-        assert not may(readonly, action, "arn:aws:s3:::b/k")
-        assert may(readwrite, action, "arn:aws:s3:::b/k")
+    allowed = {
+        name: {a for a in all_actions() if may(grants_of((document,)), a, "arn:aws:s3:::b/k")}
+        for name, document in BUILT_IN.items()
+    }
+    assert allowed["readonly"] == {"s3:GetBucketLocation", "s3:GetObject"}
+    assert allowed["writeonly"] == {"s3:PutObject"}
+    assert allowed["readwrite"] == allowed["consoleAdmin"] == set(all_actions())

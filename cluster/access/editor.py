@@ -1,0 +1,145 @@
+"""Changes the records of identities and their permissions, and notifies the peers of each change.
+
+A change is one compare-and-set on one register. Once it is acknowledged, it takes effect immediately on every node that
+received the notification, and on all other nodes when their lease expires (ADR 9).
+"""
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import suppress
+
+import attrs
+import msgspec
+import trio
+
+from cluster.access.credentials import AccessKeyLookup
+from cluster.access.records import AccessKey, R, Record, document_name
+from cluster.access.registers import read_record, remove_record, write_record
+from cluster.base.clock import Ballot
+from cluster.base.errors import (
+    ExistsError,
+    NotFoundError,
+    OutcomeUnknownError,
+    PreconditionError,
+    UnavailableError,
+)
+from cluster.base.runtime import Runtime
+from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
+from cluster.metadata.table import Table
+from cluster.state.secrets import Vault
+
+_MAX_TRIES = 8
+Notify = Callable[[Sequence[bytes]], Awaitable[None]]
+
+
+async def notify_no_peers(_names: Sequence[bytes]) -> None:
+    """Does nothing. It is the `notify` callback of a node without peers."""
+
+
+def notify_peers(peers: Callable[[], Iterable[RemoteNode]]) -> Notify:
+    """Returns a `notify` callback that invalidates the registers on all reachable peers concurrently.
+
+    Unreachable peers read the registers again when their lease expires.
+    """
+
+    async def notify(names: Sequence[bytes]) -> None:
+        async with trio.open_nursery() as nursery:
+            for peer in peers():
+                if peer.is_up:
+                    nursery.start_soon(_notify_peer, peer, names)
+
+    return notify
+
+
+async def _notify_peer(peer: RemoteNode, names: Sequence[bytes]) -> None:
+    with suppress(*CALL_ERRORS):
+        await peer.invalidate_documents(names)
+
+
+class AccessChanged(msgspec.Struct, frozen=True):
+    """The event that a record of cluster.access.records was changed. It contains no secrets."""
+
+    register: str
+    certain: bool  # False if the outcome of the change is unknown
+
+
+@attrs.frozen
+class RecordEditor:
+    """Reads and changes single records.
+
+    Every method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
+    """
+
+    table: Table
+    runtime: Runtime
+    vault: Vault
+    _credentials: AccessKeyLookup
+    _notify: Notify
+
+    async def read(self, name: bytes, kind: type[R]) -> tuple[R, Ballot]:
+        """Returns a record and its version ballot. Raises NotFoundError."""
+        found = await read_record(self.table, name, kind)
+        if found is None:
+            what, _, own = name.decode().removeprefix("access/").partition("/")
+            raise NotFoundError("access key" if kind is AccessKey else what, own)
+        return found
+
+    async def create(self, record: Record, otherwise: str) -> None:
+        """Writes a new record. Raises ExistsError with the message `otherwise` if its register is taken."""
+        try:
+            await self.write(record, None)
+        except PreconditionError:
+            raise ExistsError(otherwise) from None
+
+    async def change(self, name: bytes, kind: type[R], change: Callable[[R], R]) -> None:
+        """Replaces a record by the result of `change`, which may be called again. Raises NotFoundError."""
+        for _ in range(_MAX_TRIES):
+            record, version_ballot = await self.read(name, kind)
+            try:
+                return await self.write(change(record), version_ballot)
+            except PreconditionError:
+                continue  # another request has changed the record
+        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
+
+    async def put(self, name: bytes, kind: type[R], make: Callable[[R | None], R]) -> None:
+        """Like `change`, but `make` gets None if the record does not exist. An equal record is not written."""
+        for _ in range(_MAX_TRIES):
+            old, version_ballot = await read_record(self.table, name, kind) or (None, None)
+            with suppress(PreconditionError):  # another request has changed the record
+                if (new := make(old)) != old:
+                    await self.write(new, version_ballot)
+                return
+        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
+
+    async def remove(self, name: bytes, kind: type[R], *, notify: bool = True) -> R:
+        """Removes a record. Notifying the peers can be skipped if the record no longer has any effect."""
+        for _ in range(_MAX_TRIES):
+            record, version_ballot = await self.read(name, kind)
+            try:
+                await remove_record(self.table, name, version_ballot)
+            except PreconditionError:
+                continue
+            except OutcomeUnknownError:
+                await self.announce(name, certain=False)
+                raise
+            if notify:
+                await self.announce(name)
+            else:
+                self._credentials.invalidate([name])
+            return record
+        raise UnavailableError(f"{name.decode()} is being changed concurrently: try again")
+
+    async def write(self, record: Record, over: Ballot | None) -> None:
+        """Writes a record over the given version, or None for a new one. Raises PreconditionError."""
+        try:
+            await write_record(self.table, record, over)
+        except OutcomeUnknownError:
+            await self.announce(document_name(record), certain=False)
+            raise
+        await self.announce(document_name(record))
+
+    async def announce(self, name: bytes, *, certain: bool = True) -> None:
+        """Invalidates a register here and on the peers. After one lease it stops waiting, as their copies expire."""
+        self.runtime.emit(AccessChanged(name.decode(), certain))
+        self._credentials.invalidate([name])
+        with trio.move_on_after(self._credentials.leases.settings.lease):
+            await self._notify([name])

@@ -1,0 +1,112 @@
+"""Sets and verifies the passwords of users.
+
+A password is hashed with Argon2id (RFC 9106), and the hash is encrypted with the master key, so that stolen drives
+allow no guessing. A process computes one hash at a time, in a worker thread.
+"""
+
+import unicodedata
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import trio
+from msgspec.structs import replace
+
+from cluster.access.editor import RecordEditor
+from cluster.access.records import User, is_name, user_name
+from cluster.access.registers import read_record
+from cluster.base.errors import ConfigError, OverloadedError, SealedError
+from cluster.state.secrets import KeyPair
+
+if TYPE_CHECKING:
+    import argon2
+
+MIN_PASSWORD_LENGTH, MAX_PASSWORD_LENGTH = 8, 256
+MAX_PENDING_HASHES = 16
+_PURPOSE = "password hash"  # the associated data of the encrypted hash; no access key has a space
+
+
+class Passwords:
+    """The passwords of users. The methods raise the errors of RecordEditor, and OverloadedError."""
+
+    def __init__(self, editor: RecordEditor) -> None:
+        self._editor = editor
+        self._hashing = trio.Lock()
+        self._pending = 0
+
+    async def set(self, name: str, password: str | None) -> None:
+        """Sets a user's password, or removes it with None. The sessions that came from the old one end.
+
+        Raises:
+            ConfigError: The password is too short or too long.
+            NotFoundError: There is no such user.
+        """
+        sealed, runtime = b"", self._editor.runtime
+        if password is not None:
+            if not MIN_PASSWORD_LENGTH <= len(password) <= MAX_PASSWORD_LENGTH:
+                raise ConfigError(
+                    f"a password must have {MIN_PASSWORD_LENGTH} to {MAX_PASSWORD_LENGTH} characters"
+                )
+            async with self._admit(), self._hashing:
+                hashed = await runtime.offload(partial(_hash, password, runtime.rng.randbytes(16)))
+            pair = KeyPair(access_key=_PURPOSE, secret_key=hashed)
+            sealed = self._editor.vault.seal(pair, runtime.rng)
+        await self._editor.change(
+            user_name(name), User, lambda user: replace(user, password=sealed)
+        )
+
+    async def verify(self, name: str, password: str) -> User | None:
+        """Returns the user if it is enabled and has this password, and otherwise None.
+
+        An unknown user, and one without a password, cost the same read and the same hash as a wrong password.
+        """
+        if not is_name(name) or len(password) > MAX_PASSWORD_LENGTH:
+            return None
+        async with self._admit():
+            found = await read_record(self._editor.table, user_name(name), User)
+            user, hashed = None if found is None else found[0], ""
+            if user is not None and user.password and not user.disabled:
+                with suppress(SealedError):  # the master key has been replaced
+                    hashed = self._editor.vault.unseal(user.password).secret_key
+            async with self._hashing:
+                is_right = await self._editor.runtime.offload(partial(_matches, hashed, password))
+        return user if is_right else None
+
+    @asynccontextmanager
+    async def _admit(self) -> AsyncIterator[None]:
+        if self._pending >= MAX_PENDING_HASHES:
+            raise OverloadedError("too many passwords are being checked: try again")
+        self._pending += 1
+        try:
+            yield
+        finally:
+            self._pending -= 1
+
+
+def _hasher() -> "argon2.PasswordHasher":
+    """Returns a hasher with the parameters of OWASP's Password Storage Cheat Sheet: 19 MiB, two passes."""
+    import argon2  # noqa: PLC0415 - most processes never need it
+
+    return argon2.PasswordHasher(time_cost=2, memory_cost=19 * 1024, parallelism=1)
+
+
+def _hash(password: str, salt: bytes) -> str:
+    return _hasher().hash(_normalize(password), salt=salt)
+
+
+def _matches(hashed: str, password: str) -> bool:
+    from argon2.exceptions import VerificationError  # noqa: PLC0415
+
+    if not hashed:
+        _hash(password, bytes(16))
+        return False
+    try:
+        return _hasher().verify(hashed, _normalize(password))
+    except VerificationError:
+        return False
+
+
+def _normalize(password: str) -> bytes:
+    """Encodes a password so that it does not depend on how a keyboard composes characters (RFC 8265)."""
+    return unicodedata.normalize("NFC", password).encode(errors="surrogatepass")

@@ -1,0 +1,1 @@
+"""Authentication for all interfaces of a node: access keys, passwords, sessions and OpenID Connect."""

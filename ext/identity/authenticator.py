@@ -1,0 +1,279 @@
+"""Verifies access keys, passwords and sessions, and issues sessions (ADR 40).
+
+The S3 port, the admin listener and extensions all use this class, and only decide how a credential travels.
+"""
+
+import hmac
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import replace
+
+from cluster.access.records import ROOT, AdminToken, User, user_name
+from cluster.access.resolve import Holder, user_origin
+from cluster.access.session_tokens import (
+    MAX_TOKEN_LENGTH,
+    Origin,
+    Session,
+    SessionKind,
+    WebOrigin,
+    draw_session_id,
+    open_session,
+    seal_session,
+    session_secret,
+)
+from cluster.base.cache import MIB, SizedCache
+from cluster.base.errors import ConfigError, NotFoundError, UnavailableError
+from cluster.node.coordinator import Coordinator
+from cluster.state.secrets import KeyPair
+from ext.identity.credentials import (
+    BEARER_SEPARATOR,
+    NodeCredential,
+    key_credential,
+    session_credential,
+)
+from s3.authorization.admin_actions import may_always_administer
+from s3.errors import S3Error
+from s3.policies.conditions import PolicyError
+from s3.policies.language import allow_everywhere, check_cost, parse_policy
+from s3.signatures.sigv4 import DUMMY_SECRET
+
+SIGN_IN_SECONDS = 12 * 3600
+MAX_SESSION_SECONDS = 100 * 365 * 86400
+_CREDENTIAL_BYTES = 2048  # an estimate, without the token and the policies, which are shared
+
+
+class Authenticator:
+    """A process's implementation of s3.request.Credentials, and the issuer of its sessions.
+
+    The coroutines raise UnavailableError if there is no quorum. Those that return an optional credential return None for
+    one that is wrong, unknown, expired or revoked, and do not say which.
+    """
+
+    def __init__(
+        self,
+        core: Coordinator,
+        *,
+        refusal: Callable[[], str] = str,
+        outage_actions: Iterable[str] = (),
+    ) -> None:
+        """`refusal` returns why all requests get 503, if they do. `outage_actions` need no quorum."""
+        self._core, self._refusal = core, refusal
+        self._outage_actions = tuple(outage_actions)
+        self._known: SizedCache[str, NodeCredential] = SizedCache(8 * MIB)  # by access key
+
+    # -- verifying
+
+    async def find(
+        self, access_key: str, token: str = "", *, has_begun: bool = False
+    ) -> NodeCredential | None:
+        """See Credentials."""
+        if reason := self._refusal():
+            raise S3Error("ServiceUnavailable", headers=((b"Retry-After", b"5"),), reason=reason)
+        session = self._check_token(access_key, token, has_begun=has_begun) if token else None
+        holder = await self._core.credentials.find(session or access_key)
+        return self._credential(access_key, holder, session, token)
+
+    async def find_bearer(self, bearer: str) -> NodeCredential | None:
+        """Returns the credential whose `bearer` this is."""
+        session, token = self._open_bearer(bearer)
+        if session is None:
+            return None
+        holder = await self._core.credentials.find(session)
+        return self._credential(session.session_id, holder, session, token)
+
+    def find_without_quorum(self, access_key: str, token: str = "") -> NodeCredential | None:
+        """Like `find`, but from what this process remembers, however old. It is only for the outage actions.
+
+        A session whose records are not cached gets the outage actions that it was allowed when it was issued.
+        """
+        session = self._check_token(access_key, token) if token else None
+        try:
+            holder = self._core.credentials.find_last_known(session or access_key)
+        except UnavailableError:
+            if session is None or not session.outage_actions:
+                raise
+            documents = (allow_everywhere(*session.outage_actions),)
+            name = f"session:{session.session_id}"
+            holder = Holder(user=name, origin=session.origin, documents=documents)
+        return self._credential(access_key, holder, session, token)
+
+    def find_bearer_without_quorum(self, bearer: str) -> NodeCredential | None:
+        """Like `find_without_quorum`, for a bearer token or a cookie."""
+        session, token = self._open_bearer(bearer)
+        return None if session is None else self.find_without_quorum(session.session_id, token)
+
+    async def root(self) -> NodeCredential:
+        """Returns the credential of the root key pair, on whose behalf a local operator acts."""
+        pair = await self._core.credentials.find_record(ROOT)
+        found = await self.find(pair.access_key) if isinstance(pair, KeyPair) else None
+        if found is None:
+            raise UnavailableError("the root key pair is being created or replaced: try again")
+        return found
+
+    async def of_user(self, name: str) -> NodeCredential:
+        """Returns a sign-in of a user without asking for its password. Raises NotFoundError or ConfigError."""
+        user = await self._core.credentials.find_record(user_name(name))
+        if not isinstance(user, User):
+            raise NotFoundError("user", name)
+        found = await self.start_session(user_origin(user, by_password=False))
+        if found is None:
+            raise ConfigError(f"user {name} is disabled")
+        return found
+
+    # -- issuing
+
+    async def sign_in(self, name: str, password: str) -> NodeCredential | None:
+        """Returns a new session for a user's password. Raises OverloadedError if too many are being checked."""
+        user = await self._core.passwords.verify(name, password)
+        return (
+            None if user is None else await self.start_session(user_origin(user, by_password=True))
+        )
+
+    async def sign_in_with_key(self, access_key: str, secret: str) -> NodeCredential | None:
+        """Returns a new session for a key pair.
+
+        Without a quorum, that works for the root key pair and for keys that this process remembers. Every later use of
+        the session is verified like that of any other, so a revoked key gains only the outage actions.
+        """
+        try:
+            found = await self.find(access_key)
+        except UnavailableError:
+            found = self.find_without_quorum(access_key)
+        if not _equal(secret, DUMMY_SECRET if found is None else found.secret) or found is None:
+            return None
+        return self._issue(
+            found.holder, self._draft("sign-in", found.holder.origin, SIGN_IN_SECONDS)
+        )
+
+    async def start_session(
+        self,
+        origin: Origin,
+        *,
+        kind: SessionKind = "sign-in",
+        seconds: float = SIGN_IN_SECONDS,
+        policy: str = "",
+    ) -> NodeCredential | None:
+        """Returns a new session for an origin that the caller has authenticated. Raises the errors of `derive`."""
+        session = self._draft(kind, origin, seconds, policy)
+        holder = await self._core.credentials.find(session)
+        return None if holder is None else self._issue(holder, session)
+
+    async def sign_out(self, credential: NodeCredential) -> None:
+        """Ends a sign-in on all nodes. Does nothing for other kinds of credentials."""
+        if credential.kind == "sign-in":
+            await self._core.sessions.sign_out(credential.identity.access_key)
+
+    def derive(self, parent: NodeCredential, *, seconds: float, policy: str = "") -> NodeCredential:
+        """Returns a session with at most the permissions of `parent`, narrowed by a policy document if one is given.
+
+        It outlasts a sign-in with a password or a key, but no other session, and never the password or the key itself.
+
+        Raises:
+            ConfigError: The policy is invalid, too long or too expensive.
+        """
+        return self._issue(parent.holder, self._draft_child("derived", parent, seconds, policy))
+
+    async def create_token(
+        self, parent: NodeCredential, *, label: str, seconds: float, policy: str = ""
+    ) -> NodeCredential:
+        """Like `derive`, but the session is an admin token, which is listed and can be revoked by itself."""
+        if parent.kind not in {"key", "sign-in"}:
+            raise ConfigError(
+                "a token needs an access key or a sign-in, and not a temporary credential"
+            )
+        session = self._draft_child("token", parent, seconds, policy)
+        credential = self._issue(parent.holder, replace(session, token_id=session.session_id))
+        expires_ms = credential.expires_ms or session.expires_ms
+        await self._core.sessions.add_token(
+            AdminToken(session.session_id, label, parent.holder.user, self._now_ms(), expires_ms)
+        )
+        return credential
+
+    def _draft(
+        self, kind: SessionKind, origin: Origin, seconds: float, policy: str = ""
+    ) -> Session:
+        expires_ms = self._now_ms() + int(min(seconds, MAX_SESSION_SECONDS) * 1000)
+        return Session(
+            session_id=draw_session_id(expires_ms, self._core.runtime.rng),
+            kind=kind,
+            origin=origin,
+            expires_ms=expires_ms,
+            limits=(check_limit(policy),) if policy else (),
+        )
+
+    def _draft_child(
+        self, kind: SessionKind, parent: NodeCredential, seconds: float, policy: str
+    ) -> Session:
+        child, session = self._draft(kind, parent.holder.origin, seconds, policy), parent.session
+        if session is None:
+            return child
+        if session.kind != "sign-in" or isinstance(session.origin, WebOrigin):
+            child = replace(child, expires_ms=min(child.expires_ms, session.expires_ms))
+        return replace(child, limits=session.limits + child.limits, token_id=session.token_id)
+
+    def _issue(self, holder: Holder, session: Session) -> NodeCredential:
+        identity = session_credential(session, "", "", holder).identity
+        if session.kind != "derived":
+            allowed = [one for one in self._outage_actions if may_always_administer(identity, one)]
+            session = replace(session, outage_actions=tuple(allowed))
+        token = seal_session(session, self._master_key(), self._core.runtime.rng)
+        if len(token) > MAX_TOKEN_LENGTH:
+            raise ConfigError("the policies and claims of this session are too long for its token")
+        return session_credential(session, token, session_secret(token, self._master_key()), holder)
+
+    # -- tokens
+
+    def _check_token(self, access_key: str, token: str, *, has_begun: bool = False) -> Session:
+        session = open_session(token, self._master_key())
+        if session is None or session.session_id != access_key:
+            raise S3Error("InvalidToken")
+        if session.expires_ms <= self._now_ms() and not has_begun:
+            raise S3Error("ExpiredToken")
+        return session
+
+    def _open_bearer(self, bearer: str) -> tuple[Session | None, str]:
+        """Returns the session of a bearer string if that has the right secret and has not expired, and its token."""
+        token, _, secret = bearer.partition(BEARER_SEPARATOR)
+        session = open_session(token, self._master_key())
+        if session is None or not _equal(secret, session_secret(token, self._master_key())):
+            return None, ""
+        return (session, token) if session.expires_ms > self._now_ms() else (None, "")
+
+    def _credential(
+        self, access_key: str, holder: Holder | None, session: Session | None, token: str
+    ) -> NodeCredential | None:
+        if holder is None or (
+            holder.expires_ms is not None and holder.expires_ms <= self._now_ms()
+        ):
+            return None
+        found = self._known.get(access_key)
+        if found is not None and found.holder is holder and found.token == token:
+            return found
+        if session is None:
+            found = key_credential(access_key, holder)
+        else:
+            secret = session_secret(token, self._master_key())
+            found = session_credential(session, token, secret, holder)
+        self._known.put(access_key, found, _CREDENTIAL_BYTES + 3 * len(token))
+        return found
+
+    def _master_key(self) -> bytes:
+        """Returns the master key, or that of the state directory until a quorum has confirmed it. Raises SealedError."""
+        vault, saved = self._core.vault, self._core.credentials.saved_keys
+        return vault.key if vault.is_open or saved is None else saved[0]
+
+    def _now_ms(self) -> int:
+        return self._core.runtime.wall_ms()
+
+
+def check_limit(document: str) -> str:
+    """Returns a policy that narrows an access key or a session. Raises ConfigError if it is invalid or expensive."""
+    try:
+        check_cost(parse_policy(document))
+    except PolicyError as error:
+        raise ConfigError(f"the policy is invalid: {error}") from None
+    return document
+
+
+def _equal(given: str, expected: str) -> bool:
+    return hmac.compare_digest(given.encode(errors="surrogatepass"), expected.encode())

@@ -1,0 +1,95 @@
+"""Turns the holder of an access key or a session into the credential that requests are authorized with."""
+
+from typing import Literal
+
+import attrs
+
+from cluster.access.resolve import Holder
+from cluster.access.session_tokens import Session, SessionKind, UserOrigin, WebOrigin
+from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of, limit_grants
+from s3.request import Credential, Identity
+
+BEARER_SEPARATOR = "."
+
+
+@attrs.frozen(kw_only=True)
+class NodeCredential(Credential):
+    """A credential with its source. `session` is None for an access key."""
+
+    holder: Holder
+    session: Session | None = None
+
+    @property
+    def kind(self) -> SessionKind | Literal["key"]:
+        """The kind of the session, or "key"."""
+        return "key" if self.session is None else self.session.kind
+
+    @property
+    def name(self) -> str:
+        """The name of the caller in logs: its user, or "root"."""
+        return self.holder.user or "root"
+
+    @property
+    def expires_ms(self) -> int | None:
+        """When the credential expires, or None if it does not."""
+        of_key = self.holder.expires_ms
+        if self.session is None:
+            return of_key
+        return min(self.session.expires_ms, of_key or self.session.expires_ms)
+
+    @property
+    def bearer(self) -> str:
+        """A session as one secret string, for a cookie or a bearer token."""
+        return f"{self.token}{BEARER_SEPARATOR}{self.secret}"
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether the credential is worth less than a new access key of its user would be."""
+        is_web = isinstance(self.holder.origin, WebOrigin)
+        is_limited = bool(self.identity.grants.limits) or self.holder.expires_ms is not None
+        return is_web or is_limited or self.kind not in {"key", "sign-in"}
+
+
+def key_credential(access_key: str, holder: Holder) -> NodeCredential:
+    """Returns the credential of an access key."""
+    identity = _identity(access_key, holder, ())
+    return NodeCredential(identity=identity, secret=holder.secret, holder=holder)
+
+
+def session_credential(session: Session, token: str, secret: str, holder: Holder) -> NodeCredential:
+    """Returns the credential of a session."""
+    origin = session.origin
+    by_password = isinstance(origin, UserOrigin) and origin.password is not None
+    identity = _identity(
+        session.session_id,
+        holder,
+        session.limits,
+        has_signed_in=by_password and session.kind == "sign-in",
+    )
+    return NodeCredential(
+        identity=identity, secret=secret, token=token, holder=holder, session=session
+    )
+
+
+def _identity(
+    access_key: str, holder: Holder, limits: tuple[str, ...], *, has_signed_in: bool = False
+) -> Identity:
+    of_key = (holder.key_policy,) if holder.key_policy else ()
+    return Identity(
+        access_key=access_key,
+        owner=holder.account,
+        grants=limit_grants(_grants(holder), (*of_key, *limits)),
+        user=holder.user,
+        owner_id=holder.account_id,
+        user_id=holder.user_id,
+        claims=holder.origin.claims if isinstance(holder.origin, WebOrigin) else (),
+        has_signed_in=has_signed_in,
+    )
+
+
+def _grants(holder: Holder) -> Grants:
+    if not holder.user:
+        return EVERYTHING
+    if holder.lacks_policy:
+        return DENIED
+    return grants_of((*holder.documents, *(BUILT_IN[name] for name in holder.built_in)))
