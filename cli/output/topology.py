@@ -30,9 +30,8 @@ def print_nodes(rows: list[NodeInfo]) -> None:
 
 
 def names_machines(rows: Sequence[NodeInfo | DriveInfo]) -> bool:
-    """Returns whether an operator has named any machine. By default a machine is called by the id of its node."""
-    ids = {str(row.node) for row in rows}
-    return any(row.machine and row.machine.split()[-1] not in ids for row in rows)
+    """Returns whether an operator has named any machine. By default a machine is called "node NAME"."""
+    return any(row.machine and not row.machine.startswith("node ") for row in rows)
 
 
 def _node_state(row: NodeInfo) -> str:

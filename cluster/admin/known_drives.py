@@ -12,7 +12,7 @@ from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.drive import DriveState, DriveStatus
 from cluster.layout.document import DriveRef, Layout
-from cluster.layout.names import node_names
+from cluster.layout.names import node_names, with_node_names
 from cluster.node.core import ask_status
 from cluster.node.running import Node
 from cluster.topology.changes.positions import PositionRef, position_at
@@ -112,7 +112,7 @@ def describe_drive(layout: Layout, drive: KnownDrive) -> DriveInfo:
         set=at.set_id if at is not None else None,
         position=at.position if at is not None else None,
         state=state,
-        reason=status.reason if state != "free" else "",
+        reason=with_node_names(layout, status.reason) if state != "free" else "",
         votes=position is not None and position.voting,
         is_complete=position is not None and position.data_complete,
         total_bytes=usage.total if usage is not None and usage.total else None,

@@ -8,7 +8,8 @@ layouts have equal bytes, and decode_layout rejects bytes that encode_layout wou
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Sequence
+from functools import cached_property
 from operator import attrgetter
 from typing import Literal
 
@@ -16,6 +17,7 @@ import msgspec
 
 from cluster.base.errors import ClusterError
 from cluster.base.ids import ClusterId, DriveId, NodeId
+from cluster.layout.names import node_names
 
 BLOCK_BYTES = 64 * 1024
 # The first read of a PUT, which decides whether the object is stored inline, must fit into one stripe.
@@ -188,7 +190,7 @@ class Recovery(_Document, frozen=True):
     rolled_back: tuple[DriveId, ...] = ()  # drives whose loss of commits the operator has accepted
 
 
-class Layout(_Document, frozen=True):
+class Layout(_Document, frozen=True, dict=True):
     """The cluster layout. It is stored in a system register, and every drive keeps a copy."""
 
     epoch: int
@@ -251,9 +253,9 @@ class Layout(_Document, frozen=True):
             for p in one.positions
         )
 
-    @property
+    @cached_property
     def machines(self) -> Machines:
-        """The machine (failure domain) of each node. Computed on every access."""
+        """The machine (failure domain) of each node."""
         return machines_of(self.nodes)
 
     def erasure_set(self, set_id: int) -> ErasureSet:
@@ -302,9 +304,15 @@ class Layout(_Document, frozen=True):
         return tuple(found)
 
 
-def machines_of(nodes: Iterable[NodeEntry]) -> Machines:
+def machines_of(nodes: Sequence[NodeEntry]) -> Machines:
     """Returns the machine of each of these nodes."""
-    return Machines({node.node: f"machine {node.machine}" for node in nodes if node.machine})
+    names = node_names(nodes)
+    return Machines(
+        {
+            one.node: f"machine {one.machine}" if one.machine else f"node {names[one.node]}"
+            for one in nodes
+        }
+    )
 
 
 def encode_layout(layout: Layout) -> bytes:

@@ -8,12 +8,34 @@ stored name, so the display name adds a suffix where necessary:
     store1#2561796458   one of several with the same port, distinguished by its node id
 """
 
+import re
 from collections import Counter
 from collections.abc import Sequence
+from typing import Protocol, TypeVar
 
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import NodeId
-from cluster.layout.document import Layout, NodeEntry
+
+
+class _Node(Protocol):
+    """What this module reads of a NodeEntry. The layout's module imports this one, to name its machines."""
+
+    @property
+    def node(self) -> NodeId: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def address(self) -> str: ...
+    @property
+    def machine(self) -> str: ...
+
+
+_N_co = TypeVar("_N_co", bound=_Node, covariant=True)
+
+
+class _Layout(Protocol[_N_co]):
+    @property
+    def nodes(self) -> Sequence[_N_co]: ...
 
 
 class NodeNames(dict[NodeId, str]):
@@ -23,7 +45,7 @@ class NodeNames(dict[NodeId, str]):
         return str(node)
 
 
-def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
+def node_names(nodes: Sequence[_Node]) -> NodeNames:
     """Returns the display names of these nodes. A node without a stored name is shown by its id."""
     named = [entry for entry in nodes if entry.name]
     with_name = Counter(entry.name for entry in named)
@@ -37,12 +59,19 @@ def node_names(nodes: Sequence[NodeEntry]) -> NodeNames:
     return names
 
 
-def name_of(layout: Layout, node: NodeId) -> str:
+def name_of(layout: _Layout[_Node], node: NodeId) -> str:
     """Returns the display name of one node. This takes O(nodes); for many names, call `node_names` once."""
     return node_names(layout.nodes)[node]
 
 
-def find_node(layout: Layout, text: str) -> list[NodeEntry]:
+def with_node_names(layout: _Layout[_Node], text: str) -> str:
+    """Replaces "node ID" with "node NAME" in a message of a layer that knows only ids, such as the transport."""
+    return re.sub(
+        r"(?<=\bnode )[0-9]{1,10}\b", lambda found: name_of(layout, NodeId(int(found[0]))), text
+    )
+
+
+def find_node(layout: _Layout[_N_co], text: str) -> list[_N_co]:
     """Returns the node with this name, id, peer address or host, or all nodes of the machine with this name.
 
     Raises:

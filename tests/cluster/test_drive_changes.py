@@ -293,4 +293,4 @@ async def test_a_peer_may_forward_only_operations_that_are_meant_for_that(machin
             reply = await service.answer_peer(2, Forward(route, body, "local", "uid=7", epoch=1))
             assert reply.status == status, reply
         (row,) = await machine.ask("/drives")
-        assert row["machine"] == f"node {row['node']}"
+        assert row["machine"] == f"node {row['node_name']}"

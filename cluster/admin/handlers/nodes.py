@@ -11,7 +11,7 @@ from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError
 from cluster.base.ids import NodeId
 from cluster.layout.document import NodeEntry
-from cluster.layout.names import find_node, name_of, node_names
+from cluster.layout.names import find_node, name_of, node_names, with_node_names
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import MAX_USES
 from cluster.node.running import Node
@@ -44,7 +44,7 @@ def _describe_node(node: Node, entry: NodeEntry, name: str) -> api.NodeInfo:
         is_excluded=entry.node in node.layout.excluded,
         is_up=peer is None or peer.is_up,
         in_maintenance=notices.is_in_maintenance(entry.node, trio.current_time()),
-        reason="" if peer is None else peer.reason,
+        reason="" if peer is None else with_node_names(node.layout, peer.reason),
         connected_over={kind.value: media[kind].value for kind in Traffic if kind in media},
         clock_ahead_ms=None if peer is None else node.core.clock_watch.ahead_ms(entry.node),
     )
