@@ -6,16 +6,26 @@ from typing import TYPE_CHECKING, Any, Protocol
 import attrs
 
 from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
-from cluster.admin.service import AdminService
+from cluster.admin.service import AdminService, OperationTable
 from cluster.base.supervision import Emit
 from cluster.node.running import Node
 from cluster.state.config import Config
-from s3.delegation import DelegatedS3
+from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
 from s3.protocol.messages import RequestHead
 from s3.request import Credential, Identity
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+    from starlette.responses import Response
+
+METRICS_ACTION = "admin:GetMetrics"
+ROUTE_ACTIONS = (METRICS_ACTION, ACT_AS_ACCOUNT)  # the admin actions that belong to no operation
+
+
+def outage_actions(operations: OperationTable) -> list[str]:
+    """Returns the actions for which a node without a quorum accepts a credential that it can verify by itself."""
+    kinds = (operation.request for operation in operations)
+    return [METRICS_ACTION, *(kind.action() for kind in kinds if kind.works_without_quorum)]
 
 
 @attrs.frozen(kw_only=True)
@@ -54,7 +64,7 @@ class WebCaller:
         action = kind.action()
         if kind.audience == "local":
             return f"{action} is accepted only on the node's own machine: run the command there, with --state DIR"
-        if kind.audience == "root" and (self.identity.user or not self.may(action)):
+        if kind.audience == "root" and (self.identity.user or self.admin.kind != "key"):
             return f"{action} is accepted only from the root key, or on the node's own machine"
         if kind.audience != "authenticated" and not self.may(action):
             return f"no policy allows {self.admin.name} the action {action}"
@@ -103,4 +113,8 @@ class AdminSite(Protocol):
             AdminError: 401 for a missing or invalid credential, 403 for a cross-site request, and 503 if the credential
                 cannot be verified now.
         """
+        ...
+
+    def set_session_cookie(self, response: "Response", request: "Request", bearer: str) -> None:
+        """Signs a browser in with a session that the route has issued, given as its `NodeCredential.bearer`."""
         ...

@@ -55,11 +55,10 @@ class FrontEnd:
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
         )
-        self.credentials = Authenticator(core, refusal=refusal)
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
-            credentials=self.credentials,
+            credentials=Authenticator(core, refusal=refusal),
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,

@@ -229,7 +229,6 @@ class _Running:
             service,
             front_end.delegated,
             self._config,
-            credentials=front_end.credentials,
             certificate=self._certificate,
             machine=self._machine,
             extensions=self._extensions.values(),

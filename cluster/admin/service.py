@@ -99,6 +99,7 @@ class AdminContext:
     node: Node
     caller: AdminCaller
     credential: object = None
+    operations: OperationTable = attrs.field(factory=lambda: OperationTable(()))  # of this node
 
     def find_node(self, name: str) -> NodeId:
         """Returns the node that a request names, or this one for an empty name. Raises NotFoundError, ConfigError."""
@@ -166,7 +167,9 @@ class AdminService:
         """Executes a request for a caller who is allowed its action. Raises only AdminError."""
         with supervise_operation(request, caller, self.emit):
             handler = self.operations.find(request.route).handler
-            response = await handler(AdminContext(self.node, caller, credential), request)
+            response = await handler(
+                AdminContext(self.node, caller, credential, self.operations), request
+            )
             if request.is_change():
                 await (
                     self.node.core.gateways.sync()

@@ -2,6 +2,7 @@
 
 import functools
 import inspect
+from collections.abc import Sequence
 from importlib.metadata import version
 from typing import Any
 
@@ -11,8 +12,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from cluster.admin.api.base import API_PREFIX, AdminRequest
+from cluster.admin.api.callers import CONSOLE_HEADER
 from cluster.admin.encoding import encode_admin_response
-from cluster.admin.service import OperationTable
 
 _Json = dict[str, Any]
 
@@ -23,6 +24,7 @@ _ERRORS = {
     "404": "Something that the request names does not exist.",
     "409": "The request conflicts with something that exists.",
     "413": "The body is too large.",
+    "429": "Too many attempts to sign in have failed.",
     "503": "A quorum is lost, or a node that the operation needs is down.",
     "507": "The drives are out of space.",
 }
@@ -40,6 +42,13 @@ _SECURITY_SCHEMES = {
         "x-amazon-apigateway-authtype": "awsSigv4",
     },
 }
+_CONSOLE_PARAMETER = {
+    "name": CONSOLE_HEADER,
+    "in": "header",
+    "required": True,
+    "description": "Protects against cross-site request forgery. Every change by a session needs it.",
+    "schema": {"type": "string", "enum": ["1"]},
+}
 
 
 class ErrorBody(msgspec.Struct, frozen=True):
@@ -48,9 +57,9 @@ class ErrorBody(msgspec.Struct, frozen=True):
     error: str
 
 
-def openapi_route(operations: OperationTable) -> Route:
+def openapi_route(kinds: Sequence[type[AdminRequest[Any]]]) -> Route:
     """Returns the route of the description, which is public. It is generated at the first request."""
-    document = functools.cache(lambda: encode_admin_response(describe_api(operations)))
+    document = functools.cache(lambda: encode_admin_response(describe_api(kinds)))
 
     async def answer(_: Request) -> Response:
         return Response(document(), media_type="application/json")
@@ -58,9 +67,9 @@ def openapi_route(operations: OperationTable) -> Route:
     return Route(f"{API_PREFIX}/openapi.json", answer)
 
 
-def describe_api(operations: OperationTable) -> _Json:
-    """Returns the OpenAPI document for all operations that the admin listener accepts."""
-    kinds = [one.request for one in operations if one.request.audience != "local"]
+def describe_api(kinds: Sequence[type[AdminRequest[Any]]]) -> _Json:
+    """Returns the OpenAPI document for those of the operations that the admin listener accepts."""
+    kinds = [kind for kind in kinds if kind.audience != "local"]
     (error, *schemas), components = msgspec.json.schema_components(
         [ErrorBody, *kinds, *(kind.response_type() for kind in kinds)],
         ref_template="#/components/schemas/{name}",
@@ -69,11 +78,13 @@ def describe_api(operations: OperationTable) -> _Json:
     for kind, request, response in zip(kinds, schemas, schemas[len(kinds) :], strict=False):
         method, path = kind.route.split()
         operation = _describe_operation(kind, response)
-        if kind.is_change():
+        if method == "POST":
             is_required = any(field.required for field in msgspec.structs.fields(kind))
             operation["requestBody"] = {"required": is_required, **_content(request)}
         else:
             operation["parameters"] = _parameters(components.pop(request["$ref"].split("/")[-1]))
+        if kind.audience == "public":
+            operation |= {"security": [], "parameters": [_CONSOLE_PARAMETER]}
         paths.setdefault(API_PREFIX + path, {})[method.lower()] = operation
     errors = {status: {"description": text, **_content(error)} for status, text in _ERRORS.items()}
     return {

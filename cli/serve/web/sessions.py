@@ -1,0 +1,114 @@
+"""The routes with which a browser signs in and out, and with which any caller learns what it may do."""
+
+import math
+
+import trio
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from cli.serve.web.application import head_of, json_response, read_limited_body
+from cli.serve.web.attempts import SignInAttempts
+from cli.serve.web.authentication import WebAuthenticator
+from cli.serve.web.cookies import require_same_origin
+from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
+from cluster.admin.api.callers import CallerInfo, GetCaller, SignIn, SignOut
+from cluster.admin.encoding import decode_http_request
+from cluster.admin.service import AdminService, supervise_operation
+from ext.identity.credentials import NodeCredential
+from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
+
+SESSION_REQUESTS = (GetCaller, SignIn, SignOut)
+
+
+class SessionRoutes:
+    """Answers the SESSION_REQUESTS."""
+
+    def __init__(self, service: AdminService, authenticator: WebAuthenticator) -> None:
+        self._service, self._authenticator = service, authenticator
+        self._attempts = SignInAttempts()
+
+    def routes(self) -> list[Route]:
+        """Returns the routes."""
+        return [
+            Route(f"{API_PREFIX}/caller", self._get_caller),
+            Route(f"{API_PREFIX}/session", self._change_session, methods=["POST", "DELETE"]),
+        ]
+
+    async def _get_caller(self, request: Request) -> Response:
+        caller = await self._authenticator.authenticate(request, without_quorum=True)
+        decode_http_request(GetCaller, caller.head.parameters, b"")
+        return json_response(self._describe(caller))
+
+    async def _change_session(self, request: Request) -> Response:
+        require_same_origin(request)
+        return await (self._sign_in if request.method == "POST" else self._sign_out)(request)
+
+    async def _sign_in(self, request: Request) -> Response:
+        head = head_of(request)
+        form = decode_http_request(SignIn, head.parameters, await read_limited_body(request))
+        name = f"key/{form.access_key}" if form.access_key else f"user/{form.user}"
+        if wait := self._attempts.begin(name, head.remote, trio.current_time()):
+            seconds = math.ceil(wait)
+            error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
+            return json_response(error, 429, {"retry-after": str(seconds)})
+        stranger = AdminCaller("anonymous", name, remote=head.remote)
+        with supervise_operation(form, stranger, self._service.emit):
+            try:
+                credential = await self._verify(form)
+            except Exception:  # the secret was not checked
+                self._attempts.refund(name, head.remote)
+                raise
+            if credential is None:
+                raise AdminError(401, "the name or the secret is wrong, or the user is disabled")
+            self._attempts.succeed(name, head.remote)
+            caller = await self._authenticator.verify_bearer(
+                request, credential.bearer, without_quorum=True
+            )
+        response = json_response(self._describe(caller))
+        self._authenticator.cookie.write(response, request, credential.bearer)
+        return response
+
+    async def _verify(self, form: SignIn) -> NodeCredential | None:
+        credentials = self._authenticator.credentials
+        if (form.user or form.password) and (form.access_key or form.secret_key):
+            raise AdminError(400, "give a user and a password, or a key pair, but not both")
+        if form.access_key:
+            return await credentials.sign_in_with_key(form.access_key, form.secret_key)
+        return await credentials.sign_in(form.user, form.password)
+
+    async def _sign_out(self, request: Request) -> Response:
+        """Removes the cookie from the browser even if the session cannot be revoked."""
+        authenticator, response = self._authenticator, json_response(None)
+        try:
+            bearer = authenticator.cookie.read(request)
+            caller = await authenticator.verify_bearer(request, bearer, without_quorum=False)
+            with supervise_operation(SignOut(), caller.admin, self._service.emit):
+                await authenticator.credentials.sign_out(_credential_of(caller))
+        except AdminError as error:
+            if error.status != 401:
+                problem = f"this browser is signed out, but the session was not revoked: {error}"
+                response = json_response({"error": problem}, error.status)
+        authenticator.cookie.write(response, request, "")
+        return response
+
+    def _describe(self, caller: WebCaller) -> CallerInfo:
+        operations, credential = self._service.operations, _credential_of(caller)
+        actions = {one.request.action() for one in operations if not caller.refusal_of(one.request)}
+        actions.update(filter(caller.may, ROUTE_ACTIONS))
+        if not caller.has_quorum:
+            actions.intersection_update(outage_actions(operations))
+        return CallerInfo(
+            name=credential.name,
+            user=caller.identity.user,
+            account=caller.identity.owner,
+            kind=credential.kind,
+            expires_ms=credential.expires_ms,
+            actions=sorted(actions),
+            has_quorum=caller.has_quorum,
+        )
+
+
+def _credential_of(caller: WebCaller) -> NodeCredential:
+    assert isinstance(caller.credential, NodeCredential)
+    return caller.credential

@@ -1,0 +1,48 @@
+"""Messages about the caller of the admin listener. The listener answers them itself, so they are not in the table."""
+
+from cluster.admin.api.base import AdminRequest, AdminResponse
+
+# A browser sends a custom header to another origin only after a preflight request, which the listener never grants.
+CONSOLE_HEADER = "X-Storectl-Console"
+
+
+class CallerInfo(AdminResponse, frozen=True):
+    """Who a caller is, and what it may do now."""
+
+    name: str
+    user: str  # empty for the root key
+    account: str
+    kind: str  # of the credential: "key", "sign-in", "token" or "derived"
+    expires_ms: int | None
+    actions: list[str]
+    has_quorum: bool  # if not, `actions` has only those that show the health of the cluster
+
+
+class GetCaller(AdminRequest[CallerInfo], frozen=True):
+    """Returns who the caller is, and which admin actions it may use."""
+
+    route = "GET /caller"
+    audience = "authenticated"
+    works_without_quorum = True
+
+
+class SignIn(AdminRequest[CallerInfo], frozen=True):
+    """Starts a session of twelve hours, and sets its cookie.
+
+    Give either `user` and `password`, or `access_key` and `secret_key`. Failed attempts are limited.
+    """
+
+    route = "POST /session"
+    audience = "public"
+    unlogged = frozenset({"password", "secret_key"})
+    user: str = ""
+    password: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+
+
+class SignOut(AdminRequest[None], frozen=True):
+    """Ends the session of the cookie on all nodes, and removes the cookie."""
+
+    route = "DELETE /session"
+    audience = "public"
