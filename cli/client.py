@@ -1,6 +1,7 @@
-"""Sends admin requests to the node of a state directory, as JSON over HTTP on its Unix socket.
+"""Sends admin requests as JSON over HTTP, to the admin socket of a state directory or to a remote admin listener.
 
-This module imports nothing from the server, because that would slow down the start of every command.
+A `state` of None means the remote node that the running command names; see cli.target. This module imports nothing from
+the server, because that would slow down the start of every command.
 """
 
 import http.client
@@ -10,18 +11,26 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TypeVar, cast
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import msgspec
 
 from cli import exits
 from cli.exits import fail
-from cluster.admin.api.base import AdminError, AdminRequest
+from cli.target import find_endpoint, refuse_remote
+from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.base.unix_path import short_path
 from cluster.state.directory import SOCKET
 
 _R = TypeVar("_R")
-_EXIT_STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}
+_SECONDS = 90.0
+_EXIT_STATUSES = {
+    400: exits.CONFIG,
+    401: exits.FORBIDDEN,
+    403: exits.FORBIDDEN,
+    404: exits.NOT_FOUND,
+    503: exits.UNAVAILABLE,
+}
 
 
 def call_node(state: Path | None, request: AdminRequest[_R], *, if_silent: str = "") -> _R:
@@ -30,21 +39,35 @@ def call_node(state: Path | None, request: AdminRequest[_R], *, if_silent: str =
     `if_silent` replaces the message for a node that does not answer.
     """
     try:
-        return send_request(require_state(state), request)
+        return send_request(state, request)
     except AdminError as error:
-        fail(str(error), _EXIT_STATUSES.get(error.status, exits.FAILED))
+        fail(str(error), exit_status_of(error.status))
     except OSError as error:
-        fail(if_silent or f"no node answers at {state}: {error}", exits.UNREACHABLE)
+        fail(if_silent or describe_silence(state, error), exits.UNREACHABLE)
 
 
-def require_state(state: Path | None) -> Path:
-    """Returns the state directory. Ends the command if none was given."""
+def exit_status_of(http_status: int) -> int:
+    """Returns the exit status of a command whose request was refused."""
+    return _EXIT_STATUSES.get(http_status, exits.FAILED)
+
+
+def describe_silence(state: Path | None, error: OSError) -> str:
+    """Returns the message for a node that does not answer."""
+    return f"no node answers at {state or find_endpoint().url}: {error}"
+
+
+def require_state(state: Path | None, reason: str) -> Path:
+    """Returns the state directory for a command that cannot run remotely. Ends the command if none was given."""
+    refuse_remote(reason)
     if state is None:
-        fail("name the node's state directory with --state DIR or STORECTL_STATE", exits.USAGE)
+        fail(
+            f"name the node's state directory with --state DIR or STORECTL_STATE: {reason}",
+            exits.USAGE,
+        )
     return state
 
 
-def send_request(state: Path, request: AdminRequest[_R]) -> _R:
+def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
     """Executes a request, and waits up to 90 seconds for its response.
 
     Raises:
@@ -53,26 +76,40 @@ def send_request(state: Path, request: AdminRequest[_R]) -> _R:
     """
     method, target = request.route.split()
     fields, body = msgspec.to_builtins(request), ""
+    headers = {"content-type": "application/json"}
     if request.is_change():
         body = json.dumps(fields)
     elif given := {name: value for name, value in fields.items() if value is not None}:
-        target += "?" + urlencode(given, doseq=True, errors="surrogateescape")
+        target += "?" + urlencode(given, doseq=True, errors="surrogateescape", quote_via=quote)
     try:
-        with exchange(state, method, target, {}, body.encode()) as response:
+        with exchange(state, method, target, headers, body.encode()) as response:
+            if response.getheader("content-type") != "application/json":
+                raise OSError(
+                    f"the response (status {response.status}) is not from an admin listener: is this the S3 port?"
+                )
             content = json.loads(response.read())
         if response.status != 200:
             raise AdminError(response.status, content["error"])
         return cast("_R", msgspec.convert(content, request.response_type()))
-    except (ValueError, msgspec.ValidationError) as error:
+    except (ValueError, KeyError, TypeError, msgspec.ValidationError) as error:
         raise OSError(f"the response is incomplete, or from another version: {error}") from error
 
 
 @contextmanager
 def exchange(
-    state: Path, method: str, target: str, headers: Mapping[str, str], body: bytes
+    state: Path | None, method: str, target: str, headers: Mapping[str, str], body: bytes
 ) -> Iterator[http.client.HTTPResponse]:
     """Sends an HTTP request for a target such as "/drives?node=a", and yields the response. Raises OSError."""
-    connection = _UnixConnection(state)
+    target = API_PREFIX + target
+    connection: http.client.HTTPConnection
+    if state is not None:
+        connection = _UnixConnection(state)
+    else:
+        from cli import remote  # noqa: PLC0415 - local commands need not wait for it
+
+        endpoint = find_endpoint()
+        headers = remote.credential_headers(endpoint, method, target, headers, body)
+        connection = remote.connect_to(endpoint, _SECONDS)
     try:
         connection.request(method, target, body or None, dict(headers))
         yield connection.getresponse()
@@ -84,7 +121,7 @@ def exchange(
 
 class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, state: Path) -> None:
-        super().__init__("localhost", timeout=90)
+        super().__init__("localhost", timeout=_SECONDS)
         self._state = state
 
     def connect(self) -> None:

@@ -12,9 +12,10 @@ OK = 0
 FAILED = 1  # the command was understood, but has failed
 USAGE = 2  # the command line is wrong (click's own status)
 CONFIG = 3  # a setting, directory, key or policy cannot be used; the message says what to do
-UNREACHABLE = 4  # no node answers at that state directory
+UNREACHABLE = 4  # no node answers at that state directory or endpoint
 NOT_FOUND = 5  # the named user, key or object does not exist
 UNAVAILABLE = 6  # the cluster cannot answer now: a quorum is lost, or a required node is down
+FORBIDDEN = 7  # the credential is invalid, or is not allowed the operation
 
 
 def fail(message: str, status: int) -> NoReturn:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 import click
 
 from cli.exits import CONFIG, fail
+from cli.target import remote_options
 
 # The module and the name of each group of commands.
 _GROUPS = {
@@ -14,6 +15,7 @@ _GROUPS = {
     "bucket": ("cli.commands.buckets", "bucket"),
     "chaos": ("cli.chaos.commands", "chaos"),
     "cluster": ("cli.commands.cluster", "cluster_group"),
+    "completion": ("cli.commands.remote", "completion"),
     "config": ("cli.commands.cluster", "config_group"),
     "drive": ("cli.commands.drives", "drive"),
     "encryption-key": ("cli.commands.access", "encryption_key"),
@@ -23,9 +25,11 @@ _GROUPS = {
     "node": (__name__, "node"),
     "object": ("cli.commands.cluster", "object_group"),
     "policy": ("cli.commands.access", "policy"),
+    "profile": ("cli.commands.remote", "profile"),
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
     "user": ("cli.commands.access", "user"),
+    "whoami": ("cli.commands.remote", "whoami"),
 }
 _NODE_COMMANDS = {
     "accept-clock": ("cli.commands.nodes", "node_accept_clock"),
@@ -91,12 +95,17 @@ def node() -> None:
     commands=_Commands(_GROUPS, "storectl.commands"),
     context_settings={"help_option_names": ["-h", "--help"]},
 )
+@remote_options(hidden=False)
 @click.version_option(package_name="storectl")
 def main() -> None:
     """An S3-compatible object store that runs as a cluster of equal peers.
 
+    A command addresses the node of --state on this machine, or any node of a cluster by --endpoint or --profile. An
+    endpoint takes its credential from STORECTL_TOKEN, or from STORECTL_ACCESS_KEY and STORECTL_SECRET_KEY, or from the
+    variables of the AWS CLI.
+
     Exit statuses: 0 success, 1 failure, 2 wrong command line, 3 a setting, directory, key or policy cannot be used,
-    4 no node answers, 5 not found, 6 a quorum is lost or a required node is down.
+    4 no node answers, 5 not found, 6 a quorum is lost or a required node is down, 7 access is denied.
     """
 
 

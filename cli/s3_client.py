@@ -7,10 +7,8 @@ from urllib.parse import quote, urlencode
 from xml.etree import ElementTree as ET
 
 from cli import exits
-from cli.client import exchange, require_state
+from cli.client import describe_silence, exchange, exit_status_of
 from cli.exits import fail
-
-_EXIT_STATUSES = {400: exits.CONFIG, 404: exits.NOT_FOUND, 503: exits.UNAVAILABLE}
 
 
 class S3Refusal(Exception):  # noqa: N818 - S3Error is the server's class
@@ -51,20 +49,19 @@ def call_s3(
     account: str = "*",
 ) -> S3Answer:
     """Like `send_s3`, but ends the command if the node refuses the request or does not answer."""
-    node = require_state(state)
     try:
         return send_s3(
-            node, method, bucket, key, query=query, headers=headers, body=body, account=account
+            state, method, bucket, key, query=query, headers=headers, body=body, account=account
         )
     except S3Refusal as error:
         subject = f"{bucket}: " if bucket else ""
-        fail(f"{subject}{error}", _EXIT_STATUSES.get(error.status, exits.FAILED))
+        fail(f"{subject}{error}", exit_status_of(error.status))
     except OSError as error:
-        fail(f"no node answers at {node}: {error}", exits.UNREACHABLE)
+        fail(describe_silence(state, error), exits.UNREACHABLE)
 
 
 def send_s3(
-    state: Path,
+    state: Path | None,
     method: str,
     bucket: str = "",
     key: str = "",

@@ -17,6 +17,7 @@ from cli.client import call_node, require_state
 from cli.commands.options import JSON, STATE
 from cli.exits import fail
 from cli.output.console import show
+from cli.target import refuse_remote
 from cluster.admin.api.base import AdminError
 from cluster.admin.api.faults import DriveFaultKind
 from cluster.admin.api.status import GetClusterStatus
@@ -24,6 +25,7 @@ from cluster.admin.api.status import GetClusterStatus
 _OWN_STORE = click.option(
     "--i-may-lose-data", is_flag=True, help="Inject the fault even if `storectl chaos` did not create the store."
 )  # fmt: skip
+_ONLY_LOCAL = "faults are injected only on the node's own machine"
 
 
 @click.group(invoke_without_command=True)
@@ -63,6 +65,7 @@ def chaos(
     Without a subcommand, it starts a cluster of three nodes in temporary directories, and injects faults into it. The
     exit status is 1 if data was lost, or the store did not recover.
     """
+    refuse_remote(_ONLY_LOCAL)
     if context.invoked_subcommand is not None:
         return
     from cli.chaos import report  # noqa: PLC0415 - slow to load
@@ -106,7 +109,7 @@ def chaos_node() -> None:
 
 def _find_store(state: Path | None, *, i_may_lose_data: bool) -> Path:
     """Returns the state directory. Exits unless faults may be injected into its store."""
-    state = require_state(state)
+    state = require_state(state, _ONLY_LOCAL)
     if not i_may_lose_data and not any(
         (directory / faults.MARK).exists() for directory in state.absolute().parents
     ):

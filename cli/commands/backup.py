@@ -117,6 +117,7 @@ def replace_key(*, yes: bool, state: Path | None, as_json: bool) -> None:
 
     The node must be running, and waiting for its master key. Secrets that can still be decrypted are not changed.
     """
+    state = require_state(state, "no credential can be verified without the master key")
     if not yes:
         click.confirm(
             "The root key pair and all access keys whose secrets are lost get new secrets, which you have to pass on "
@@ -194,7 +195,8 @@ def _read_passphrase(file: Path | None, *, is_new: bool) -> str:
 
 
 def _state_directory(state: Path | None) -> StateDirectory:
-    return StateDirectory(require_state(state).absolute())
+    reason = "it works on the secrets in the state directory, which the admin API never transfers"
+    return StateDirectory(require_state(state, reason).absolute())
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from cli.commands.recovery import recover, resume_collection
 from cli.exits import fail
 from cli.output.console import show, table
 from cli.output.status import print_cluster_status, print_object
+from cli.target import refuse_remote
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObject
 from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
@@ -87,6 +88,7 @@ def config_group() -> None:
 @JSON
 def config_show(*, config_file: Path | None, as_json: bool) -> None:
     """Show every setting with its value, default and meaning."""
+    refuse_remote("it reads the settings on this machine")
     try:
         config = load_config(config_file, os.environ, {})
     except ConfigError as error:
@@ -112,6 +114,7 @@ def _print_settings(rows: list[dict[str, Any]]) -> None:
 @CONFIG_FILE
 def config_check(config_file: Path | None) -> None:
     """Validate the settings, and explain the first error."""
+    refuse_remote("it reads the settings on this machine")
     try:
         config = load_config(config_file, os.environ, {})
         _ = config.address
@@ -119,10 +122,12 @@ def config_check(config_file: Path | None) -> None:
             expand_drives(config.drives)
         if config.erasure:
             parse_profile(config.erasure)
-        if config.extensions or config.extension_settings:
+        if config.extensions or config.extension_settings or config.disabled_extensions:
             from ext.loading import load_extensions  # noqa: PLC0415 - it imports the whole server
 
-            load_extensions(config.extensions, config.extension_settings)
+            load_extensions(
+                config.extensions, config.extension_settings, config.disabled_extensions
+            )
     except ConfigError as error:
         fail(str(error), exits.CONFIG)
     print("the configuration is valid")

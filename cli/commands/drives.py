@@ -27,7 +27,7 @@ def drive() -> None:
     """List, replace, add and retire drives.
 
     A drive is named by its path or by the beginning of its id, as `drive list` shows them. If several nodes use a path,
-    it means the drive of the node of --state. Any node accepts commands for the drives of all nodes.
+    it means the drive of the node that is asked. Any node accepts commands for the drives of all nodes.
     """
 
 
@@ -136,7 +136,7 @@ def drive_add(
     The node remembers them across restarts. As soon as there are enough free drives, they form a new erasure set. Until
     then they are spares for `drive replace`.
     """
-    paths = [str(Path(directory).absolute()) for directory in directories]
+    paths = [str(Path(one).absolute()) if state else one for one in directories]
     planned = [call_node(state, api.PlanDriveAddition(path, node, force)) for path in paths]
     for one in () if as_json else planned:
         paragraph(

@@ -1,6 +1,9 @@
 """`storectl heal` and `storectl scrub`: control the background work that repairs and verifies data."""
 
 import math
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 import click
@@ -9,9 +12,11 @@ from cli import exits
 from cli.client import call_node
 from cli.commands.options import JSON, STATE, absolute_drive
 from cli.exits import fail
-from cli.output.console import paragraph, show
+from cli.output.console import WorkLeft, follow_progress, paragraph, show
 from cli.output.healing import print_background_state, print_repairs, print_scrubs
 from cluster.admin.api import healing as api
+from cluster.admin.api.drives import GetDrive
+from cluster.admin.api.status import GetClusterStatus
 
 
 @click.group()
@@ -20,10 +25,13 @@ def heal() -> None:
 
 
 @heal.command("status")
+@click.option("--wait", is_flag=True, help="First wait until no shard is missing.")
 @STATE
 @JSON
-def heal_status(*, state: Path | None, as_json: bool) -> None:
+def heal_status(*, wait: bool, state: Path | None, as_json: bool) -> None:
     """Show the missing shards of each drive, and any unreadable objects."""
+    if wait:
+        _wait(partial(_poll_repairs, state), "no shard is missing", quiet=as_json)
     show(call_node(state, api.GetRepairStatus()), print_repairs, as_json=as_json)
 
 
@@ -69,9 +77,10 @@ def scrub() -> None:
 
 @scrub.command("start")
 @click.argument("drive", default="")
+@click.option("--wait", is_flag=True, help="Wait until the scrub has ended, and show its findings.")
 @STATE
 @JSON
-def scrub_start(*, drive: str, state: Path | None, as_json: bool) -> None:
+def scrub_start(*, drive: str, wait: bool, state: Path | None, as_json: bool) -> None:
     """Verify the data of all drives, or of DRIVE, now.
 
     The scrub runs as fast as client traffic allows. Without this command, each drive is scrubbed once within `healing.scrub_days`.
@@ -82,7 +91,16 @@ def scrub_start(*, drive: str, state: Path | None, as_json: bool) -> None:
         if done.paused:
             print_background_state(done)
 
-    show(call_node(state, api.StartScrub(absolute_drive(drive))), print_start, as_json=as_json)
+    drive = absolute_drive(drive)
+    if not wait:
+        show(call_node(state, api.StartScrub(drive)), print_start, as_json=as_json)
+        return
+    only = call_node(state, GetDrive(drive)).drive if drive else None
+    rows = call_node(state, api.GetScrubStatus()).drives
+    before = {row.drive: row.begun_ms for row in rows if only in {None, row.drive}}
+    call_node(state, api.StartScrub(drive))
+    _wait(partial(_poll_scrubs, state, before), "the scrub has ended", quiet=as_json)
+    show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)
 
 
 @scrub.command("status")
@@ -91,3 +109,44 @@ def scrub_start(*, drive: str, state: Path | None, as_json: bool) -> None:
 def scrub_status(*, state: Path | None, as_json: bool) -> None:
     """Show the progress, expected end and findings of each drive's scrub."""
     show(call_node(state, api.GetScrubStatus()), print_scrubs, as_json=as_json)
+
+
+def _wait(poll: Callable[[], WorkLeft | None], end: str, *, quiet: bool) -> None:
+    if not follow_progress(poll, end, quiet=quiet):
+        sys.exit(exits.FAILED)
+
+
+def _poll_repairs(state: Path | None) -> WorkLeft | None:
+    """Ends the command if the repair cannot finish without the operator."""
+    status = call_node(state, GetClusterStatus())
+    drives = [drive for drive in status.drives if drive.set is not None]
+    if status.unreadable.objects:
+        fail("some objects cannot be repaired now: `storectl heal status` lists them", exits.FAILED)
+    if status.missing_shards == 0 and all(drive.is_complete for drive in drives):
+        return None
+    _refuse_pause(call_node(state, api.GetScrubStatus()))
+    if out := [drive for drive in drives if drive.missing_shards is None]:
+        return WorkLeft(f"waiting for drive {out[0].drive[:8]}, which is {out[0].state}")
+    return WorkLeft(f"missing shards: {status.missing_shards}", status.missing_shards)
+
+
+def _poll_scrubs(state: Path | None, before: Mapping[str, int | None]) -> WorkLeft | None:
+    """`before` has the start of each drive's previous pass. Drives that report no progress are left out."""
+    report = call_node(state, api.GetScrubStatus())
+    left = [
+        1.0 if row.begun_ms == before[row.drive] else 1 - row.progress
+        for row in report.drives
+        if row.drive in before and row.progress is not None
+    ]
+    if not left:
+        fail("none of the drives is in service: see `storectl drive list`", exits.UNAVAILABLE)
+    if not any(left):
+        return None
+    _refuse_pause(report)
+    description = f"drives that are being scrubbed: {sum(map(bool, left))}"
+    return WorkLeft(description, math.ceil(1000 * sum(left)))
+
+
+def _refuse_pause(report: api.ScrubReport) -> None:
+    if report.paused:
+        fail("background work is paused: `storectl heal resume` lets it continue", exits.FAILED)

@@ -76,9 +76,10 @@ def node_accept_clock(*, node: str, state: Path | None, as_json: bool) -> None:
     show(clock, lambda _: paragraph(text), as_json=as_json)
 
 
-def _find_nodes(state: Path | None, name: str) -> list[str]:
-    """Returns the id of the named node, or the ids of all nodes of the named machine."""
-    return [str(row.node) for row in call_node(state, api.FindNodes(name))]
+def _find_nodes(state: Path | None, typed: str) -> tuple[list[str], str]:
+    """Returns the id of the named node or the ids of all nodes of the named machine, and the name to show."""
+    rows = call_node(state, api.FindNodes(typed))
+    return [str(row.node) for row in rows], rows[0].name if len(rows) == 1 else typed
 
 
 @click.command("remove")
@@ -92,7 +93,7 @@ def node_remove(*, name: str, yes: bool, state: Path | None, as_json: bool) -> N
     NODE is a name from `node list`, a peer address, an id, or the name of a machine. The command is refused while the
     node's drives are in erasure sets: use `node retire` first.
     """
-    nodes = _find_nodes(state, name)
+    nodes, name = _find_nodes(state, name)
     listed = ", ".join(call_node(state, api.PlanNodeRemoval(node)).name for node in nodes)
     if not as_json:
         paragraph(f"This removes {listed} permanently. To join again, a node needs empty drives.")
@@ -117,7 +118,7 @@ def node_retire(
     the same way. Afterwards, remove the node with `node remove`. NODE is a name from `node list`, a peer address, an
     id, or the name of a machine.
     """
-    nodes = _find_nodes(state, name)
+    nodes, name = _find_nodes(state, name)
     if stop:
         kept = [call_node(state, api.CancelNodeRetirement(node)) for node in nodes]
         show(kept, lambda _: paragraph(f"node {name} keeps its remaining drives"), as_json=as_json)
@@ -163,7 +164,7 @@ def node_ok_to_stop(
     """Check that all objects stay readable and writable without a node.
 
     The exit status is 1 if they do not. NODE is a name from `node list`, a peer address, an id, or the name of a
-    machine; the default is the node of --state. Nothing is changed or reserved, so before a restart use `node
+    machine; the default is the node that is asked. Nothing is changed or reserved, so before a restart use `node
     maintenance on`, which makes the same check.
     """
     seconds = timeout if timeout is not None else math.inf if wait else 0

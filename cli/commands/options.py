@@ -2,20 +2,26 @@
 
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
 from cli import exits
 from cli.exits import fail
+from cli.target import choose_state, is_remote, remote_options
 
-STATE = click.option(
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+_state_option = partial(
+    click.option,
     "--state",
     envvar="STORECTL_STATE",
     type=click.Path(path_type=Path, readable=False),  # the commands give better advice than click
     help="The node's state directory (or STORECTL_STATE).",
 )
+LOCAL_STATE = _state_option()  # for a command that cannot run remotely
 JSON = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 CONFIG_FILE = click.option(
     "--config", "config_file", type=click.Path(path_type=Path), help="A TOML file with settings."
@@ -27,10 +33,18 @@ NO_WAIT = click.option(
     help="Return as soon as the work has begun. It continues in the background, even across restarts.",
 )
 TARGET_NODE = click.option(
-    "--node", default="", metavar="NODE", help="Act on this node instead of the node of --state."
+    "--node", default="", metavar="NODE", help="Act on this node instead of the one that is asked."
 )
 
 _SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
+
+
+def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
+    """Gives a command the parameter `state`, which is None if the command addresses a remote node.
+
+    The options for that are accepted here, too, but only `storectl --help` lists them.
+    """
+    return remote_options(hidden=True)(_state_option(callback=choose_state)(command))
 
 
 def confirm(*, yes: bool) -> None:
@@ -43,7 +57,9 @@ def confirm(*, yes: bool) -> None:
 
 
 def absolute_drive(name: str) -> str:
-    """Makes the path of a drive absolute, and leaves the id of a drive unchanged."""
+    """Makes the path of a drive absolute. Leaves the id of a drive, and a path on a remote node, unchanged."""
+    if is_remote():
+        return name
     return str(Path(name).absolute()) if "/" in name or (name and Path(name).is_dir()) else name
 
 

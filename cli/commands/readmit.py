@@ -9,7 +9,7 @@ import click
 from msgspec.structs import asdict
 
 from cli import exits
-from cli.client import call_node, require_state
+from cli.client import call_node
 from cli.commands.options import JSON, STATE, TARGET_NODE, absolute_drive
 from cli.exits import fail
 from cli.output.console import paragraph, show
@@ -48,13 +48,12 @@ def drive_readmit(
     """
     if bool(names) == everything:
         fail("name the drives to readmit, or give --all", exits.USAGE)
-    state = require_state(state)
-    if not (state / NODE_FILE).exists():
+    if state is not None and not (state / NODE_FILE).exists():
         fail(f"no node has been started with the state directory {state}", exits.CONFIG)
     try:
-        if node or _is_running(state):
+        if state is None or node or _is_running(state):
             request = ReadmitDrives(tuple(map(absolute_drive, names)), node)
-            rows = call_node(state, request, if_silent="" if node else _NOT_ANSWERING)
+            rows = call_node(state, request, if_silent="" if node or not state else _NOT_ANSWERING)
         else:
             rows = _verify_stopped(state, _select(state, names))
     except ConfigError as error:

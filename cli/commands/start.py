@@ -6,8 +6,9 @@ from pathlib import Path
 import click
 
 from cli import exits
-from cli.commands.options import CONFIG_FILE, STATE
+from cli.commands.options import CONFIG_FILE, LOCAL_STATE
 from cli.exits import fail
+from cli.target import refuse_remote
 
 
 @click.command("start")
@@ -50,7 +51,7 @@ from cli.exits import fail
     metavar="N",
     help="The number of processes that serve clients. The default depends on the cores and the memory.",
 )
-@STATE
+@LOCAL_STATE
 @click.option(
     "--erasure", metavar="K+M", help="The numbers of data and parity shards, such as 4+2."
 )
@@ -108,6 +109,7 @@ def node_start(
     With a new state directory and empty drives, the node first forms a new store, or joins one. A restart needs neither
     --bootstrap nor --seed, but accepts them.
     """
+    refuse_remote("it starts a node on this machine")
     flags = {
         "drives": drives or None,
         "name": name,

@@ -12,11 +12,12 @@ import click
 
 from cli import exits
 from cli.commands.backup import PASSPHRASE, read_backup
-from cli.commands.options import JSON, STATE
+from cli.commands.options import JSON, LOCAL_STATE
 from cli.exits import fail
 from cli.output.console import paragraph
 from cli.output.text import escaped, format_size
 from cli.salvage.output import MANIFEST_FILE, read_manifest
+from cli.target import refuse_remote
 from cluster.base.errors import ConfigError
 from cluster.state.config import expand_drives
 from cluster.state.directory import StateDirectory
@@ -48,7 +49,7 @@ if TYPE_CHECKING:
     help="A file from `cluster backup`, to decrypt encrypted objects. --state works too.",
 )
 @PASSPHRASE
-@STATE
+@LOCAL_STATE
 @JSON
 def salvage_command(
     *,
@@ -73,6 +74,7 @@ def salvage_command(
     from cli.salvage.run import Selection, salvage  # noqa: PLC0415 - slow to load
     from cli.serve.machine import raise_open_file_limit  # noqa: PLC0415 - slow to load
 
+    refuse_remote("it reads the drives of a stopped store")
     os.umask(0o077)  # the objects are written decrypted
     raise_open_file_limit()
     try:

@@ -12,13 +12,13 @@ from cli.serve.web.attempts import SignInAttempts
 from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.cookies import require_same_origin
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
-from cluster.admin.api.callers import CallerInfo, GetCaller, SignIn, SignOut
+from cluster.admin.api.callers import CallerInfo, EndSession, GetCaller, StartSession
 from cluster.admin.encoding import decode_http_request
 from cluster.admin.service import AdminService, supervise_operation
 from ext.identity.credentials import NodeCredential
 from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
 
-SESSION_REQUESTS = (GetCaller, SignIn, SignOut)
+SESSION_REQUESTS = (GetCaller, StartSession, EndSession)
 
 
 class SessionRoutes:
@@ -46,7 +46,7 @@ class SessionRoutes:
 
     async def _sign_in(self, request: Request) -> Response:
         head = head_of(request)
-        form = decode_http_request(SignIn, head.parameters, await read_limited_body(request))
+        form = decode_http_request(StartSession, head.parameters, await read_limited_body(request))
         name = f"key/{form.access_key}" if form.access_key else f"user/{form.user}"
         if wait := self._attempts.begin(name, head.remote, trio.current_time()):
             seconds = math.ceil(wait)
@@ -69,7 +69,7 @@ class SessionRoutes:
         self._authenticator.cookie.write(response, request, credential.bearer)
         return response
 
-    async def _verify(self, form: SignIn) -> NodeCredential | None:
+    async def _verify(self, form: StartSession) -> NodeCredential | None:
         credentials = self._authenticator.credentials
         if (form.user or form.password) and (form.access_key or form.secret_key):
             raise AdminError(400, "give a user and a password, or a key pair, but not both")
@@ -83,7 +83,7 @@ class SessionRoutes:
         try:
             bearer = authenticator.cookie.read(request)
             caller = await authenticator.verify_bearer(request, bearer, without_quorum=False)
-            with supervise_operation(SignOut(), caller.admin, self._service.emit):
+            with supervise_operation(EndSession(), caller.admin, self._service.emit):
                 await authenticator.credentials.sign_out(_credential_of(caller))
         except AdminError as error:
             if error.status != 401:

@@ -1,9 +1,14 @@
 """Messages about the caller of the admin listener. The listener answers them itself, so they are not in the table."""
 
+from typing import Annotated
+
+import msgspec
+
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 # A browser sends a custom header to another origin only after a preflight request, which the listener never grants.
 CONSOLE_HEADER = "X-Storectl-Console"
+_LoggedName = Annotated[str, msgspec.Meta(max_length=128)]
 
 
 class CallerInfo(AdminResponse, frozen=True):
@@ -26,7 +31,7 @@ class GetCaller(AdminRequest[CallerInfo], frozen=True):
     works_without_quorum = True
 
 
-class SignIn(AdminRequest[CallerInfo], frozen=True):
+class StartSession(AdminRequest[CallerInfo], frozen=True):
     """Starts a session of twelve hours, and sets its cookie.
 
     Give either `user` and `password`, or `access_key` and `secret_key`. Failed attempts are limited.
@@ -35,13 +40,13 @@ class SignIn(AdminRequest[CallerInfo], frozen=True):
     route = "POST /session"
     audience = "public"
     unlogged = frozenset({"password", "secret_key"})
-    user: str = ""
+    user: _LoggedName = ""
     password: str = ""
-    access_key: str = ""
+    access_key: _LoggedName = ""
     secret_key: str = ""
 
 
-class SignOut(AdminRequest[None], frozen=True):
+class EndSession(AdminRequest[None], frozen=True):
     """Ends the session of the cookie on all nodes, and removes the cookie."""
 
     route = "DELETE /session"

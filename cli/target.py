@@ -1,0 +1,131 @@
+"""Decides which node a command addresses: that of a state directory, or a remote one.
+
+A flag takes precedence over the environment, and the profile "default" applies if neither names a node. A command gets
+the state directory as its parameter `state`, which is None if it addresses a remote node.
+"""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+from click.core import ParameterSource
+from msgspec.structs import replace
+
+from cli import exits
+from cli.exits import fail
+from cluster.base.errors import ConfigError
+
+if TYPE_CHECKING:
+    from cli.profiles import Endpoint
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+_FLAGS = "storectl.remote"  # the key of the remote options in the context's `meta`
+_VARIABLES = {name: f"STORECTL_{name.upper()}" for name in ("endpoint", "profile", "ca_file")}
+
+
+def remote_options(*, hidden: bool) -> Callable[[_F], _F]:
+    """Returns a decorator that adds --endpoint, --profile and --ca-file. The command does not get their values."""
+    options = (
+        ("--ca-file", "FILE", "The certificate authorities to trust for the endpoint, in PEM"),
+        ("--profile", "NAME", "An endpoint and a credential that `storectl profile set` has saved"),
+        ("--endpoint", "URL", "The admin listener of any node of the cluster"),
+    )
+
+    def decorate(command: _F) -> _F:
+        for flag, metavar, text in options:
+            command = click.option(
+                flag,
+                metavar=metavar,
+                help=f"{text} (or {_VARIABLES[flag[2:].replace('-', '_')]}).",
+                hidden=hidden,
+                expose_value=False,
+                is_eager=True,  # before --state, which depends on them
+                callback=_remember,
+                shell_complete=complete_profile if flag == "--profile" else None,
+            )(command)
+        return command
+
+    return decorate
+
+
+def choose_state(context: click.Context, _: click.Parameter, state: Path | None) -> Path | None:
+    """The callback of --state. Returns None if the command addresses a remote node."""
+    is_flag = context.get_parameter_source("state") is ParameterSource.COMMANDLINE
+    if state is None or context.resilient_parsing:
+        return state
+    if _has_remote_flag(context):
+        if is_flag:
+            raise click.UsageError("give --state or a remote endpoint, not both")
+        return None
+    for variable in () if is_flag else (_VARIABLES["endpoint"], _VARIABLES["profile"]):
+        if os.environ.get(variable):
+            raise click.UsageError(f"STORECTL_STATE and {variable} are both set: unset one")
+    return state
+
+
+def refuse_remote(reason: str) -> None:
+    """Ends a command that works only on a node's own machine if a flag names a remote node."""
+    context = click.get_current_context()
+    if _has_remote_flag(context):
+        fail(f"`{context.command_path}` cannot run remotely, because {reason}", exits.USAGE)
+
+
+def is_remote() -> bool:
+    """Returns whether the running command has no state directory, so that its paths are another machine's."""
+    return click.get_current_context().params.get("state") is None
+
+
+def find_endpoint() -> "Endpoint":
+    """Returns the remote node of the running command. Ends the command if none is named, or it cannot be used."""
+    from cli import profiles  # noqa: PLC0415 - local commands need not wait for it
+
+    context = click.get_current_context()
+    flags = context.meta.get(_FLAGS, {})
+    given = {name: os.environ.get(variable, "") for name, variable in _VARIABLES.items()}
+    if _has_remote_flag(context):
+        given |= {"endpoint": "", "profile": ""}
+    given |= flags
+    try:
+        if given["endpoint"] and not given["profile"]:
+            endpoint = profiles.endpoint_from_environment(given["endpoint"], os.environ)
+        else:
+            found = profiles.read_profiles().get(given["profile"] or profiles.DEFAULT_PROFILE)
+            if found is None and given["profile"]:
+                fail(
+                    f"there is no profile {given['profile']} in {profiles.profiles_path()}",
+                    exits.CONFIG,
+                )
+            if found is None:
+                fail(
+                    "name the node's state directory with --state DIR or STORECTL_STATE, or a remote node with "
+                    "--endpoint URL or --profile NAME",
+                    exits.USAGE,
+                )
+            endpoint = replace(found, url=profiles.normalize_url(given["endpoint"] or found.url))
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
+    return replace(endpoint, ca_file=flags.get("ca_file") or endpoint.ca_file or given["ca_file"])
+
+
+def complete_profile(_context: click.Context, _: click.Parameter, typed: str) -> list[str]:
+    """Completes the name of a profile in a shell."""
+    from cli.profiles import read_profiles  # noqa: PLC0415 - local commands need not wait for it
+
+    try:
+        return [name for name in read_profiles() if name.startswith(typed)]
+    except ConfigError:
+        return []
+
+
+def _remember(context: click.Context, option: click.Parameter, value: str | None) -> None:
+    if value == "":  # probably an unset variable of a script, which must not select another cluster
+        raise click.BadParameter("it is empty")
+    if value is not None:
+        context.meta.setdefault(_FLAGS, {})[option.name] = value
+
+
+def _has_remote_flag(context: click.Context) -> bool:
+    return not {"endpoint", "profile"}.isdisjoint(context.meta.get(_FLAGS, ()))
