@@ -116,6 +116,7 @@ class LocalDrive:
         )
         self._apply_layout(directory.control.layout)
         self._rows = ShardRows(self._registers, self._commits, self._reads)
+        self._rows.on_damage = self.health.report_damage
         self._shards = ShardReads(
             self.root, cluster, files, threads, self._rows,
             bad_shards_allowed=settings.bad_shards_allowed, on_broken=self.health.fail,

@@ -4,6 +4,7 @@ A failed write or fsync is never retried, because a second fsync can report succ
 al., "Can Applications Recover from fsync Failures?", 2020).
 """
 
+import math
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from cluster.drives.drive import ANSWERING, FULL, DriveError, DriveFullError, Dr
 from cluster.drives.os_errors import ErrorClass, classify_error
 
 _OUT = frozenset(DriveState) - ANSWERING
+_DAMAGE_EVENT_SECONDS = 10.0  # a disk that has lost a million files must not flood the log
 
 
 class DriveTakenOut(msgspec.Struct, frozen=True):
@@ -36,6 +38,15 @@ class DriveSpaceChanged(msgspec.Struct, frozen=True):
     reason: str
 
 
+class ShardDamaged(msgspec.Struct, frozen=True):
+    """Event: a shard was found corrupt or missing, and is queued for repair. At most one in ten seconds per drive."""
+
+    drive: DriveId
+    path: str
+    reason: str
+    total: int  # such findings since the drive was opened
+
+
 class DriveHealth:
     """The state of one open drive. All parts of the drive read it, and report errors to it."""
 
@@ -44,6 +55,7 @@ class DriveHealth:
         self._when_out: tuple[Callable[[str], None], ...] = ()
         self.state, self.reason = DriveState.ACTIVE, ""
         self.out_of_service = trio.Event()  # `state` and `reason` say why
+        self._damaged, self._damage_reported_at = 0, -math.inf
 
     def when_out(self, *calls: Callable[[str], None]) -> None:
         """Sets the callbacks that fail pending work. They receive the reason when the drive leaves service."""
@@ -78,6 +90,13 @@ class DriveHealth:
         if (state, reason) != (self.state, self.reason):
             self.set_state(state, reason)
             self._emit(DriveSpaceChanged(self._drive, str(self._root), state, reason))
+
+    def report_damage(self, reason: str) -> None:
+        """Counts a shard that could not be read, and emits an event unless there has just been one."""
+        self._damaged += 1
+        if trio.current_time() - self._damage_reported_at >= _DAMAGE_EVENT_SECONDS:
+            self._damage_reported_at = trio.current_time()
+            self._emit(ShardDamaged(self._drive, str(self._root), reason, self._damaged))
 
     def handle_write_error(self, error: OSError) -> DriveError:
         """Updates the state after a failed shard write, and returns the error to raise to the writer."""

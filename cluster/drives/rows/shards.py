@@ -49,6 +49,7 @@ class ShardRows:
         self._registers, self._commits, self._reads = registers, commits, reads
         self._no_garbage = KnownEmpty(commits)
         self._removing: set[ShardKey] = set()
+        self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs a read on the index. Raises DriveError."""
@@ -111,6 +112,7 @@ class ShardRows:
         shard = header.data_id, header.position
         if not self._commits.failed and shard not in self._removing:
             _DAMAGED.add()
+            self.on_damage(reason)
             self._commits.batch.heal[shard] = (header.owner, reason)
             self._commits.schedule()
 
