@@ -7,7 +7,7 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl nginx-light
+DEBIAN_PACKAGES := rclone restic curl nginx-light chromium
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 

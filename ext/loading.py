@@ -12,7 +12,9 @@ from ext.api import Extension
 
 _ENTRY_POINT_GROUP = "storectl.extensions"
 # The setup functions of the extensions that every node loads, as "module:function" by name.
-BUILT_IN_EXTENSIONS: Mapping[str, str] = {}
+BUILT_IN_EXTENSIONS: Mapping[str, str] = {
+    "console": "ext.console.extension:setup_console",
+}
 
 
 def load_extensions(

@@ -2,7 +2,7 @@
 
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.drives import DriveInfo
-from cluster.admin.api.healing import ScrubSummary
+from cluster.admin.api.healing import BackgroundState, ScrubSummary
 from cluster.admin.api.nodes import NodeInfo
 
 
@@ -55,6 +55,7 @@ class ClusterStatus(AdminResponse, frozen=True):
     drives: list[DriveInfo]  # those in erasure sets, and the other drives of this node
     missing_shards: int | None  # the total length of all repair queues; null if it is unknown
     scrub: ScrubSummary
+    background: BackgroundState
     warnings: list[str]
 
 

@@ -31,7 +31,7 @@ async def _get_repair_status(context: AdminContext, _: api.GetRepairStatus) -> a
     counts = [drive.missing_shards for drive in drives]
     lost, is_complete = await find_unreadable(core, _SEARCH_SECONDS) if any(counts) else ([], True)
     return api.RepairReport(
-        **asdict(_describe_settings(core.background.switch.settings)),
+        **asdict(describe_background(core.background.switch.settings)),
         missing_shards=None if None in counts else sum(count or 0 for count in counts),
         drives=[
             api.DriveRepairs(one.drive, one.node, one.node_name, one.path, one.missing_shards)
@@ -80,7 +80,8 @@ async def find_unreadable(core: Core, seconds: float) -> tuple[list[api.Unreadab
     return found, is_complete
 
 
-def _describe_settings(settings: BackgroundSettings | None) -> api.BackgroundState:
+def describe_background(settings: BackgroundSettings | None) -> api.BackgroundState:
+    """Describes the settings of background work, which are None until the node has read them."""
     if settings is None:
         return api.BackgroundState(paused=None, mib_per_second=None)
     return api.BackgroundState(settings.is_paused, settings.mib_per_second or None)
@@ -90,14 +91,14 @@ async def _pause_or_resume(
     context: AdminContext, request: api.PauseBackgroundWork | api.ResumeBackgroundWork
 ) -> api.BackgroundState:
     change = partial(replace, is_paused=isinstance(request, api.PauseBackgroundWork))
-    return _describe_settings(await context.node.core.background.change(change))
+    return describe_background(await context.node.core.background.change(change))
 
 
 async def _throttle(
     context: AdminContext, request: api.ThrottleBackgroundWork
 ) -> api.BackgroundState:
     change = partial(replace, mib_per_second=request.mib_per_second or 0.0)
-    return _describe_settings(await context.node.core.background.change(change))
+    return describe_background(await context.node.core.background.change(change))
 
 
 async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.BackgroundState:
@@ -106,7 +107,7 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
         settings = await control.change(
             lambda old: replace(old, scrub_request=old.scrub_request + 1)
         )
-        return _describe_settings(settings)
+        return describe_background(settings)
     found = find_known_drive(await known_drives(node), request.drive, node.core.me)
     if found.ref.node != node.core.me:
         return await context.forward(found.ref.node, api.StartScrub(found.ref.drive.hex()))
@@ -116,14 +117,14 @@ async def _start_scrub(context: AdminContext, request: api.StartScrub) -> api.Ba
             f"{found.name} is out of service, so it cannot be scrubbed: {found.status.reason}"
         )
     drive.start_scrub()
-    return _describe_settings(control.switch.settings)
+    return describe_background(control.switch.settings)
 
 
 async def _get_scrub_status(context: AdminContext, _: api.GetScrubStatus) -> api.ScrubReport:
     core, drives = context.node.core, await _drives_in_sets(context.node)
     return api.ScrubReport(
         **asdict(summarize_scrubs(drives, core.runtime.wall_ms())),
-        **asdict(_describe_settings(core.background.switch.settings)),
+        **asdict(describe_background(core.background.switch.settings)),
         drives=[
             api.DriveScrub(one.drive, one.node, one.node_name, one.path, **asdict(one.scrub))
             for one in drives

@@ -5,7 +5,7 @@ from collections.abc import Collection, Sequence
 from msgspec.structs import asdict, astuple
 
 from cluster.admin.api import status as api
-from cluster.admin.handlers.healing import find_unreadable, summarize_scrubs
+from cluster.admin.handlers.healing import describe_background, find_unreadable, summarize_scrubs
 from cluster.admin.handlers.nodes import describe_nodes
 from cluster.admin.health_warnings import list_warnings
 from cluster.admin.known_drives import describe_drives
@@ -50,6 +50,7 @@ async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.Clu
         drives=drives,
         missing_shards=None if None in missing else sum(count or 0 for count in missing),
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
+        background=describe_background(node.core.background.switch.settings),
         warnings=list_warnings(node, statuses, sets),
     )
 

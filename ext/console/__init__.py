@@ -1,0 +1,1 @@
+"""The web console: static files that call the admin API from the browser (ADR 38)."""

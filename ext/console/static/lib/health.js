@@ -1,0 +1,168 @@
+// Interprets the response of `GET /cluster/status`. docs/reference/drive-states.md lists the states.
+
+import { formatCount, plural } from "./format.js";
+
+const FAILED_STATES = ["hung", "faulty", "missing", "exhausted", "wrong", "lost"];
+const OTHER_STATES = {
+  active: { tone: "ok", label: "Healthy" },
+  rebuilding: { tone: "info", label: "Rebuilding" },
+  readonly: { tone: "warning", label: "Full" },
+  out_of_space: { tone: "warning", label: "Out of space" },
+  free: { tone: "neutral", label: "Spare" },
+  coming: { tone: "info", label: "Taking over" },
+  leaving: { tone: "info", label: "Handing over" },
+};
+
+/** Returns whether a drive is out of service. */
+export function hasFailed(drive) {
+  return FAILED_STATES.includes(drive.state);
+}
+
+/** Returns whether a new drive has a position, but not yet all the data that belongs there. */
+export function isRebuilding(drive) {
+  return drive.set !== null && !hasFailed(drive) && !(drive.votes && drive.is_complete);
+}
+
+/** Returns the path of a drive, or its id while its node does not answer. */
+export function driveName(drive) {
+  return drive.path.startsWith("/") ? drive.path : `Drive ${drive.drive.slice(0, 8)}`;
+}
+
+/** Returns the `tone` and the `label` of a drive's state. `nodes` are those of the status. */
+export function driveState(drive, nodes) {
+  if (hasFailed(drive)) {
+    const isCutOff = drive.state !== "lost" && !isNodeUp(drive, nodes);
+    const label = isCutOff ? "Unreachable" : drive.state[0].toUpperCase() + drive.state.slice(1);
+    return { tone: "danger", label };
+  }
+  if (drive.state === "active" && isRebuilding(drive)) return OTHER_STATES.rebuilding;
+  if (drive.state === "active" && drive.missing_shards) return { tone: "info", label: "Repairing" };
+  return OTHER_STATES[drive.state];
+}
+
+/** Returns the `tone` and the `label` of a node's state. */
+export function nodeState(node) {
+  if (node.is_excluded) return { tone: "neutral", label: "Excluded" };
+  if (!node.is_up) return { tone: "danger", label: "Down" };
+  return node.in_maintenance
+    ? { tone: "warning", label: "Maintenance" }
+    : { tone: "ok", label: "Up" };
+}
+
+/** Returns the drives that have failed although their nodes are up, and so may need replacing. */
+export function failedDrives(status) {
+  const hasFailedAlone = (drive) => hasFailed(drive) && isNodeUp(drive, status.nodes);
+  return status.drives.filter((drive) => drive.set !== null && hasFailedAlone(drive));
+}
+
+/** Returns the health of the cluster as a `tone`, a short `label`, and one `sentence`. */
+export function verdict(status) {
+  const faults = describeFaults(status);
+  return outageVerdict(status, faults) ?? serviceVerdict(status, faults);
+}
+
+/**
+ * Returns the space for objects in bytes, after erasure coding: `total`, `free`, and the `raw` size
+ * of the drives. A set holds only as much as its smallest drive allows. Null if a set is unknown.
+ */
+export function capacity(status) {
+  const sum = { total: 0, free: 0, raw: 0 };
+  for (const set of status.sets) {
+    const known = status.drives.filter((drive) => drive.set === set.set && drive.total_bytes);
+    if (!known.length) return null;
+    const dataShards = parseInt(set.code, 10);
+    sum.total += dataShards * Math.min(...known.map((drive) => drive.total_bytes));
+    sum.free += dataShards * Math.min(...known.map((drive) => drive.free_bytes));
+    sum.raw += known.reduce((bytes, drive) => bytes + drive.total_bytes, 0);
+  }
+  return sum;
+}
+
+function isNodeUp(drive, nodes) {
+  return nodes.find((node) => node.node === drive.node)?.is_up ?? false;
+}
+
+function describeFaults(status) {
+  const down = status.nodes.filter((node) => !node.is_up && !node.is_excluded);
+  const failed = failedDrives(status).length;
+  const faults = [
+    down.length === 1 && `node ${down[0].name} is down`,
+    down.length > 1 && `${down.length} of ${status.nodes.length} nodes are down`,
+    failed > 0 && `${plural(failed, "drive has", "drives have")} failed`,
+  ];
+  return faults.filter(Boolean).join(" and ");
+}
+
+function outageVerdict(status, faults) {
+  const outage = (label, effect) =>
+    judge("danger", label, faults ? `${faults}, so ${effect}` : effect);
+  const refusing = status.sets.filter((set) => !set.can_write);
+  const { objects, may_be_more: mayBeMore } = status.unreadable;
+  const which = status.sets.length > 1 ? "some objects" : "objects";
+  if (status.tolerates.read_drives === -1) {
+    return outage(
+      status.has_quorum ? "Unavailable" : "No quorum",
+      `${which} can be neither read nor written`,
+    );
+  }
+  if (objects > 0) {
+    return outage(
+      "Data unreadable",
+      `${mayBeMore ? "at least " : ""}${plural(objects, "object")} cannot be read`,
+    );
+  }
+  if (!status.has_quorum)
+    return outage("No quorum", "the cluster has lost its quorum and refuses writes");
+  if (refusing.some((set) => !set.is_full))
+    return outage("Writes fail", `${which} cannot be written`);
+  if (refusing.length === status.sets.length) {
+    return judge("danger", "Full", "the store is out of space, and refuses new objects");
+  }
+  return status.ready
+    ? null
+    : judge("warning", "Not ready", `this node is not ready: ${status.reason}`);
+}
+
+function serviceVerdict(status, faults) {
+  const spare = status.tolerates.drives;
+  const resting = status.nodes.find((node) => node.in_maintenance);
+  const rebuilding = status.drives.filter(isRebuilding).length;
+  const works = "the store still serves reads and writes";
+  if (faults && spare === 0) {
+    return judge("warning", "At risk", `${faults}; ${works}, but nothing else may fail`);
+  }
+  if (faults) return judge("warning", "Degraded", `${faults}, but ${works}`);
+  if (status.drives.some((drive) => ["readonly", "out_of_space"].includes(drive.state))) {
+    return judge("warning", "Low on space", `some drives are full, but ${works}`);
+  }
+  if (rebuilding) {
+    return judge(
+      "info",
+      "Rebuilding",
+      `${plural(rebuilding, "drive is", "drives are")} being rebuilt, and ${works}`,
+    );
+  }
+  if (resting)
+    return judge(
+      "info",
+      "Maintenance",
+      `node ${resting.name} is in maintenance, and can be stopped`,
+    );
+  if (status.missing_shards) {
+    return judge(
+      "info",
+      "Repairing",
+      `all drives work, and ${plural(status.missing_shards, "shard waits", "shards wait")} for repair`,
+    );
+  }
+  if (spare === 0)
+    return judge("warning", "No redundancy", "all drives work, but none of them may fail");
+  if (spare === null)
+    return judge("info", "Checking", "all drives work, and are catching up with each other");
+  const margin = spare === 1 ? "any one of them" : `any ${formatCount(spare)} of them`;
+  return judge("ok", "Healthy", `all drives work, and ${margin} may fail without harm`);
+}
+
+function judge(tone, label, clause) {
+  return { tone, label, sentence: `${clause[0].toUpperCase()}${clause.slice(1)}.` };
+}

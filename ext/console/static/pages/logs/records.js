@@ -1,0 +1,93 @@
+// Shows the records of `GET /feed`: log events, admin operations and S3 requests.
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatClock, formatLatency, formatTime } from "../../lib/format.js";
+import { copyButton } from "../../ui/button.js";
+import { openDialog } from "../../ui/dialog.js";
+import { badge, facts } from "../../ui/layout.js";
+
+const LEVEL_TONES = { debug: "neutral", info: "neutral", warning: "warning", error: "danger" };
+
+/** Returns a list of records. Each is a button that shows all its fields. */
+export function recordList(records) {
+  return h("ol.records", records.map(recordItem));
+}
+
+/** Returns one item of a `recordList`. */
+export function recordItem(record) {
+  const { tone, mark, title, detail } = summarize(record);
+  return h(
+    "li",
+    { "data-key": `${record.node_name} ${record.time} ${title}` },
+    h(
+      "button.record",
+      { type: "button", onclick: () => showRecord(record, title) },
+      h("time.muted", { datetime: record.time }, formatClock(new Date(record.time))),
+      h("span.record-mark", badge(tone, mark)),
+      h("span.record-node.muted", record.node_name),
+      h("span.record-text", h("strong", title), " ", h("span.muted", detail)),
+    ),
+  );
+}
+
+function summarize(record) {
+  if (record.kind === "log") {
+    const { level, event, fields } = record;
+    return { tone: LEVEL_TONES[level], mark: level, title: event, detail: describeFields(fields) };
+  }
+  const tone = record.status >= 500 ? "danger" : record.status >= 400 ? "warning" : "ok";
+  if (record.kind === "admin") {
+    const request = record.request === "{}" ? "" : record.request;
+    return {
+      tone,
+      mark: record.status,
+      title: record.action,
+      detail: `by ${record.caller} ${request}`,
+    };
+  }
+  const bytes = record.received_bytes + record.sent_bytes;
+  const detail = [
+    [record.bucket, record.key].filter(Boolean).join("/"),
+    record.code,
+    record.user ?? record.account ?? "anonymous",
+    bytes && formatBytes(bytes),
+    formatLatency(record.seconds),
+  ];
+  return {
+    tone,
+    mark: record.status,
+    title: record.operation,
+    detail: detail.filter(Boolean).join(" · "),
+  };
+}
+
+// The reason is what an operator looks for, so it comes first.
+function describeFields({ reason, ...others }) {
+  const pairs = present(others).map(([name, value]) => `${name}=${asText(value)}`);
+  return [reason, pairs.join(" ")].filter(Boolean).join(" · ");
+}
+
+function showRecord(record, title) {
+  const { fields, time, ...others } = record;
+  const row = ([name, value]) => [
+    name.replaceAll("_", " "),
+    h("span.record-value.mono", asText(value)),
+  ];
+  openDialog({
+    title,
+    kind: "drawer",
+    body: facts([
+      ["time", `${formatTime(new Date(time))} (${time})`],
+      ...present({ ...others, ...fields }).map(row),
+    ]),
+    footer: copyButton(JSON.stringify(record), { label: "Copy as JSON" }),
+  });
+}
+
+function present(fields) {
+  return Object.entries(fields).filter(([, value]) => value !== null && value !== "");
+}
+
+function asText(value) {
+  return typeof value === "string" ? value : JSON.stringify(value);
+}

@@ -1,0 +1,160 @@
+// Repair and scrubbing: their progress, their expected end, and their controls.
+
+import { api } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { formatCount, formatDuration, formatPercent, plural } from "../../lib/format.js";
+import { hasFailed } from "../../lib/health.js";
+import { may } from "../../lib/session.js";
+import { button } from "../../ui/button.js";
+import { formDialog, openDialog } from "../../ui/dialog.js";
+import { field } from "../../ui/form.js";
+import { badge, banner, card, facts, meter } from "../../ui/layout.js";
+import { table } from "../../ui/table.js";
+import { timeAgo } from "../../ui/text.js";
+import { change } from "./plan-dialog.js";
+import { fullName, isUnderRepair } from "./snapshot.js";
+
+/** Returns the card with the drives that are being rebuilt or repaired. */
+export function repairCard({ status, drives }) {
+  const { paused, mib_per_second: limit } = status.background;
+  const progress = (drive) =>
+    h(
+      "div.progress",
+      h("strong", fullName(drive)),
+      repairMeter(drive),
+      h("p.hint", describeRepair(drive)),
+    );
+  const working = drives.filter(isUnderRepair);
+  const isWaiting = drives.some((drive) => drive.set !== null && hasFailed(drive));
+  const idle = isWaiting
+    ? "Repair begins when the drives that are out of service return or are replaced."
+    : "No shard is missing.";
+  return card(
+    {
+      title: "Repair",
+      description: limit
+        ? `At most ${limit} MiB/s on each drive`
+        : "As fast as client traffic allows",
+      actions: [
+        paused && badge("warning", "Paused"),
+        may("admin:ThrottleBackgroundWork") &&
+          button("Limit…", { kind: "small", onclick: () => throttle(limit) }),
+        pauseButton(paused),
+      ],
+    },
+    status.unreadable.objects > 0 && unreadableBanner(status.unreadable),
+    working.length ? working.map(progress) : h("p.muted", idle),
+  );
+}
+
+/** Returns the card with the progress of verifying all data. */
+export function scrubCard({ status: { scrub, background } }) {
+  const start = () => change("/scrub/start", {}, "The scrub of all drives has been started.");
+  return card(
+    {
+      title: "Scrub",
+      description: "Reads all data, and verifies its checksums",
+      actions: [
+        background.paused && badge("warning", "Paused"),
+        may("admin:StartScrub") &&
+          button("Scrub now", { icon: "refresh", kind: "small", onclick: start }),
+      ],
+    },
+    facts([
+      [
+        "Progress",
+        h(
+          "div.progress",
+          describeScrub(scrub, scrub.now_ms),
+          scrub.progress !== null &&
+            scrub.progress < 1 &&
+            meter(scrub.progress, { label: "Scrub", role: "progressbar" }),
+        ),
+      ],
+      [
+        "All data verified",
+        scrub.checked_ms === null ? "Not known" : timeAgo(scrub.checked_ms, scrub.now_ms),
+      ],
+      ["Corruptions found", formatCount(scrub.corruptions)],
+    ]),
+  );
+}
+
+/** Returns the progress bar of a drive that is under repair. */
+export function repairMeter(drive) {
+  return meter(drive.vitals?.repair?.progress, { label: "Repair", role: "progressbar" });
+}
+
+/** Describes the stage and the expected end of a drive's repair. */
+export function describeRepair({ state, votes, missing_shards: missing, vitals }) {
+  if (state === "coming") return "Copying the data of the drive whose position it takes over";
+  if (!votes) return "Copying object metadata";
+  if (!missing) return "Finding the missing shards";
+  const seconds = vitals?.repair?.seconds_left;
+  return `${plural(missing, "shard")} left${seconds == null ? "" : `, done in about ${formatDuration(seconds)}`}`;
+}
+
+/** Describes the progress and the expected end of a scrub. */
+export function describeScrub({ progress, end_ms: end }, now) {
+  if (progress === null) return "Not known";
+  if (progress >= 1) return "Finished";
+  return `${formatPercent(progress)}${end === null ? "" : `, done in about ${formatDuration((end - now) / 1000)}`}`;
+}
+
+function pauseButton(isPaused) {
+  const [label, icon, action, path, done] = isPaused
+    ? ["Resume", "play", "admin:ResumeBackgroundWork", "/heal/resume", "resumed"]
+    : ["Pause", "pause", "admin:PauseBackgroundWork", "/heal/pause", "paused"];
+  const onclick = () => change(path, {}, `Repair and scrubbing are ${done} on all nodes.`);
+  return may(action) && button(label, { icon, kind: "small", onclick });
+}
+
+function throttle(limit) {
+  return formDialog({
+    title: "Limit repair and scrubbing",
+    body: field("MiB per second on each drive", {
+      name: "rate",
+      type: "number",
+      min: 0.01,
+      step: "any",
+      value: limit,
+      hint: "Leave it empty for no limit. Background work always yields to client traffic.",
+    }),
+    submit: "Set the limit",
+    action: ({ rate }) =>
+      change(
+        "/heal/speed",
+        { mib_per_second: rate ? Number(rate) : null },
+        "The limit has been changed.",
+      ),
+  });
+}
+
+function unreadableBanner({ objects, may_be_more: mayBeMore }) {
+  return banner(
+    "danger",
+    h(
+      "p",
+      `${mayBeMore ? "At least " : ""}${plural(objects, "object")} cannot be read until more drives return.`,
+    ),
+    may("admin:GetRepairStatus") && button("List them", { kind: "small", onclick: showUnreadable }),
+  );
+}
+
+async function showUnreadable() {
+  const { lost, are_all_lost_shown: isComplete } = await api.get("/heal");
+  const columns = [
+    { title: "Key", wide: true, cell: (object) => object.key },
+    { title: "Bucket", cell: (object) => object.bucket },
+    { title: "Shards", numeric: true, cell: (object) => `${object.shards} of ${object.needed}` },
+  ];
+  openDialog({
+    title: "Unreadable objects",
+    kind: "wide",
+    body: [
+      h("p", "If their drives are permanently lost, upload these objects again or delete them."),
+      table({ label: "Unreadable objects", columns, rows: lost }),
+      !isComplete && h("p.hint", "There may be more, because the search was cut short."),
+    ],
+  });
+}

@@ -1,0 +1,85 @@
+// The panel with everything about one drive.
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatCompact, formatCount, formatLatency } from "../../lib/format.js";
+import { driveName, driveState, hasFailed } from "../../lib/health.js";
+import { button } from "../../ui/button.js";
+import { openDialog } from "../../ui/dialog.js";
+import { badge, banner, facts } from "../../ui/layout.js";
+import { emptyState, live } from "../../ui/states.js";
+import { message, timeAgo } from "../../ui/text.js";
+import { recordList } from "../logs/records.js";
+import { describeRepair, describeScrub, repairMeter } from "./background.js";
+import { driveActions } from "./drive-actions.js";
+import { isUnderRepair, loadSnapshot, usedFraction } from "./snapshot.js";
+
+const ERRORS_SHOWN = 10;
+
+/** Opens the panel of a drive. It starts from the given snapshot, and then updates itself. */
+export function showDrive(drive, snapshot) {
+  const dialog = openDialog({ title: driveName(drive), kind: "drawer" });
+  const snapshots = [snapshot];
+  const load = () => snapshots.pop() ?? loadSnapshot(dialog.signal);
+  function draw({ drives, status }) {
+    const current = drives.find((one) => one.drive === drive.drive);
+    if (current) return details(current, status, dialog);
+    return emptyState({ icon: "drive", title: "This drive is no longer part of the cluster" });
+  }
+  dialog.element.querySelector(".dialog-body").append(live(dialog.signal, load, draw));
+}
+
+function details(drive, status, dialog) {
+  const { tone, label } = driveState(drive, status.nodes);
+  const actionButton = ({ label: text, onclick, ...options }) =>
+    button(text, { ...options, onclick: async () => (await onclick()) && dialog.close() });
+  return [
+    h("div.row", driveActions(drive, status).filter(Boolean).map(actionButton)),
+    drive.reason && banner(tone, message(drive.reason)),
+    facts([
+      ["State", badge(tone, label)],
+      ["Node", drive.node_name],
+      [
+        "Position",
+        drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
+      ],
+      ...(hasFailed(drive) ? [] : figures(drive, status.scrub.now_ms)),
+      ["Id", h("span.mono", drive.drive)],
+    ]),
+    drive.errors && [
+      h("h3", "Recent errors"),
+      drive.errors.length
+        ? recordList(drive.errors.slice(0, ERRORS_SHOWN))
+        : h("p.muted", "The recent log of its node has none, or the node does not answer."),
+    ],
+  ];
+}
+
+function figures(drive, now) {
+  const { vitals, scrub } = drive;
+  return [
+    usedFraction(drive) !== null && [
+      "Space",
+      `${formatBytes(drive.used_bytes)} used, ${formatBytes(drive.free_bytes)} free`,
+    ],
+    vitals?.mean_seconds != null && [
+      "Latency",
+      [
+        `${formatLatency(vitals.mean_seconds)} on average, p99 ${formatLatency(vitals.p99_seconds)}`,
+        vitals.calls_per_second !== null &&
+          h(
+            "span.hint",
+            `${formatCompact(vitals.calls_per_second)} reads, writes and commits per second`,
+          ),
+      ],
+    ],
+    [
+      "Repair",
+      isUnderRepair(drive)
+        ? [h("p", describeRepair(drive)), repairMeter(drive)]
+        : "Nothing is missing",
+    ],
+    ["Scrub", describeScrub(scrub, now)],
+    ["All data verified", timeAgo(scrub.checked_ms, now)],
+    ["Corruptions found", formatCount(scrub.corruptions)],
+  ];
+}

@@ -1,0 +1,136 @@
+// The erasure sets and the spare drives, as tiles that are grouped by node and coloured by state.
+
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatLatency, formatPercent, plural } from "../../lib/format.js";
+import { driveName, driveState, nodeState } from "../../lib/health.js";
+import { may } from "../../lib/session.js";
+import { button, menu } from "../../ui/button.js";
+import { icon } from "../../ui/icons.js";
+import { badge, card, meter, usageTone } from "../../ui/layout.js";
+import { message } from "../../ui/text.js";
+import { repairMeter } from "./background.js";
+import { formSets } from "./drive-actions.js";
+import { showDrive } from "./drive-details.js";
+import { nodeActions } from "./node-actions.js";
+import { fullName, isUnderRepair, usedFraction } from "./snapshot.js";
+
+/** Returns a card for each erasure set, and one for the drives outside the sets. */
+export function erasureSets(snapshot) {
+  const others = snapshot.drives.filter((drive) => drive.set === null);
+  return h(
+    "div.stack",
+    snapshot.status.sets.map((set) => setCard(set, snapshot)),
+    others.length > 0 && spareCard(others, snapshot),
+  );
+}
+
+function setCard(set, snapshot) {
+  const [data, parity] = set.code.split("+");
+  return card(
+    {
+      title: `Set ${set.set}`,
+      description: `${data} data and ${parity} parity shards · ${set.voting} of ${plural(set.drives, "drive")} up`,
+      actions: toleranceBadge(set),
+    },
+    nodeGroups(
+      snapshot.drives.filter((drive) => drive.set === set.set),
+      snapshot,
+    ),
+  );
+}
+
+function toleranceBadge({ can_write: canWrite, is_full: isFull, tolerates }) {
+  if (tolerates.read_drives === -1) return badge("danger", "Unavailable");
+  if (!canWrite) return badge("danger", isFull ? "Out of space" : "Read-only");
+  if (tolerates.drives === null) return badge("info", "Catching up");
+  if (tolerates.drives <= 0) return badge("warning", "No other drive may fail");
+  return badge("ok", `${plural(tolerates.drives, "drive")} may fail`);
+}
+
+function spareCard(drives, snapshot) {
+  const { growth } = snapshot;
+  return card(
+    {
+      title: "Spare drives",
+      description:
+        growth?.lacking && !growth.sets
+          ? message(growth.lacking)
+          : "They replace failed drives, or form new sets.",
+      actions:
+        growth?.sets > 0 &&
+        may("admin:ApplyLayout") &&
+        button("Form new sets…", { kind: "small", onclick: formSets }),
+    },
+    nodeGroups(drives, snapshot),
+  );
+}
+
+function nodeGroups(drives, snapshot) {
+  const nodes = snapshot.status.nodes.toSorted((a, b) =>
+    a.name.localeCompare(b.name, "en", { numeric: true }),
+  );
+  const groups = nodes.map((node) => [node, drives.filter((drive) => drive.node === node.node)]);
+  const group = ([node, own]) =>
+    h(
+      "div.node-group",
+      { "data-key": node.node },
+      nodeHeading(node),
+      h(
+        "div.drive-tiles",
+        own.map((drive) => driveTile(drive, snapshot)),
+      ),
+    );
+  return h("div.node-groups", groups.filter(([, own]) => own.length).map(group));
+}
+
+function nodeHeading(node) {
+  const { tone, label } = nodeState(node);
+  return h(
+    "div.node-heading",
+    icon("nodes"),
+    h("h3", node.name),
+    tone !== "ok" && badge(tone, label),
+    menu(`Actions for node ${node.name}`, nodeActions(node)),
+  );
+}
+
+function driveTile(drive, snapshot) {
+  const { tone, label } = driveState(drive, snapshot.status.nodes);
+  const used = usedFraction(drive);
+  const usage =
+    used !== null && meter(used, { label: "Used space", tone: usageTone(used, "neutral") });
+  return h(
+    `button.drive-tile.${tone}`,
+    {
+      type: "button",
+      "data-key": drive.drive,
+      title: fullName(drive),
+      onclick: () => showDrive(drive, snapshot),
+    },
+    h("span.drive-name", shortName(drive)),
+    h(
+      "span.drive-state",
+      icon(tone === "neutral" ? "drive" : tone === "info" ? "refresh" : tone),
+      label,
+    ),
+    isUnderRepair(drive) ? repairMeter(drive) : usage,
+    h(
+      "span.drive-figures",
+      h("span", figures(drive, used)),
+      h("span", used !== null && formatLatency(drive.vitals?.mean_seconds)),
+    ),
+  );
+}
+
+// The end of the path is what distinguishes the drives of a node.
+function shortName(drive) {
+  const parts = driveName(drive).split("/");
+  return parts.length > 3 ? `…/${parts.slice(-2).join("/")}` : parts.join("/");
+}
+
+function figures(drive, used) {
+  if (isUnderRepair(drive) && drive.missing_shards)
+    return `${plural(drive.missing_shards, "shard")} left`;
+  if (used !== null) return `${formatPercent(used)} of ${formatBytes(drive.total_bytes)}`;
+  return drive.errors?.length ? plural(drive.errors.length, "recent error") : "No figures";
+}

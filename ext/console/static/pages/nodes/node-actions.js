@@ -1,0 +1,162 @@
+// What an operator can do with nodes: add, retire and remove them, and prepare them for a stop.
+
+import { api, ApiError } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { pollNow } from "../../lib/poll.js";
+import { may } from "../../lib/session.js";
+import { loadStatus } from "../../lib/status.js";
+import { copyButton } from "../../ui/button.js";
+import { formDialog, openDialog } from "../../ui/dialog.js";
+import { checkbox, field } from "../../ui/form.js";
+import { banner } from "../../ui/layout.js";
+import { message } from "../../ui/text.js";
+import { toast } from "../../ui/toast.js";
+import { change, planDialog, riskNote } from "./plan-dialog.js";
+
+const TOKEN_SECONDS = 3600;
+
+/** Returns the menu items that fit the state of a node and the caller's permissions. */
+export function nodeActions(node) {
+  const item = (action, label, icon, run, kind) =>
+    may(action) && { label, icon, kind, onclick: () => run(node) };
+  return [
+    node.is_up &&
+      !node.in_maintenance &&
+      item("admin:SetMaintenance", "Begin maintenance…", "pause", beginMaintenance),
+    node.is_up &&
+      node.in_maintenance &&
+      item("admin:SetMaintenance", "End maintenance", "play", endMaintenance),
+    item("admin:RetireNode", "Retire…", "signOut", retireNode),
+    !node.is_asked && item("admin:RemoveNode", "Remove…", "trash", removeNode, "danger"),
+  ];
+}
+
+/** Creates a join token, and shows how to start a node with it. */
+export async function addNode() {
+  const { address } = (await loadStatus()).nodes.find((node) => node.is_asked);
+  const created = await formDialog({
+    title: "Add a node",
+    body: [
+      h(
+        "p",
+        "A new node joins with a token, which is valid for one hour. Its drives become spare drives.",
+      ),
+      field("Number of nodes", { name: "uses", type: "number", min: 1, value: 1, required: true }),
+    ],
+    submit: "Create a token",
+    action: ({ uses }) => api.post("/node/token", { uses: Number(uses), seconds: TOKEN_SECONDS }),
+  });
+  if (!created) return;
+  const command = `storectl start --drives '/mnt/drive{1...2}' --peer-listen HOST:PORT --seed ${address} --token-file token`;
+  openDialog({
+    title: "Start the new node",
+    body: [
+      h(
+        "p",
+        "Save this token on the new machine, in a file that only its owner can read. It is not shown again.",
+      ),
+      h("pre", created.token),
+      h(
+        "p",
+        "Then start the node with its own drives and address, and with the same root keys as the others:",
+      ),
+      h("pre", command),
+    ],
+    footer: copyButton(created.token, { label: "Copy the token", kind: "primary" }),
+  });
+}
+
+function beginMaintenance(node) {
+  const target = { node: String(node.node) };
+  const refusal = (verdict) =>
+    `Node ${node.name} cannot be stopped without failing requests: ${verdict.reason}`;
+  return planDialog({
+    title: `Begin maintenance of node ${node.name}`,
+    inputs: checkbox("Begin even if a stop would fail requests", { name: "force" }),
+    async plan({ force }) {
+      const verdict = await api.get("/node/ok-to-stop", target);
+      if (!verdict.ok && !force) throw new ApiError(409, refusal(verdict));
+      return [
+        verdict.ok
+          ? banner("ok", "All objects stay readable and writable without this node.")
+          : banner("danger", message(refusal(verdict))),
+        h(
+          "p",
+          "The node continues to serve, but reports itself as not ready, and new objects are stored without its drives. A restart ends maintenance.",
+        ),
+      ];
+    },
+    submit: "Begin maintenance",
+    async action({ force }) {
+      const verdict = await api.post("/node/maintenance", { ...target, maintenance: "on", force });
+      if (!verdict.ok) throw new ApiError(409, refusal(verdict));
+      toast(`Node ${node.name} is in maintenance${force ? "" : ", and can be stopped"}.`);
+      pollNow();
+    },
+  });
+}
+
+function endMaintenance(node) {
+  const request = { node: String(node.node), maintenance: "off" };
+  return change("/node/maintenance", request, `The maintenance of node ${node.name} has ended.`);
+}
+
+async function retireNode(node) {
+  const target = { node: String(node.node) };
+  const progress = await api.get("/node/retire", target).catch(() => null); // the plan shows an error
+  if (progress?.is_draining) return showRetirement(node, progress);
+  return planDialog({
+    title: `Retire node ${node.name}`,
+    async plan() {
+      const { positions, degraded_sets: degraded } = await api.get("/node/retire", target);
+      return [
+        h(
+          "p",
+          `The data of ${plural(positions, "drive")} moves to spare drives of other nodes, one drive at a time. Afterwards the node can be removed.`,
+        ),
+        degraded.map((set) => riskNote(set.set_id, set.tolerates, set.tolerates_then)),
+        !degraded.length &&
+          h("p", "Its drives serve their data until the new ones have all of it."),
+      ];
+    },
+    submit: "Retire the node",
+    action: () => change("/node/retire", target, `Node ${node.name} is being retired.`),
+  });
+}
+
+function showRetirement(node, { positions, is_empty: isEmpty }) {
+  return formDialog({
+    title: `Node ${node.name} is being retired`,
+    body: h(
+      "p",
+      isEmpty
+        ? "It holds no data any more. Stop it, and then remove it."
+        : `The data of ${plural(positions, "drive")} has yet to move.`,
+    ),
+    submit: "Stop the retirement",
+    action: () =>
+      change(
+        "/node/keep",
+        { node: String(node.node) },
+        `Node ${node.name} keeps its remaining drives.`,
+      ),
+  });
+}
+
+function removeNode(node) {
+  const target = { node: String(node.node) };
+  return planDialog({
+    title: `Remove node ${node.name}`,
+    async plan() {
+      await api.get("/node/remove", target);
+      return h(
+        "p",
+        "The node leaves the cluster permanently. To join again, it needs empty drives.",
+      );
+    },
+    submit: "Remove the node",
+    danger: true,
+    action: () => change("/node/remove", target, `Node ${node.name} is no longer a member.`),
+  });
+}

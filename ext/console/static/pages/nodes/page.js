@@ -1,0 +1,116 @@
+// Nodes and drives: the erasure sets as a grid, background work, and the tables behind them.
+
+import { api } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { formatTime } from "../../lib/format.js";
+import { driveName, failedDrives, verdict } from "../../lib/health.js";
+import { href } from "../../lib/router.js";
+import { may } from "../../lib/session.js";
+import { button } from "../../ui/button.js";
+import { banner, card, pageHeader, tabs } from "../../ui/layout.js";
+import { emptyState, live } from "../../ui/states.js";
+import { table } from "../../ui/table.js";
+import { message } from "../../ui/text.js";
+import { repairCard, scrubCard } from "./background.js";
+import { addDrive, replaceDrive } from "./drive-actions.js";
+import { erasureSets } from "./grid.js";
+import { addNode } from "./node-actions.js";
+import { loadSnapshot } from "./snapshot.js";
+import { driveTable, nodeTable } from "./tables.js";
+
+const POLL_SECONDS = 2;
+const MOST_BANNERS = 3;
+const VIEWS = {
+  sets: {
+    label: "Erasure sets",
+    draw: (now) => [erasureSets(now), h("div.columns", repairCard(now), scrubCard(now))],
+  },
+  drives: { label: "Drives", draw: driveTable },
+  nodes: { label: "Nodes", draw: nodeTable },
+  history: { label: "History", action: "admin:ListLayoutHistory" },
+};
+
+export function render({ query, signal }) {
+  const views = Object.entries(VIEWS).filter(([, view]) => !view.action || may(view.action));
+  const [current, { draw }] = views.find(([name]) => name === query.view) ?? views[0];
+  const tab = ([view, { label }]) => ({
+    label,
+    href: href("/nodes", { view }),
+    isCurrent: view === current,
+  });
+  return [
+    pageHeader({
+      title: "Nodes and drives",
+      actions: [
+        may("admin:CreateJoinToken") && button("Add a node", { icon: "plus", onclick: addNode }),
+        may("admin:AddDrive") && button("Add a drive", { icon: "plus", onclick: addDrive }),
+      ],
+    }),
+    tabs("Views", views.map(tab)),
+    draw
+      ? live(
+          signal,
+          () => loadSnapshot(signal),
+          (now) => [problems(now.status), draw(now)],
+          { seconds: POLL_SECONDS },
+        )
+      : live(signal, () => api.get("/layout/history", {}, { signal }), historyTable),
+  ];
+}
+
+// The element is always there, so that those below it keep their places when a problem appears.
+function problems(status) {
+  const { tone, sentence } = verdict(status);
+  const failed = failedDrives(status);
+  const needsVerdict =
+    tone === "danger" || status.nodes.some((node) => !node.is_up && !node.is_excluded);
+  return h(
+    "div.stack",
+    { hidden: !needsVerdict && !failed.length },
+    needsVerdict &&
+      banner(
+        tone,
+        h("p", h("strong", sentence), " ", h("a", { href: "#/overview" }, "See the advice")),
+      ),
+    failed.slice(0, MOST_BANNERS).map((drive) => failureBanner(drive, status)),
+  );
+}
+
+function failureBanner(drive, status) {
+  return banner(
+    "danger",
+    h(
+      "div.failure",
+      h(
+        "div",
+        h("strong", `${driveName(drive)} of node ${drive.node_name} is ${drive.state}`),
+        h("p", message(drive.reason)),
+      ),
+      may("admin:ReplaceDrive") &&
+        button("Replace…", {
+          icon: "replace",
+          kind: "primary",
+          onclick: () => replaceDrive(drive, status),
+        }),
+    ),
+  );
+}
+
+function historyTable(entries) {
+  const text = "Nothing has changed since the first erasure sets were formed.";
+  const columns = [
+    { title: "Change", wide: true, cell: (entry) => message(entry.change) },
+    { title: "Time", cell: (entry) => formatTime(entry.at_ms) },
+    { title: "Epoch", numeric: true, cell: (entry) => entry.epoch },
+  ];
+  const rows = entries.toSorted((a, b) => b.epoch - a.epoch);
+  return card(
+    {},
+    table({
+      label: "Changes of the layout",
+      columns,
+      rows,
+      empty: emptyState({ icon: "history", title: "No changes", text }),
+    }),
+  );
+}

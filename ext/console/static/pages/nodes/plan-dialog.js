@@ -1,0 +1,77 @@
+// Changes of the cluster. Each is confirmed in a dialog that first shows the server's plan for it.
+
+import { api } from "../../lib/api.js";
+import { fill, h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { debounce, pollNow } from "../../lib/poll.js";
+import { formDialog } from "../../ui/dialog.js";
+import { formValues } from "../../ui/form.js";
+import { banner } from "../../ui/layout.js";
+import { errorBanner, loadingState } from "../../ui/states.js";
+import { toast } from "../../ui/toast.js";
+
+/**
+ * Opens a form whose button works only while the plan for its current inputs is on display.
+ *
+ * `plan(values)` resolves to the elements that describe the plan, or to null if an input is still
+ * empty, or it throws the reason why the change is not possible. The other options are those of
+ * `formDialog`, as is the result.
+ */
+export function planDialog({ inputs, plan, ...options }) {
+  const [fields, output] = [
+    h("div.stack", { hidden: !inputs }, inputs),
+    h("div.stack", { "aria-live": "polite" }),
+  ];
+  const closed = formDialog({ ...options, body: [fields, output] });
+  const confirm = output.closest("form").querySelector("[type=submit]");
+  let edits = 0;
+  async function update() {
+    const asked = edits;
+    fill(output, loadingState());
+    try {
+      const description = await plan(formValues(fields));
+      if (asked !== edits) return;
+      fill(output, description && h("section.plan", h("h3", "The plan"), description));
+      confirm.disabled = !description;
+    } catch (error) {
+      if (asked === edits) fill(output, errorBanner(error));
+    }
+  }
+  const updateSoon = debounce(update);
+  fields.oninput = () => {
+    edits++;
+    confirm.disabled = true;
+    updateSoon();
+  };
+  confirm.disabled = true;
+  update();
+  return closed;
+}
+
+/** Runs an operation, reports its success with the text `done`, and updates the page. */
+export async function change(path, request, done) {
+  await api.post(path, request);
+  toast(done);
+  pollNow();
+}
+
+/** Returns how many losses a set tolerates while it is rebuilt, and afterwards. */
+export function riskNote(set, during, afterwards) {
+  const losses = (count) => (count ? plural(count, "more drive") : "no other drive");
+  if (afterwards < 0) {
+    return banner(
+      "warning",
+      `Set ${set} regains its redundancy when all its lost drives have been replaced.`,
+    );
+  }
+  if (during < 0) {
+    return banner(
+      "warning",
+      `Set ${set} serves no writes until the new drive votes, and can then lose ${losses(afterwards)}.`,
+    );
+  }
+  return banner(
+    during ? "info" : "warning",
+    `Until the rebuild has ended, set ${set} can lose ${losses(during)}; afterwards ${afterwards}.`,
+  );
+}

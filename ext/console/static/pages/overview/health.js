@@ -1,0 +1,127 @@
+// The top of the overview: the verdict, the warnings, and the main figures.
+
+import { api } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { formatBytes, plural } from "../../lib/format.js";
+import { capacity, driveState, hasFailed, verdict } from "../../lib/health.js";
+import { poll } from "../../lib/poll.js";
+import { may } from "../../lib/session.js";
+import { loadStatus } from "../../lib/status.js";
+import { button } from "../../ui/button.js";
+import { icon } from "../../ui/icons.js";
+import { card, meter, stat, usageTone } from "../../ui/layout.js";
+import { live } from "../../ui/states.js";
+import { message } from "../../ui/text.js";
+
+const USAGE_SECONDS = 15;
+
+/** Returns the verdict and the figures, which update themselves until `signal` aborts. */
+export function healthSummary(signal) {
+  const usage = { buckets: null };
+  if (may("admin:ListBucketUsage")) {
+    const update = async () => (usage.buckets = await api.get("/buckets/usage", {}, { signal }));
+    poll(signal, USAGE_SECONDS, update, () => (usage.buckets = null));
+  }
+  return live(signal, loadStatus, (status) => [
+    verdictCard(status),
+    h(
+      "div.columns.figures",
+      toleranceFigure(status),
+      membersFigure(status),
+      capacityFigure(status),
+      may("admin:ListBucketUsage") && storedFigure(usage.buckets),
+    ),
+  ]);
+}
+
+function verdictCard(status) {
+  const { tone, label, sentence } = verdict(status);
+  const light = (drive) => h(`i.${driveState(drive, status.nodes).tone}`);
+  const lights = (node) =>
+    h(
+      "span",
+      status.drives.filter((drive) => drive.node === node.node && drive.set !== null).map(light),
+    );
+  return h(
+    `section.verdict.${tone}`,
+    { "aria-label": "Verdict" },
+    h(
+      "div.verdict-main",
+      h("div.verdict-text", h("p.verdict-label", icon(tone), label), h("h2", sentence)),
+      h(
+        "div.verdict-aside",
+        h("div.drive-lights", { "aria-hidden": true }, status.nodes.map(lights)),
+        button("Show the drives", {
+          href: "#/nodes",
+          kind: tone === "ok" || tone === "info" ? "" : "primary",
+        }),
+      ),
+    ),
+    status.warnings.length > 0 &&
+      h(
+        "ul.verdict-notes",
+        status.warnings.map((text) => h("li", message(text))),
+      ),
+  );
+}
+
+function capacityFigure(status) {
+  const space = capacity(status);
+  if (!space) return figure("Free for objects", "–", "Unknown until more drives answer");
+  const used = 1 - space.free / space.total;
+  return card(
+    {},
+    stat(
+      "Free for objects",
+      formatBytes(space.free),
+      meter(used, { label: "Used space", tone: usageTone(used) }),
+      h("p.hint", `of ${formatBytes(space.total)}, on ${formatBytes(space.raw)} of drives`),
+    ),
+  );
+}
+
+function toleranceFigure({ tolerates: { drives, nodes }, nodes: members, code }) {
+  if (drives === null)
+    return figure("May still fail", "–", "Unknown until the drives have caught up");
+  if (drives < 0)
+    return figure("May still fail", toned("danger", "Nothing"), "Requests fail already");
+  if (drives === 0)
+    return figure(
+      "May still fail",
+      toned("warning", "Nothing"),
+      "Requests may fail after the next loss",
+    );
+  const orNodes = nodes > 0 && [h("span.muted", " or "), plural(nodes, "node")];
+  const limit = nodes > 0 ? "" : members.length > 1 ? ", but no whole node" : ", on one node";
+  return figure(
+    "May still fail",
+    [plural(drives, "drive"), orNodes],
+    `Erasure code ${code}${limit}`,
+  );
+}
+
+function membersFigure({ nodes, drives }) {
+  const placed = drives.filter((drive) => drive.set !== null);
+  const working = placed.filter((drive) => !hasFailed(drive)).length;
+  const count = [
+    working < placed.length ? toned("danger", working) : working,
+    h("span.muted", ` of ${placed.length}`),
+  ];
+  const up = nodes.filter((node) => node.is_up).length;
+  return figure("Drives in service", count, `${up} of ${plural(nodes.length, "node")} up`);
+}
+
+function storedFigure(buckets) {
+  if (!buckets) return figure("Stored", "–", "Not known at the moment");
+  const sum = (name) => buckets.reduce((total, bucket) => total + bucket[name], 0);
+  const detail = `${plural(sum("objects"), "object")} in ${plural(buckets.length, "bucket")}`;
+  return figure("Stored", formatBytes(sum("bytes")), detail);
+}
+
+function figure(label, value, detail) {
+  return card({}, stat(label, value, h("p.hint", detail)));
+}
+
+function toned(tone, text) {
+  return h(`span.toned.${tone}`, text);
+}

@@ -1,0 +1,20 @@
+"""Headless Chromium for the tests of the console. A module of tests provides the node or the cluster."""
+
+import pytest
+
+from tests.console.driver import Console, running_browser
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with running_browser() as browser:
+        yield browser
+
+
+@pytest.fixture
+def console(browser):
+    """A new browser profile. Any error in its JavaScript console, or a violation of the CSP, fails the test."""
+    with browser.new_context(viewport={"width": 1360, "height": 860}, locale="en-GB") as context:
+        console = Console(context.new_page())
+        yield console
+    assert not console.problems
