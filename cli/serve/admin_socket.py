@@ -13,6 +13,7 @@ from typing import Any
 import trio
 
 from cli.serve.fault_injection import FAULT_OPERATIONS
+from cli.serve.records.operations import FEED_OPERATIONS
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError, AdminRequest
 from cluster.admin.api.nodes import CreateJoinToken
 from cluster.admin.encoding import MAX_REQUEST_BYTES, decode_http_request, encode_admin_response
@@ -40,7 +41,7 @@ def node_operations(extra: Iterable[AdminOperation[Any]] = ()) -> OperationTable
     """Returns the operations of a node, with those of extensions. Raises ConfigError if two of them collide."""
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, _validate_policy))
     try:
-        return OperationTable([*built_in, *FAULT_OPERATIONS, *extra])
+        return OperationTable([*built_in, *FEED_OPERATIONS, *FAULT_OPERATIONS, *extra])
     except ValueError as error:
         raise ConfigError(f"node.extensions: {error}") from error
 

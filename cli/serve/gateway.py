@@ -14,6 +14,7 @@ from cli.serve.idle_memory import free_memory_when_idle
 from cli.serve.log import Log, open_log
 from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import Machine, tune_garbage_collector
+from cli.serve.records.recorder import Recorder
 from cli.serve.shared_state import SharedState
 from cluster.base.supervision import keep_all_running
 from cluster.membership.monitor import PeerChanged
@@ -81,6 +82,7 @@ class _Gateway:
         self._shared, self._number, self._log = shared, number, log
         self._extensions, self._events = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
+        self._recorder = Recorder(log, self._events, self._machine)
         self._channel = GatewayChannel(sockets[:SOCKETS_PER_GATEWAY], is_gateway=True)
         self._listeners = [
             trio.SocketListener(trio.socket.from_stdlib_socket(sock))
@@ -109,9 +111,10 @@ class _Gateway:
         state, process, shared = self._update.node, self._update.process, self._shared
         config = _CONFIG.decode(process.config)
         transport = GatewayTransport(state.node, self._channel)
-        self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+        self._recorder.configure(config)
         self._machine.clock_error_ms = process.clock_error_ms
         async with AsyncExitStack() as stack:
+            stack.callback(self._recorder.close)
             signals = stack.enter_context(trio.open_signal_receiver(signal.SIGTERM))
             nursery = await stack.enter_async_context(trio.open_nursery())
             stack.callback(nursery.cancel_scope.cancel)
@@ -120,6 +123,7 @@ class _Gateway:
                 settings=core_settings(shared.for_process(config), shared.write_locks),
                 writes=WriteCounts(state.node, shared.write_counters),
             )  # fmt: skip
+            self._recorder.answer_queries(core)
             connect_queries(core, self._extensions.values())
             if process.credentials is not None:
                 credentials = _peer_credentials(*process.credentials)
@@ -180,7 +184,7 @@ class _Gateway:
             self._front_end.stop()
         if update.process.reloads > before.reloads:
             config = _CONFIG.decode(update.process.config)
-            self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+            self._recorder.configure(config)
             await self._front_end.configure(config)
         return replace(report, is_ready=False) if update.process.refusal else report
 

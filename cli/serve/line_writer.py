@@ -8,7 +8,7 @@ from collections.abc import Callable
 _CAPACITY = 1 << 20  # characters, or a few thousand lines
 
 
-def _end_of_piece(data: bytes, start: int) -> int:
+def end_of_piece(data: bytes, start: int) -> int:
     """Returns where the next write ends: after whole lines within PIPE_BUF, so that processes do not interleave."""
     whole = data.rfind(b"\n", start, start + select.PIPE_BUF) + 1
     return whole or data.find(b"\n", start) + 1 or len(data)
@@ -71,7 +71,7 @@ class LineWriter:
         sent = 0
         while sent < len(data):
             try:
-                sent += os.write(self._fd, memoryview(data)[sent : _end_of_piece(data, sent)])
+                sent += os.write(self._fd, memoryview(data)[sent : end_of_piece(data, sent)])
             except BlockingIOError:  # a process that shares the descriptor has made it non-blocking
                 ready = select.poll()
                 ready.register(self._fd, select.POLLOUT)

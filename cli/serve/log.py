@@ -7,7 +7,7 @@ that they cannot forge a line or a field.
 import sys
 import threading
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum
 from typing import Any
@@ -17,6 +17,8 @@ from structlog.processors import JSONRenderer, LogfmtRenderer, TimeStamper
 
 from cli.output.text import escaped
 from cli.serve.line_writer import LineWriter
+from cluster.admin.api.feed import LOG_LEVELS, LogLevel
+from cluster.admin.service import AdminCall
 from cluster.base.supervision import TaskFailed
 from s3.answered import Answered
 from s3.service import Failure
@@ -29,16 +31,36 @@ _REQUEST_FIELDS = (
     "received_bytes", "sent_bytes", "reason",
 )  # fmt: skip
 _CLOSE_SECONDS = 2.0  # how long shutdown waits for a stalled reader
+_MAX_FEED_TEXT = 8192  # characters of a field in the live feed
+# All other events have the level "info". docs/reference/log-events.md describes them.
+_ERRORS = frozenset({
+    "AuditRecordsLost", "AuditTargetFails", "BeyondRepair", "bug", "CertificateRefused", "DriveHeldOut",
+    "DriveNotOpened", "DriveTakenOut", "LayoutInDoubt", "ReloadRefused", "ResponseBroken", "stop_hangs",
+    "storage_process_ended",
+})  # fmt: skip
+_WARNINGS = frozenset({
+    "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
+    "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
+    "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "SecretExposed", "ShardDamaged",
+    "TwoNodeCluster", "UnequalDrives",
+})  # fmt: skip
+_GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 
 
 class Log:
-    """The log of one process, which never blocks or raises. `requests` is "none", "errors" or "all"."""
+    """The log of one process, which never blocks or raises. `requests` is "none", "errors" or "all".
+
+    `on_event` is called with the level, the name and the fields of each event, even one below the configured level,
+    except for requests and admin operations. It may be called from any thread.
+    """
 
     def __init__(
         self, *, as_json: bool, requests: str, fd: int = _STDERR, gateway: int | None = None
     ) -> None:
         """`gateway` is the gateway number to show in each line, or None in the storage process."""
         self._json, self._requests = as_json, requests
+        self._least: LogLevel = "info"
+        self.on_event: Callable[[LogLevel, str, dict[str, Any]], None] = lambda *_: None
         self._common = {} if gateway is None else {"gateway": gateway}
         self._lines = LineWriter(fd, lambda count: self._text("log_lines_lost", {"lines": count}))
 
@@ -47,7 +69,15 @@ class Log:
         if isinstance(event, Answered):
             if self._requests == "none" or (self._requests == "errors" and event.status < 500):
                 return
-            self.line("request", **{name: getattr(event, name) for name in _REQUEST_FIELDS})
+            self._write("request", {name: getattr(event, name) for name in _REQUEST_FIELDS})
+        elif isinstance(event, AdminCall):
+            facts: dict[str, Any] = {"action": event.action, "caller": event.caller.label}
+            facts |= {"remote": event.caller.remote or None, "via": event.caller.via or None}
+            facts |= {"request": event.request, "status": event.status}
+            if event.is_change:
+                self._write("AdminChange", facts)
+            else:
+                self._write("AdminRead", facts)
         elif isinstance(event, Failure):
             trace = "".join(traceback.format_exception(event.error))
             self.line("bug", request_id=event.request_id, trace=trace)
@@ -59,13 +89,15 @@ class Log:
         else:
             self.line(str(event))
 
-    def configure(self, *, as_json: bool, requests: str) -> None:
+    def configure(self, *, as_json: bool, requests: str, level: LogLevel) -> None:
         """Changes the settings for the lines that follow."""
-        self._json, self._requests = as_json, requests
+        self._json, self._requests, self._least = as_json, requests, level
 
     def line(self, what: str, /, **facts: Any) -> None:
         """Writes one line. In the text format, a `trace` field follows on indented lines."""
-        self._lines.put(self._text(what, facts))
+        self._write(what, facts)
+        fields = {name: _for_feed(value) for name, value in (facts | self._common).items()}
+        self.on_event(_level_of(what, facts), what, fields)
 
     def uncaught(self, error: Any) -> None:
         """Logs an uncaught exception from a thread or a finalizer. Installed as Python's exception hooks."""
@@ -76,12 +108,18 @@ class Log:
         """Flushes the log, waiting only briefly for a stalled reader."""
         self._lines.close(_CLOSE_SECONDS)
 
+    def _write(self, what: str, facts: dict[str, Any]) -> None:
+        if LOG_LEVELS.index(_level_of(what, facts)) >= LOG_LEVELS.index(self._least):
+            self._lines.put(self._text(what, facts))
+
     def _text(self, what: str, facts: dict[str, Any]) -> str:
-        facts = facts | self._common
+        facts = facts | self._common | {"level": _level_of(what, facts)}
         entry = _TIMESTAMP(None, "", {"time": None, "event": what, **facts})
         if self._json:
             return f"{_JSON(None, '', entry)!s}\n"
         time, event, trace = entry.pop("time"), entry.pop("event"), entry.pop("trace", "")
+        if entry["level"] == "info":
+            del entry["level"]
         shown = {name: _printable(value) for name, value in entry.items() if value is not None}
         lines = [f"{time} {escaped(event)} {_LOGFMT(None, '', shown)}".rstrip()]
         lines += [f"    | {escaped(line)}" for line in trace.splitlines()]
@@ -100,6 +138,21 @@ def open_log(*, as_json: bool, requests: str, gateway: int | None = None) -> Ite
     finally:
         sys.unraisablehook, threading.excepthook = before
         log.close()
+
+
+def _level_of(what: str, facts: dict[str, Any]) -> LogLevel:
+    if what in _ERRORS or (what == "request" and facts["status"] >= 500):
+        return "error"
+    if what in _WARNINGS or (what in _GOOD_WITHOUT_REASON and facts["reason"]):
+        return "warning"
+    return "debug" if what == "AdminRead" else "info"
+
+
+def _for_feed(value: object) -> object:
+    """Returns a value that JSON and MessagePack can both carry."""
+    if value is None or (isinstance(value, int | float) and abs(value) < 1 << 63):
+        return value
+    return str(_plain(value))[-_MAX_FEED_TEXT:].encode(errors="backslashreplace").decode()
 
 
 def _plain(value: object) -> Any:

@@ -25,6 +25,7 @@ from cli.serve.machine import (
     tune_garbage_collector,
     waiting_tasks,
 )
+from cli.serve.records.recorder import Recorder
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
 from cli.serve.systemd import ServiceManager
@@ -100,6 +101,9 @@ class _Running:
         self._shared, self._supervisor = shared, supervisor
         self._extensions, self._emit = extensions, connect_consumers(log, extensions.values())
         self._machine = Machine(self._emit, shared.boot_ns)
+        self._recorder = Recorder(log, self._emit, self._machine)
+        self._recorder.configure(config)
+        stopping.callback(self._recorder.close)
         self._operations = admin_socket.node_operations(
             operation for one in extensions.values() for operation in one.admin_operations
         )
@@ -128,7 +132,7 @@ class _Running:
         async for _ in sighups:
             outcome = await trio.to_thread.run_sync(settings.reload, abandon_on_cancel=True)
             config = self._config = settings.current
-            self._log.configure(as_json=config.log_format == "json", requests=config.log_requests)
+            self._recorder.configure(config)
             for server in self._s3_servers:
                 await server.configure(config)
             if self._front_end is not None and self._front_end not in self._s3_servers:
@@ -165,6 +169,7 @@ class _Running:
                 shared.for_process(config), machine, os.environ, options,
                 write_counters=shared.write_counters, write_locks=shared.write_locks,
             ) as node, trio.open_nursery() as background:  # fmt: skip
+                self._recorder.answer_queries(node.core)
                 connect_queries(node.core, self._extensions.values())
                 services: dict[str, Callable[[], Awaitable[None]]] = {
                     "expiry": _expirer(config, node, machine).run,

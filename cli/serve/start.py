@@ -24,6 +24,7 @@ from cli.serve.machine import (
 )
 from cli.serve.node import serve
 from cli.serve.permissions import check_user, protect_secrets
+from cli.serve.records.targets import check_audit_settings
 from cli.serve.reloading import LiveConfig, defer_sighup
 from cli.serve.shared_state import SharedState, choose_workers
 from cli.serve.supervisor import describe_exit, supervise
@@ -67,6 +68,7 @@ def start_node(
         check_user(state, drives, allow_root=config.allow_root)
         refuse_worker_store(state, drives)
         open_state_directory(state).lock()
+        check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file)
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
@@ -104,7 +106,9 @@ def _run_with_gateways(
 
 
 def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:
-    given = [Path(path) for path in (token_file, config.tls_key) if path]
+    given = [
+        Path(path) for path in (token_file, config.tls_key, config.audit_webhook_token_file) if path
+    ]
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         for event in protect_secrets(state, [*given, *root_key_files(os.environ)]):
             log(event)

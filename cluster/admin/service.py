@@ -5,7 +5,7 @@ passes both to `AdminService.execute`.
 """
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar, cast
 
 import attrs
@@ -28,7 +28,7 @@ from cluster.base.ids import NodeId
 from cluster.base.supervision import Emit, TaskFailed
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS
-from cluster.layout.names import find_node, name_of
+from cluster.layout.names import find_node, name_of, node_names
 from cluster.node.running import Node
 
 _Q = TypeVar("_Q", bound=AdminRequest[Any])
@@ -36,6 +36,7 @@ _R = TypeVar("_R")
 
 _FORWARD_SECONDS = 80.0  # longer than any operation takes, and shorter than a command waits
 _LAYOUT_SECONDS = 5.0  # to receive a layout that the other node of a forwarded request has
+_ASK_SECONDS = 5.0  # for a node's share of an answer about the whole cluster
 _MAX_LOGGED = 1024  # characters of a request
 _STATUSES = (
     (NotFoundError, 404),
@@ -46,14 +47,15 @@ _STATUSES = (
 )
 
 
-class AdminChange(msgspec.Struct, frozen=True, kw_only=True):
-    """Event: an operation that may change something has ended. `status` is 200, or that of its AdminError."""
+class AdminCall(msgspec.Struct, frozen=True, kw_only=True):
+    """Event: an operation has ended, or was refused. `status` is 200, or that of its AdminError."""
 
     action: str
-    caller: str  # such as "local:uid=1000"
-    via: str | None  # the node that has forwarded the request
-    request: str  # JSON
+    is_change: bool
+    caller: AdminCaller
+    request: str = "{}"  # JSON, without secrets
     status: int
+    seconds: float = 0.0
 
 
 @attrs.frozen
@@ -109,6 +111,36 @@ class AdminContext:
         if others:
             raise ConfigError(f"the machine {name} has several nodes: name one of them")
         return first.node
+
+    async def ask_nodes(
+        self, request: AdminRequest[_R], answer_here: Callable[[], Awaitable[_R]], *, only: str = ""
+    ) -> tuple[dict[str, _R], list[str]]:
+        """Collects each node's own answer to a forwardable read. Call it from the handler of that request.
+
+        A request that was forwarded gets only this node's answer. `only` restricts the question to the named node or
+        machine. Raises NotFoundError if there is none, and what `answer_here` raises.
+
+        Returns:
+            The answers by the names of their nodes, and the names of those that did not answer within five seconds.
+        """
+        core = self.node.core
+        names, answers = node_names(core.layout.nodes), dict[NodeId, _R]()
+        if self.caller.via:
+            return {names[core.me]: await answer_here()}, []
+        entries = find_node(core.layout, only) if only else core.layout.nodes
+        asked = [entry.node for entry in entries if entry.node not in core.layout.excluded]
+
+        async def ask(node: NodeId) -> None:
+            with trio.move_on_after(_ASK_SECONDS), suppress(AdminError, UnavailableError):
+                answers[node] = await self.forward(node, request)
+
+        if core.me in asked:
+            answers[core.me] = await answer_here()
+        async with trio.open_nursery() as nursery:
+            for node in set(asked) - {core.me}:
+                nursery.start_soon(ask, node)
+        silent = [names[node] for node in asked if node not in answers]
+        return {names[node]: answers[node] for node in asked if node in answers}, silent
 
     async def forward(self, target: NodeId, request: AdminRequest[_R]) -> _R:
         """Executes a request on another node on behalf of the caller. A request is forwarded at most once.
@@ -202,8 +234,8 @@ def admin_status_of(error: ClusterError) -> int:
 def supervise_operation(
     request: AdminRequest[Any], caller: AdminCaller, emit: Emit
 ) -> Iterator[None]:
-    """Translates any error of the block to AdminError, and emits AdminChange if the request is a change."""
-    status = 503  # if the block is cancelled
+    """Translates any error of the block to AdminError, and emits AdminCall."""
+    status, began = 503, trio.current_time()  # 503 if the block is cancelled
     try:
         yield
         status = 200
@@ -220,10 +252,15 @@ def supervise_operation(
         emit(TaskFailed(task=request.action(), error=error))
         raise AdminError(status, f"{type(error).__name__}: {error}") from error
     finally:
-        if request.is_change():
-            fields = msgspec.structs.asdict(request)
-            logged = {name: fields[name] for name in fields if name not in request.unlogged}
-            emit(AdminChange(
-                action=request.action(), caller=f"{caller.kind}:{caller.name}", via=caller.via or None,
-                request=msgspec.json.encode(logged).decode()[:_MAX_LOGGED], status=status,
-            ))  # fmt: skip
+        fields = msgspec.structs.asdict(request)
+        logged = {name: fields[name] for name in fields if name not in request.unlogged}
+        emit(
+            AdminCall(
+                action=request.action(),
+                is_change=request.is_change(),
+                caller=caller,
+                request=msgspec.json.encode(logged).decode()[:_MAX_LOGGED],
+                status=status,
+                seconds=trio.current_time() - began,
+            )
+        )

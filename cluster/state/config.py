@@ -11,6 +11,7 @@ import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal, get_args, get_origin
+from urllib.parse import urlsplit
 
 import attrs
 import msgspec
@@ -23,7 +24,7 @@ BUFFERS_MIB = 64  # per process, unless the operator sets a budget for the node
 MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a GET must both fit
 # Name prefixes of the settings that a running node reloads on SIGHUP.
 _RELOADABLE = (
-    "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
+    "audit.", "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
     "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
     "s3.upload_pause_seconds", "admin.max_connections", "admin.metrics_public",
 )  # fmt: skip
@@ -269,10 +270,32 @@ class Config:
     log_format: Literal["human", "json"] = _setting(
         "log.format", "human", "The format of log lines."
     )
+    log_level: Literal["debug", "info", "warning", "error"] = _setting(
+        "log.level", "info", "The lowest level of the events that are logged."
+    )
     log_requests: Literal["none", "errors", "all"] = _setting(
         "log.requests",
         "errors",
         "Which requests are logged. `errors` means those with status 500 or above.",
+    )
+    audit_file: str = _setting(
+        "audit.file", "", "A file that gets a line of JSON for every request and admin operation."
+    )
+    audit_file_mib: float = _setting(
+        "audit.file_mib",
+        100.0,
+        "At this size, audit.file is renamed to FILE.1. 0 leaves its rotation to another program.",
+    )
+    audit_files_kept: int = _setting(
+        "audit.files_kept", 10, "How many rotated audit files are kept.", least=1, most=10_000
+    )
+    audit_webhook: str = _setting(
+        "audit.webhook",
+        "",
+        "An HTTP or HTTPS URL to which the audit records are posted in batches.",
+    )
+    audit_webhook_token_file: str = _setting(
+        "audit.webhook_token_file", "", "A file with the bearer token for audit.webhook."
     )
 
     def __attrs_post_init__(self) -> None:
@@ -293,6 +316,8 @@ class Config:
             raise ConfigError(
                 f"node.name: {self.name!r} must be at most 63 letters, digits, dots, hyphens and underscores"
             )
+        if self.audit_webhook:
+            _check_webhook(self.audit_webhook)
         for network in self.trusted_proxies:
             _check_network("s3.trusted_proxies", network)
         for domain in self.domains:
@@ -313,6 +338,20 @@ class Config:
     def admin_address(self) -> tuple[str, int] | None:
         """The host and port of `admin_listen`, or None if the node has no admin listener."""
         return _split_address("admin.listen", self.admin_listen) if self.admin_listen else None
+
+
+def _check_webhook(text: str) -> None:
+    """Raises a ConfigError that does not repeat the URL, because that may hold a secret."""
+    try:
+        url = urlsplit(text)
+        (url.hostname or "").encode("idna")
+        is_usable = url.scheme in {"http", "https"} and url.hostname and url.port != 0
+    except ValueError:
+        is_usable = False
+    if not (is_usable and re.fullmatch(r"[!-~]+", text)):
+        raise ConfigError("audit.webhook must be a URL such as https://logs.example.com/storectl")
+    if "@" in urlsplit(text).netloc:
+        raise ConfigError("audit.webhook must not hold a password: use audit.webhook_token_file")
 
 
 def _check_network(name: str, text: str) -> None:

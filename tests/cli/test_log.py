@@ -87,7 +87,7 @@ def test_a_trace_stays_part_of_its_event(as_json):
         assert not others
         assert "ValueError" in json.loads(first)["trace"]
     else:
-        assert first.endswith("bug request_id=1")
+        assert first.endswith("bug request_id=1 level=error")
         assert others
         assert all(line.startswith("    | ") and line.isprintable() for line in others)
 

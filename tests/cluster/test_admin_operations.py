@@ -10,7 +10,7 @@ import pytest
 from cli.serve.admin_socket import AdminHandler, node_operations
 from cluster.admin.api.base import AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
-from cluster.admin.service import AdminChange, AdminOperation, AdminService
+from cluster.admin.service import AdminOperation, AdminService
 from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
 from cluster.node.gateways.group import GatewayGroup
 from s3.protocol.messages import BodyError, Headers, RequestHead
@@ -98,19 +98,18 @@ async def test_an_extension_adds_an_operation_but_cannot_replace_one():
 
 
 @over_drives()
-async def test_changes_are_logged_with_their_caller_and_reads_are_not(world, make):
+async def test_every_operation_is_published_with_its_caller(world, make):
     node, events = Node(make().directory), []
     await call_admin(node, "GET", "/keys", emit=events.append)
     await call_admin(node, "POST", "/account/create", b'{"account": "shop"}', emit=events.append)
     await call_admin(
         node, "POST", "/policy/set", b'{"policy": "p", "document": "{"}', emit=events.append
     )
-    common = {"caller": "local:uid=7", "via": None}
-    assert events == [
-        AdminChange(
-            action="admin:CreateAccount", request='{"account":"shop"}', status=200, **common
-        ),
-        AdminChange(action="admin:SetPolicy", request='{"policy":"p"}', status=400, **common),
+    assert {event.caller.label for event in events} == {"local:uid=7"}
+    assert [(one.action, one.is_change, one.request, one.status) for one in events] == [
+        ("admin:ListAccessKeys", False, "{}", 200),
+        ("admin:CreateAccount", True, '{"account":"shop"}', 200),
+        ("admin:SetPolicy", True, '{"policy":"p"}', 400),
     ]
 
 

@@ -65,5 +65,5 @@ def test_every_documented_log_event_exists():
         for path in (ROOT / name).rglob("*.py")
     )
     classes = re.findall(r"^class (\w+)\(msgspec\.Struct", source, re.MULTILINE)
-    lines = re.findall(r'\.(?:line|_text)\(\s*"(\w+)"', source)
+    lines = re.findall(r'\.(?:line|_text|_write)\(\s*"(\w+)"', source)
     assert documented - {*classes, *lines} == set()

@@ -70,6 +70,11 @@ class AdminCaller(msgspec.Struct, frozen=True):
     access_key: str = ""
     remote: str = ""  # the address of the client
 
+    @property
+    def label(self) -> str:
+        """The kind and the name as logs show them, such as "local:uid=1000"."""
+        return f"{self.kind}:{self.name}"
+
 
 class AdminError(Exception):
     """An operation was refused, or has failed.

@@ -4,13 +4,14 @@ The records of requests and of admin operations are also the lines of the audit 
 """
 
 from datetime import datetime
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Literal, TypeAlias, get_args
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
 
 LogLevel: TypeAlias = Literal["debug", "info", "warning", "error"]
+LOG_LEVELS: tuple[LogLevel, ...] = get_args(LogLevel)  # in ascending order
 # "admin" is a change, or an operation that was refused or has failed. "admin-read" is any other admin operation.
 FeedKind: TypeAlias = Literal["request", "admin", "admin-read", "log"]
 
@@ -54,6 +55,7 @@ class AdminRecord(_Record, frozen=True, kw_only=True, tag="admin"):
     action: str  # such as "admin:AddUser"
     is_change: bool
     caller: str  # such as "local:uid=1000"
+    access_key: str | None
     remote: str | None  # the client's address; null on the admin socket
     via: str | None  # the node that has forwarded the request
     request: str  # its fields in JSON, without secrets, and cut off after 1,024 characters
@@ -77,12 +79,12 @@ class FeedPage(AdminResponse, frozen=True, kw_only=True):
 
     records: list[FeedRecord]
     cursor: str  # to be passed in the next request
-    skipped: int  # records since the last cursor that were dropped, because they came faster than they were read
+    skipped: int  # at least so many records since the cursor were dropped, because they were not read in time
     unreachable: list[str]  # the names of the nodes that did not answer
 
 
-class ReadFeed(AdminRequest[FeedPage], frozen=True):
-    """Returns the newest `limit` records of all nodes since `cursor`. It needs no quorum, and does not wait.
+class GetFeed(AdminRequest[FeedPage], frozen=True):
+    """Returns the newest `limit` records of all nodes since `cursor`. It does not wait for new ones.
 
     Poll it once or twice a second. Without a cursor, it returns the recent past. Each process always keeps its last
     1,000 records of the kinds "log" and "admin". It keeps the other kinds only for 15 seconds after a poll that has
@@ -90,8 +92,9 @@ class ReadFeed(AdminRequest[FeedPage], frozen=True):
     """
 
     route = "GET /feed"
+    unlogged = frozenset({"cursor"})
     is_forwardable = True
-    cursor: Annotated[str, msgspec.Meta(max_length=65_536)] = ""
+    cursor: Annotated[str, msgspec.Meta(max_length=8192)] = ""
     kinds: tuple[FeedKind, ...] = ()  # by default, all but "admin-read"
     limit: Annotated[int, msgspec.Meta(ge=0, le=5000)] = 200
     node: str = ""
@@ -125,7 +128,7 @@ class Activity(AdminResponse, frozen=True, kw_only=True):
 
 
 class GetActivity(AdminRequest[Activity], frozen=True):
-    """Returns the `limit` busiest clients and buckets of the cluster. It needs no quorum.
+    """Returns the `limit` busiest clients and buckets of the cluster.
 
     Requests are counted only for 15 seconds after each call, so the first call returns nothing. Poll it.
     """

@@ -1,0 +1,103 @@
+"""Counts the recent requests of one process by client and by bucket. This module performs no I/O."""
+
+from collections import deque
+from collections.abc import Iterable
+
+import msgspec
+
+from cli.serve.records.feed import WATCH_MS
+from cluster.admin.api.feed import ActiveShare, RequestRecord
+from cluster.node.queries import ProcessQuery
+
+_WINDOW_SECONDS = 10
+_MAX_NAMES = 1000  # clients, and buckets, in one second
+_OTHERS = ("(others)", "")
+
+_Totals = dict[
+    tuple[str, str], list[float]
+]  # requests, errors, received and sent bytes by name and address
+
+
+class ProcessActivity(msgspec.Struct, frozen=True):
+    """The rates of one process."""
+
+    clients: list[ActiveShare]
+    buckets: list[ActiveShare]
+
+
+class CountActivity(ProcessQuery[ProcessActivity], frozen=True):
+    """Asks for the rates of the last ten seconds before `now_ms` of the steady clock."""
+
+    now_ms: int
+
+
+class ActivityCounter:
+    """Totals for each of the last seconds, which are kept only while someone polls them."""
+
+    def __init__(self) -> None:
+        self._seconds = deque[tuple[int, _Totals, _Totals]](maxlen=_WINDOW_SECONDS + 1)
+        self._watched_since = self._watched_until = 0
+
+    def is_wanted(self, now_ms: int) -> bool:
+        """Returns whether requests are counted now."""
+        return now_ms <= self._watched_until
+
+    def add(self, record: RequestRecord, now_ms: int) -> None:
+        """Counts a request in the second in which it has ended."""
+        if not self._seconds or self._seconds[-1][0] != now_ms // 1000:
+            self._seconds.append((now_ms // 1000, {}, {}))
+        _, clients, buckets = self._seconds[-1]
+        amounts = 1, record.status >= 400, record.received_bytes, record.sent_bytes
+        name = record.user or (f"root of {record.account}" if record.account else "anonymous")
+        _add(clients, (name, record.remote), amounts)
+        if record.bucket is not None:
+            _add(buckets, (record.bucket, ""), amounts)
+
+    def count(self, query: CountActivity) -> ProcessActivity:
+        """Answers a poll, and counts requests during the next WATCH_MS."""
+        if not self.is_wanted(query.now_ms):
+            self._watched_since = query.now_ms
+            self._seconds.clear()
+        self._watched_until = query.now_ms + WATCH_MS
+        first = query.now_ms // 1000 - _WINDOW_SECONDS
+        seconds = max(1, (query.now_ms - max(self._watched_since, first * 1000)) / 1000)
+        clients: _Totals = {}
+        buckets: _Totals = {}
+        for second, of_clients, of_buckets in self._seconds:
+            for totals, some in ((clients, of_clients), (buckets, of_buckets)):
+                for name, amounts in some.items() if second >= first else ():
+                    _add(totals, name, [amount / seconds for amount in amounts])
+        return ProcessActivity(_list_shares(clients), _list_shares(buckets))
+
+
+def merge_shares(answers: Iterable[Iterable[ActiveShare]]) -> list[ActiveShare]:
+    """Adds up the rates of several processes or nodes, and returns them with the busiest first."""
+    totals: _Totals = {}
+    for shares in answers:
+        for share in shares:
+            name, remote, *rates = msgspec.structs.astuple(share)
+            _add(totals, (name, remote), rates)
+    return _list_shares(totals)
+
+
+def _add(totals: _Totals, name: tuple[str, str], amounts: Iterable[float]) -> None:
+    if name not in totals and len(totals) >= _MAX_NAMES:
+        name = _OTHERS
+    total = totals.setdefault(name, [0, 0, 0, 0])
+    for index, amount in enumerate(amounts):
+        total[index] += amount
+
+
+def _list_shares(totals: _Totals) -> list[ActiveShare]:
+    shares = [
+        ActiveShare(
+            name=name,
+            remote=remote,
+            requests_per_second=requests,
+            errors_per_second=errors,
+            received_bytes_per_second=received,
+            sent_bytes_per_second=sent,
+        )
+        for (name, remote), (requests, errors, received, sent) in totals.items()
+    ]
+    return sorted(shares, key=lambda share: share.requests_per_second, reverse=True)

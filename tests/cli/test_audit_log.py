@@ -1,0 +1,192 @@
+"""The audit log delivers every record once its target works, and accounts for each one that it cannot deliver."""
+
+import http.server
+import json
+import re
+import threading
+import time
+from contextlib import contextmanager
+
+import msgspec
+import pytest
+
+from cli.serve.admin_socket import node_operations
+from cli.serve.records.audit import (
+    AuditQueue,
+    AuditRecordsLost,
+    AuditTargetFails,
+    AuditTargetWorks,
+)
+from cli.serve.records.targets import AuditFile, AuditWebhook, check_audit_settings
+from cluster.base.errors import ConfigError
+from cluster.state.config import Config
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+def line(number):
+    return b'{"n":%d}\n' % number
+
+
+def open_queue(target, events, **options):
+    return AuditQueue(target, events.append, lambda count: b'{"lost":%d}\n' % count, **options)
+
+
+def close(queue):
+    queue.stop()
+    queue.join(60)
+
+
+class Collector(http.server.ThreadingHTTPServer):
+    """A webhook that answers with `status`, and keeps what it has accepted."""
+
+    def __init__(self):
+        self.status, self.records, self.tokens = 200, [], set()
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}/hidden?also=hidden"
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: Collector
+
+    def do_POST(self):
+        body, status = self.rfile.read(int(self.headers["content-length"])), self.server.status
+        if status == 200:
+            self.server.records += map(json.loads, body.splitlines())
+            self.server.tokens.add(self.headers["authorization"])
+        self.send_response(status)
+        self.send_header("content-length", "0")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+@contextmanager
+def running_collector():
+    with Collector() as server:
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+def test_writers_that_share_a_file_rotate_it_without_losing_or_tearing_a_line(tmp_path):
+    def write(first):
+        target = AuditFile(tmp_path / "audit", 500, 1000)  # its own descriptor, as in a process
+        for number in range(first, 2000, 20):
+            target.write(b"".join(map(line, range(number, number + 5))))
+        target.close()
+
+    writers = [threading.Thread(target=write, args=(first,)) for first in (0, 5, 10, 15)]
+    for step in (threading.Thread.start, threading.Thread.join):
+        list(map(step, writers))
+    files = list(tmp_path.iterdir())
+    assert len(files) > 5
+    found = [json.loads(one)["n"] for file in files for one in file.read_bytes().splitlines()]
+    assert sorted(found) == list(range(2000))
+
+
+def test_only_the_newest_rotated_files_are_kept_and_a_renamed_file_is_left(tmp_path):
+    target = AuditFile(tmp_path / "audit", 1, 2)
+    for number in range(5):
+        target.write(line(number))
+    (tmp_path / "audit").rename(tmp_path / "moved")
+    target.write(line(5))
+    target.close()
+    assert {file.name: file.read_bytes() for file in tmp_path.iterdir()} == {
+        "audit": line(5),
+        "moved": line(4),
+        "audit.1": line(3),
+        "audit.2": line(2),
+    }
+    assert (tmp_path / "audit").stat().st_mode & 0o077 == 0
+
+
+def test_records_wait_for_a_file_that_cannot_be_written(tmp_path):
+    events, path = [], tmp_path / "later" / "audit"
+    queue = open_queue(AuditFile(path, 0, 1), events)
+    queue.put(line(1))
+    wait_until(lambda: queue.problem)
+    path.parent.mkdir()
+    wait_until(lambda: not queue.problem)
+    close(queue)
+    assert path.read_bytes() == line(1)
+    assert [type(event) for event in events] == [AuditTargetFails, AuditTargetWorks]
+
+
+def test_a_webhook_that_is_down_gets_the_buffer_and_the_number_of_losses_later(tmp_path):
+    events, token = [], tmp_path / "token"
+    token.write_text("sesame\n")
+    with running_collector() as server:
+        server.status = 503
+        queue = open_queue(AuditWebhook(server.url, str(token)), events, capacity=5 * len(line(0)))
+        for number in range(9):
+            queue.put(line(number))
+        wait_until(lambda: AuditRecordsLost("webhook", 4) in events)
+        server.status = 200
+        wait_until(lambda: not queue.problem)
+        queue.put(line(9))
+        close(queue)
+    assert server.records == [*({"n": n} for n in range(5)), {"lost": 4}, {"n": 9}]
+    assert server.tokens == {"Bearer sesame"}
+    assert "503" in events[0].reason
+    assert "hidden" not in str(events)
+
+
+def test_a_batch_that_can_never_be_accepted_does_not_block_later_ones():
+    events = []
+    with running_collector() as server:
+        server.status = 413
+        queue = open_queue(AuditWebhook(server.url, ""), events)
+        queue.put(line(1))
+        wait_until(lambda: queue.lost)
+        server.status = 200
+        queue.put(line(2))
+        close(queue)
+    assert {"n": 2} in server.records
+    assert {"n": 1} not in server.records
+    assert AuditRecordsLost("webhook", 1) in events
+
+
+def test_what_cannot_be_delivered_at_the_end_is_reported():
+    events = []
+    with running_collector() as server:
+        pass
+    queue = open_queue(AuditWebhook(server.url, ""), events)
+    queue.put(line(1))
+    close(queue)
+    assert events[-1] == AuditRecordsLost("webhook", 1)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"audit_file": "/no/such/directory/audit"},
+        {"audit_webhook": "logs.example.com"},
+        {"audit_webhook": "https://ann:hidden@logs.example.com"},
+        {"audit_webhook": "https://logs.example.com:port/hidden"},
+        {"audit_webhook": "https://logs.example.com", "audit_webhook_token_file": "/no/such/file"},
+    ],
+)
+def test_settings_that_cannot_work_are_refused(settings):
+    with pytest.raises(ConfigError, match=r"audit\.") as caught:
+        check_audit_settings(Config(**settings))
+    assert "hidden" not in str(caught.value)
+
+
+def test_no_operation_has_a_secret_field_that_would_be_recorded():
+    exposed = [
+        f"{operation.request.__name__}.{field.name}"
+        for operation in node_operations()
+        for field in msgspec.structs.fields(operation.request)
+        if re.search(r"secret|password|passphrase|bearer", field.name)
+        and field.type is not bool
+        and field.name not in operation.request.unlogged
+    ]
+    assert exposed == []
