@@ -4,11 +4,12 @@ Such a request passes through the same S3Service as one on the S3 port, so polic
 events apply to it in the same way. Only its address and its authentication differ.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from urllib.parse import quote, urlencode
 
 import attrs
+import trio
 
 from cluster.base.errors import NotFoundError
 from cluster.base.ids import DEFAULT_ACCOUNT
@@ -31,6 +32,7 @@ _NOT_PASSED_ON = frozenset({
     b"authorization", b"cookie", b"origin", b"x-amz-date", b"x-amz-security-token",
 })  # fmt: skip
 _COPIED_BYTES = 256 * 1024
+_CLOSE_SECONDS = 5.0
 
 
 @attrs.frozen(kw_only=True)
@@ -87,7 +89,7 @@ NO_BODY: RequestBody = _NoBody()
 class DelegatedS3:
     """The S3 API of one process, for admin callers. Its coroutines answer errors with S3's error responses.
 
-    Whoever gets a response whose body is a Reader must close that.
+    Whoever gets a response must pass it to `send_body`, which frees its buffers and publishes the event of the request.
     """
 
     def __init__(self, service: S3Service, context: Context) -> None:
@@ -165,7 +167,31 @@ def local_caller(name: str) -> S3Caller:
     return S3Caller(identify=identify, may_act_as_account=True, remote="127.0.0.1", is_secure=True)
 
 
-async def copy_next(body: Reader) -> bytes:
+async def send_body(
+    response: Response, send: Callable[[bytes], Awaitable[None]], *, received: int = 0
+) -> None:
+    """Passes the body of a response to `send` in bounded pieces, and ends the response in any case.
+
+    `received` is the number of bytes that were read from the request's body. Raises ClusterError if a read fails.
+    """
+    body, sent, is_complete = response.body, 0, False
+    try:
+        if isinstance(body, bytes):
+            await send(body)
+            sent = len(body)
+        else:
+            while data := await _copy_next(body):
+                await send(data)
+                sent += len(data)
+        is_complete = True
+    finally:
+        response.end(received=received, sent=sent, is_complete=is_complete)
+        if not isinstance(body, bytes):
+            with trio.move_on_after(_CLOSE_SECONDS, shield=True):
+                await body.aclose()
+
+
+async def _copy_next(body: Reader) -> bytes:
     """Returns a copy of the next bytes of a body, at most 256 KiB, or b"" at its end. Raises ClusterError.
 
     The rest goes back to the store at once, so a caller that waits for a slow client holds none of its buffers.

@@ -14,6 +14,7 @@ import trio
 
 from cli.serve.fault_injection import FAULT_OPERATIONS
 from cli.serve.records.operations import FEED_OPERATIONS
+from cli.serve.sharing import S3Port, no_s3_port, sharing_operations
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError, AdminRequest
 from cluster.admin.api.nodes import CreateJoinToken
 from cluster.admin.encoding import MAX_REQUEST_BYTES, decode_http_request, encode_admin_response
@@ -37,11 +38,15 @@ from s3.policies.language import BUILT_IN, parse_policy, without_effect
 from s3.protocol.messages import BodyError, RequestBody, RequestHead, Response
 
 
-def node_operations(extra: Iterable[AdminOperation[Any]] = ()) -> OperationTable:
+def node_operations(
+    extra: Iterable[AdminOperation[Any]] = (), find_port: Callable[[], S3Port] = no_s3_port
+) -> OperationTable:
     """Returns the operations of a node, with those of extensions. Raises ConfigError if two of them collide."""
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, _validate_policy))
     try:
-        return OperationTable([*built_in, *FEED_OPERATIONS, *FAULT_OPERATIONS, *extra])
+        return OperationTable(
+            [*built_in, *sharing_operations(find_port), *FEED_OPERATIONS, *FAULT_OPERATIONS, *extra]
+        )
     except ValueError as error:
         raise ConfigError(f"node.extensions: {error}") from error
 

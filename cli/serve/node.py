@@ -28,6 +28,7 @@ from cli.serve.machine import (
 from cli.serve.records.recorder import Recorder
 from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
+from cli.serve.sharing import S3Port
 from cli.serve.systemd import ServiceManager
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.service import AdminService
@@ -104,9 +105,9 @@ class _Running:
         self._recorder = Recorder(log, self._emit, self._machine)
         self._recorder.configure(config)
         stopping.callback(self._recorder.close)
-        self._operations = admin_socket.node_operations(
-            operation for one in extensions.values() for operation in one.admin_operations
-        )
+        added = [operation for one in extensions.values() for operation in one.admin_operations]
+        self._operations = admin_socket.node_operations(added, self._find_s3_port)
+        self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))
         self._starting = trio.CancelScope()
         self._node: Node | None = None  # once it serves clients
@@ -195,6 +196,7 @@ class _Running:
     async def _serve(self, node: Node) -> None:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         listeners = await _open_port(self._config.address, "node.listen")
+        self._s3_url = _url(self._config, self._config.address, listeners)
         front_end = self._front_end = self._make_front_end(node)
         service = AdminService(node, self._operations, self._emit)
         node.core.server.on_forward = service.answer_peer
@@ -209,7 +211,7 @@ class _Running:
                 await nursery.start(server.serve, copies)
             admin_url = await self._start_admin_listener(service, front_end, nursery)
             self._node = node
-            self._announce(node, _url(self._config, self._config.address, listeners), admin_url)
+            self._announce(node, self._s3_url, admin_url)
             for listener in listeners:
                 listener.socket.close()
             tune_garbage_collector()
@@ -240,6 +242,10 @@ class _Running:
         )
         await nursery.start(self._admin_listener.serve, listeners)
         return _url(self._config, address, listeners)
+
+    def _find_s3_port(self) -> S3Port:
+        assert self._front_end is not None  # it is made before any operation can run
+        return S3Port(self._config, self._s3_url, self._front_end.delegated)
 
     def _make_front_end(self, node: Node) -> FrontEnd:
         """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""

@@ -26,7 +26,7 @@ MIN_BUFFERS_MIB = 16  # a 4 MiB chunk with as much parity needs 8; a PUT and a G
 _RELOADABLE = (
     "audit.", "log.", "s3.domains", "s3.head_seconds", "s3.idle_seconds", "s3.max_connections", "s3.requests_per_",
     "s3.signature_v2", "s3.stop_seconds", "s3.tls_", "s3.trusted_proxies", "s3.download_pause_seconds",
-    "s3.upload_pause_seconds", "admin.max_connections", "admin.metrics_public",
+    "s3.upload_pause_seconds", "admin.max_connections", "admin.metrics_public", "s3.public_url",
 )  # fmt: skip
 
 
@@ -107,6 +107,11 @@ class Config:
         "s3.domains",
         (),
         "The domains for virtual-hosted-style requests, in which the host name is BUCKET.DOMAIN.",
+    )
+    public_url: str = _setting(
+        "s3.public_url",
+        "",
+        "Where clients reach the S3 port, such as https://s3.example.com. Share links begin with it.",
     )
     trusted_proxies: tuple[str, ...] = _setting(
         "s3.trusted_proxies",
@@ -320,6 +325,7 @@ class Config:
             _check_webhook(self.audit_webhook)
         for network in self.trusted_proxies:
             _check_network("s3.trusted_proxies", network)
+        _check_origin("s3.public_url", self.public_url)
         for domain in self.domains:
             if not re.fullmatch(r"[a-z0-9]([a-z0-9.-]*[a-z0-9])?", domain):
                 raise ConfigError(f"s3.domains: {domain!r} is not a lowercase domain name")
@@ -352,6 +358,14 @@ def _check_webhook(text: str) -> None:
         raise ConfigError("audit.webhook must be a URL such as https://logs.example.com/storectl")
     if "@" in urlsplit(text).netloc:
         raise ConfigError("audit.webhook must not hold a password: use audit.webhook_token_file")
+
+
+def _check_origin(name: str, text: str) -> None:
+    found = re.fullmatch(
+        r"https?://(?:[A-Za-z0-9._-]+|\[[0-9a-fA-F:]+\])(?::([0-9]{1,5}))?/?", text
+    )
+    if text and (found is None or int(found[1] or 0) > 65535):
+        raise ConfigError(f"{name}: {text!r} is not http://HOST[:PORT] or https://HOST[:PORT]")
 
 
 def _check_network(name: str, text: str) -> None:

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
-from s3.protocol.messages import RequestHead
-from s3.signatures.canonical import canonical_request, canonical_variants
+from s3.protocol.messages import Headers, RequestHead
+from s3.signatures.canonical import canonical_query, canonical_request, canonical_variants
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
@@ -367,6 +367,48 @@ def _string_to_sign(canonical: str, signed: Signed) -> str:
     """Returns the string to sign for a canonical request."""
     digest = sha256(canonical.encode("utf-8", "surrogateescape")).hexdigest()
     return f"{ALGORITHM}\n{signed.amz_date}\n{signed.scope.text}\n{digest}"
+
+
+def presign_query(
+    method: str,
+    host: str,
+    path: str,
+    parameters: Mapping[str, str],
+    *,
+    access_key: str,
+    secret: str,
+    region: str,
+    amz_date: str,
+    seconds: int,
+) -> str:
+    """Returns the query of a presigned URL that is valid for `seconds`. `path` is percent-encoded.
+
+    Source: "Authenticating Requests: Using Query Parameters", S3 API Reference.
+    """
+    scope = Scope(access_key=access_key, date=amz_date[:8], region=region, service="s3")
+    signed = Signed(
+        scope=scope,
+        amz_date=amz_date,
+        signed_headers=("host",),
+        signature="",
+        payload=UNSIGNED_PAYLOAD,
+        presigned=True,
+    )
+    authentication = {
+        "X-Amz-Algorithm": ALGORITHM,
+        "X-Amz-Credential": f"{access_key}/{scope.text}",
+        "X-Amz-Date": amz_date,
+        "X-Amz-Expires": str(seconds),
+        "X-Amz-SignedHeaders": "host",
+    }
+    query = canonical_query([*parameters.items(), *authentication.items()])
+    headers = Headers([(b"host", host.encode())])
+    head = RequestHead(
+        method=method, path=path.encode(), query=query.encode(), headers=headers, remote=""
+    )
+    to_sign = _string_to_sign(canonical_request(head, signed), signed)
+    signature = hmac.digest(signing_key(secret, scope.date, region), to_sign.encode(), "sha256")
+    return f"{query}&X-Amz-Signature={signature.hex()}"
 
 
 def sign_request(

@@ -10,10 +10,10 @@ import trio
 
 from cluster.objects.read.get import ReadyBytes
 from s3.browsers.inert import safe_file_name
-from s3.delegation import DelegatedS3, S3Caller, copy_next, local_caller
+from s3.delegation import DelegatedS3, S3Caller, local_caller, send_body
 from s3.errors import S3Error
 from s3.policies.language import EVERYTHING, grants_of
-from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Identity
 from s3.service import S3Service, S3ServiceSettings
 from tests.s3.client import Raw, _read
@@ -179,7 +179,10 @@ def test_file_names_are_made_safe(name, safe):
 
 async def test_a_body_is_copied_in_bounded_pieces():
     data = random.Random(1).randbytes(600_000)
-    reader, pieces = ReadyBytes(data), []
-    while piece := await copy_next(reader):
+    pieces = []
+
+    async def keep(piece):
         pieces.append(piece)
+
+    await send_body(Response(status=200, body=ReadyBytes(data)), keep)
     assert (b"".join(pieces), max(map(len, pieces))) == (data, 256 * 1024)

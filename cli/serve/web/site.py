@@ -12,6 +12,7 @@ from cli.serve.web.application import build_application
 from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.openapi import openapi_route
 from cli.serve.web.operations import operation_routes
+from cli.serve.web.s3 import s3_routes
 from cli.serve.web.server import WebServer
 from cli.serve.web.sessions import SESSION_REQUESTS, SessionRoutes
 from cluster.admin.service import AdminService
@@ -41,6 +42,7 @@ class AdminListener:
         self.authenticate = self._authenticator.authenticate
         routes: list[BaseRoute] = [
             *operation_routes(self),
+            *s3_routes(self),
             *SessionRoutes(service, self._authenticator).routes(),
             openapi_route([*(one.request for one in service.operations), *SESSION_REQUESTS]),
         ]

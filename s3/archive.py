@@ -1,0 +1,182 @@
+"""Streams the objects under a prefix as a ZIP archive, which uses ZIP64 where sizes or counts need it (ADR 39).
+
+Each object is read by a GetObject of the caller, and is stored without compression. An archive ends with a directory of
+its members, so their names stay in memory. That is why their number is limited.
+"""
+
+import zipfile
+from bisect import bisect_left
+from collections.abc import Awaitable, Callable, Sequence
+from email.utils import parsedate_to_datetime
+from pathlib import PurePosixPath
+from urllib.parse import quote, unquote
+from xml.etree import ElementTree as ET
+
+import attrs
+import trio
+
+from s3.browsers.inert import safe_file_name
+from s3.delegation import DelegatedS3, S3Call, S3Caller, send_body
+from s3.errors import S3Error
+from s3.protocol.messages import Response
+
+MAX_MEMBERS = 100_000
+_MAX_NAME_BYTES = 16 << 20  # of all keys together
+_OMISSIONS = "storectl-omitted-objects.txt"
+_REGULAR_FILE = 0o100644 << 16  # the mode, as ZipInfo.external_attr holds it
+
+
+class MemberNames:
+    """Names the members of an archive so that none is extracted outside its directory, or over another one.
+
+    Names that differ only in case count as equal, as they do on Windows and macOS.
+    """
+
+    def __init__(self, paths: Sequence[str]) -> None:
+        """`paths` are the results of `safe_path` for all members."""
+        self._sorted = sorted(path.casefold() for path in paths)
+        self._copies = {_OMISSIONS: 1}  # for each name in use, the last number that was added to it
+
+    def claim(self, path: str) -> str:
+        """Returns the path, with a number added if it is taken or is the directory of other members."""
+        name, wanted, parts = path, path.casefold(), PurePosixPath(path)
+        while name.casefold() in self._copies or self._is_directory(name.casefold()):
+            number = self._copies[wanted] = self._copies.get(wanted, 1) + 1
+            name = str(parts.with_name(f"{parts.stem} ({number}){parts.suffix}"))
+        self._copies[name.casefold()] = 1
+        return name
+
+    def _is_directory(self, name: str) -> bool:
+        index = bisect_left(self._sorted, f"{name}/")
+        return index < len(self._sorted) and self._sorted[index].startswith(f"{name}/")
+
+
+def safe_path(key: str) -> str:
+    """Returns a relative path for a key, in which each segment is an ordinary file name."""
+    return "/".join(map(safe_file_name, key.split("/")))
+
+
+@attrs.define
+class _Output:
+    """The file that ZipFile writes to. It cannot seek, so each checksum follows its member's data."""
+
+    send: Callable[[bytes], Awaitable[None]]
+    _pieces: list[bytes] = attrs.field(factory=list)
+
+    def write(self, data: bytes) -> int:
+        self._pieces.append(data)
+        return len(data)
+
+    def flush(self) -> None:
+        pass
+
+    def close(self) -> None:
+        pass
+
+    async def drain(self) -> None:
+        data = b"".join(self._pieces)
+        self._pieces.clear()
+        await self.send(data)
+
+
+@attrs.define
+class Archive:
+    """An archive of objects under `prefix`. Call `add` to choose them, and then `write`. See S3Call for `account`."""
+
+    s3: DelegatedS3
+    caller: S3Caller
+    bucket: str
+    prefix: str
+    account: str = ""
+    _paths: dict[str, str] = attrs.field(init=False, factory=dict)  # by key
+    _name_bytes: int = attrs.field(init=False, default=0)
+
+    def __len__(self) -> int:
+        return len(self._paths)
+
+    async def add(self, name: str = "") -> None:
+        """Adds the object `prefix + name`, or all objects under it if `name` is empty or ends with a slash.
+
+        Raises:
+            S3Error: The listing has failed, or the archive would be too large.
+        """
+        if name and not name.endswith("/"):
+            self._add_key(self.prefix + name)
+            return
+        query = {"list-type": "2", "encoding-type": "url", "prefix": self.prefix + name}
+        while True:
+            call = S3Call("GET", self.bucket, query=tuple(query.items()), account=self.account)
+            page = await _read_document(await self.s3.run(call, self.caller))
+            for entry in page.iterfind("{*}Contents"):
+                key = unquote(entry.findtext("{*}Key", ""))
+                if not (key.endswith("/") and entry.findtext("{*}Size") == "0"):  # a directory
+                    self._add_key(key)
+            query["continuation-token"] = page.findtext("{*}NextContinuationToken", "")
+            if not query["continuation-token"]:
+                return
+
+    def _add_key(self, key: str) -> None:
+        self._name_bytes += len(key.encode(errors="replace"))
+        if len(self._paths) >= MAX_MEMBERS or self._name_bytes > _MAX_NAME_BYTES:
+            raise S3Error(
+                "InvalidRequest",
+                f"An archive holds at most {MAX_MEMBERS:,} objects, with {_MAX_NAME_BYTES >> 20} MiB of keys. "
+                "Choose a longer prefix, or copy the objects with an S3 client.",
+            )
+        self._paths[key] = safe_path(key[self.prefix.rfind("/") + 1 :])
+
+    async def write(self, send: Callable[[bytes], Awaitable[None]]) -> None:
+        """Sends the archive. Objects that are gone, or that the caller may not read, are listed in a last member.
+
+        Raises:
+            S3Error, ClusterError: The store has failed, or the credential was revoked. Abort the connection.
+        """
+        output, names, omitted = _Output(send), MemberNames(list(self._paths.values())), []
+        archive = zipfile.ZipFile(output, "w")
+        for key, path in self._paths.items():
+            call = S3Call("GET", self.bucket, key, account=self.account)
+            response = await self.s3.run(call, self.caller)
+            try:
+                if response.status != 200:
+                    await _read_document(response)
+            except S3Error as error:
+                if error.status >= 500 or error.code == "InvalidAccessKeyId":
+                    raise
+                omitted.append(f"{quote(key, errors='replace')}: {error.code}\n")
+            else:
+                await _write_member(archive, output, names.claim(path), response)
+        if omitted:
+            archive.writestr(_OMISSIONS, "".join(omitted))
+        await trio.to_thread.run_sync(archive.close)  # formats the directory of all members
+        await output.drain()
+
+
+async def _write_member(
+    archive: zipfile.ZipFile, output: _Output, name: str, response: Response
+) -> None:
+    modified = parsedate_to_datetime(dict(response.headers)[b"Last-Modified"].decode())
+    info = zipfile.ZipInfo(name, max(modified.timetuple()[:6], (1980, 1, 1, 0, 0, 0)))
+    info.external_attr = _REGULAR_FILE
+    info.file_size = response.length or 0  # ZipFile decides by it whether the member needs ZIP64
+    with archive.open(info, "w") as member:
+
+        async def write(data: bytes) -> None:
+            member.write(data)
+            await output.drain()
+
+        await send_body(response, write)
+
+
+async def _read_document(response: Response) -> ET.Element:
+    """Parses a response of the S3 service. Raises S3Error if it is an error."""
+    pieces: list[bytes] = []
+
+    async def keep(data: bytes) -> None:
+        await trio.lowlevel.checkpoint()
+        pieces.append(data)
+
+    await send_body(response, keep)
+    root = ET.fromstring(b"".join(pieces))  # noqa: S314 - this process has written it
+    if response.status != 200:
+        raise S3Error(root.findtext("Code", ""), root.findtext("Message"))
+    return root
