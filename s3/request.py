@@ -41,6 +41,11 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
         msgspec.structs.force_setattr(self, "owner_id", self.owner_id or self.owner)
         msgspec.structs.force_setattr(self, "user_id", self.user_id or self.user)
 
+    @property
+    def arn(self) -> str:
+        """The ARN of the user, or of the account's root user."""
+        return f"arn:aws:iam::{self.owner}:{f'user/{self.user}' if self.user else 'root'}"
+
 
 ANONYMOUS = Identity(access_key="", owner="", grants=NO_GRANTS)
 

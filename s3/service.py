@@ -62,6 +62,7 @@ from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3
 from s3.signatures import sigv2, sigv4
 from s3.signatures.presigned import session_token_of, with_headers_of_query
 from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
+from s3.sts import SessionIssuer, TokenService, is_sts_request
 
 _SECONDS_FOR_CORS = 5
 
@@ -87,7 +88,7 @@ class S3Service:
     """The Handler that implements the S3 API. It answers every request, even after an unexpected exception.
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
-    operation replaces it.
+    operation replaces it. With `sessions`, STS is served, too.
     """
 
     def __init__(
@@ -100,7 +101,9 @@ class S3Service:
         rng: Random,
         emit: Callable[[object], None],
         operations: Sequence[S3Operation[Any]] = (),
+        sessions: SessionIssuer | None = None,
     ) -> None:
+        self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
         self._cors = CorsHandler(self._bucket_lookup, context.objects)
@@ -200,6 +203,8 @@ class S3Service:
             trace.reason = response.body.decode().strip()
             return response
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
+        if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
+            return await self._sts.answer(head, body, trace)
         sent, head = head, with_headers_of_query(head)
         trace.headers = head.headers
         found = self._router.route(head, domains)

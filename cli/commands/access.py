@@ -2,6 +2,7 @@
 
 import json
 import sys
+import time
 from pathlib import Path
 from typing import IO
 
@@ -9,13 +10,30 @@ import click
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, STATE, check_quota_options, quota_options
+from cli.commands.options import (
+    JSON,
+    STATE,
+    check_quota_options,
+    duration_option,
+    quota_options,
+    read_secret,
+    read_text,
+)
 from cli.exits import fail
 from cli.output import access as output
 from cli.output.console import paragraph, show
 from cli.output.text import escaped
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
+
+_FILE = click.File(encoding="utf-8")
+_SECRET_FILE = click.option(
+    "--secret-file", type=_FILE, help="Take the secret from this file, or from standard input (-)."
+)
+_EXPIRES = duration_option("--expires", "Let the key expire, such as after 12h or 90d.")
+_KEY_POLICY = click.option(
+    "--policy-file", type=_FILE, help="Narrow the user's permissions to what this policy allows."
+)
 
 
 @click.group()
@@ -46,7 +64,7 @@ def user_list(*, state: Path | None, as_json: bool) -> None:
 @click.argument("name")
 @STATE
 def user_disable(name: str, state: Path | None) -> None:
-    """Disable a user. All nodes refuse its access keys within 2 seconds."""
+    """Disable a user. All nodes refuse its access keys and sessions within 2 seconds."""
     call_node(state, api.DisableUser(name))
     paragraph(f"user {name} disabled")
 
@@ -67,6 +85,29 @@ def user_remove(name: str, state: Path | None) -> None:
     """Remove a user and its access keys. Its buckets and objects are kept."""
     call_node(state, api.RemoveUser(name))
     paragraph(f"user {name} removed, with its keys")
+
+
+@user.command("password")
+@click.argument("name")
+@click.option(
+    "--password-file", type=_FILE, help="Take it from this file, or from standard input (-)."
+)
+@click.option("--none", "remove", is_flag=True, help="Remove the password.")
+@STATE
+def user_password(
+    *, name: str, password_file: IO[str] | None, remove: bool, state: Path | None
+) -> None:
+    """Set the password with which a user signs in to the console. The user's sign-ins end."""
+    if remove and password_file is not None:
+        fail("give --password-file or --none, but not both", exits.USAGE)
+    if remove or password_file is not None:
+        password = None if remove else read_secret(password_file)
+    elif sys.stdin.isatty():
+        password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True)
+    else:
+        fail("there is no terminal to prompt for the password: use --password-file", exits.USAGE)
+    call_node(state, api.SetPassword(name, password))
+    paragraph(f"user {name} has {'no' if remove else 'a new'} password")
 
 
 @user.command("quota")
@@ -109,11 +150,66 @@ def key() -> None:
 
 @key.command("create")
 @click.argument("name", metavar="USER")
+@click.option("--access-key", default="", metavar="ID", help="Use this id instead of a random one.")
+@_SECRET_FILE
+@_EXPIRES
+@_KEY_POLICY
 @STATE
 @JSON
-def key_create(*, name: str, state: Path | None, as_json: bool) -> None:
-    """Create an access key. Its secret is shown only once."""
-    show(call_node(state, api.CreateAccessKey(name)), output.print_key_pair, as_json=as_json)
+def key_create(
+    *,
+    name: str,
+    access_key: str,
+    secret_file: IO[str] | None,
+    expires: int | None,
+    policy_file: IO[str] | None,
+    state: Path | None,
+    as_json: bool,
+) -> None:
+    """Create an access key. A random secret is shown only once, and a given one never."""
+    secret = read_secret(secret_file)
+    request = api.CreateAccessKey(
+        name, access_key, secret, _expiry(expires), read_text(policy_file)
+    )
+    _show_key(call_node(state, request), is_given=bool(secret), as_json=as_json)
+
+
+@key.command("limit")
+@click.argument("access_key")
+@_EXPIRES
+@_KEY_POLICY
+@click.option("--none", "unlimited", is_flag=True, help="Remove the expiry and the policy.")
+@STATE
+def key_limit(
+    *,
+    access_key: str,
+    expires: int | None,
+    policy_file: IO[str] | None,
+    unlimited: bool,
+    state: Path | None,
+) -> None:
+    """Change the expiry or the policy of an access key. What is not given stays as it is."""
+    if unlimited == (expires is not None or policy_file is not None):
+        fail("give --expires, --policy-file or both, or --none to remove them", exits.USAGE)
+    expires_ms, document = _expiry(expires), read_text(policy_file)
+    for old in () if unlimited else call_node(state, api.ListAccessKeys()):
+        if old.access_key == access_key:
+            expires_ms, document = expires_ms or old.expires_ms, document or old.policy or ""
+    call_node(state, api.LimitAccessKey(access_key, expires_ms, document))
+    paragraph(f"key {access_key} has {'no' if unlimited else 'new'} limits")
+
+
+def _expiry(seconds: int | None) -> int | None:
+    return None if seconds is None else int((time.time() + seconds) * 1000)  # noqa: TID251
+
+
+def _show_key(pair: api.NewKeyPair, *, is_given: bool, as_json: bool) -> None:
+    if not is_given:
+        show(pair, output.print_key_pair, as_json=as_json)
+    elif as_json:
+        print(json.dumps({"access_key": pair.access_key}))
+    else:
+        paragraph(f"key {pair.access_key} has the given secret")
 
 
 @key.command("list")
@@ -127,9 +223,17 @@ def key_list(*, state: Path | None, as_json: bool) -> None:
 @key.command("rotate")
 @click.argument("access_key", required=False)
 @click.option("--root", is_flag=True, help="Rotate the root key pair instead of a user's key.")
+@_SECRET_FILE
 @STATE
 @JSON
-def key_rotate(*, access_key: str | None, root: bool, state: Path | None, as_json: bool) -> None:
+def key_rotate(
+    *,
+    access_key: str | None,
+    root: bool,
+    secret_file: IO[str] | None,
+    state: Path | None,
+    as_json: bool,
+) -> None:
     """Give an access key a new secret, or the cluster a new root key pair.
 
     All nodes refuse the old secret within 2 seconds.
@@ -137,12 +241,12 @@ def key_rotate(*, access_key: str | None, root: bool, state: Path | None, as_jso
     if root == (access_key is not None):
         fail("name an access key, or give --root", exits.USAGE)
     if not root:
-        show(
-            call_node(state, api.RotateAccessKey(access_key or "")),
-            output.print_key_pair,
-            as_json=as_json,
-        )
+        secret = read_secret(secret_file)
+        rotated = call_node(state, api.RotateAccessKey(access_key or "", secret))
+        _show_key(rotated, is_given=bool(secret), as_json=as_json)
         return
+    if secret_file is not None:
+        fail("a new root key pair is always random: leave out --secret-file", exits.USAGE)
     pair = call_node(state, api.RotateRootKey())
     show(pair, output.print_key_pair, as_json=as_json)
     if pair.was_given:
@@ -187,15 +291,11 @@ def policy() -> None:
 
 @policy.command("set")
 @click.argument("name")
-@click.argument("file", type=click.File(encoding="utf-8"))
+@click.argument("file", type=_FILE)
 @STATE
 def policy_set(name: str, file: IO[str], state: Path | None) -> None:
     """Create or replace a policy from a JSON file, or from standard input (-)."""
-    try:
-        document = file.read()
-    except UnicodeDecodeError:
-        fail(f"{file.name} is not UTF-8", exits.CONFIG)
-    done = call_node(state, api.SetPolicy(name, document))
+    done = call_node(state, api.SetPolicy(name, read_text(file)))
     paragraph(f"policy {name} set")
     for action in done.without_effect:
         print(
@@ -223,7 +323,7 @@ def policy_show(name: str, state: Path | None) -> None:
 @click.argument("name")
 @STATE
 def policy_remove(name: str, state: Path | None) -> None:
-    """Remove a policy that is not attached to any user."""
+    """Remove a policy that is not attached to any user, group or provider."""
     call_node(state, api.RemovePolicy(name))
     paragraph(f"policy {name} removed")
 

@@ -2,7 +2,6 @@
 
 import math
 import random
-import re
 import sys
 import time
 from collections.abc import Callable
@@ -13,7 +12,7 @@ import click
 
 from cli import exits
 from cli.client import call_node
-from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, confirm
+from cli.commands.options import JSON, NO_WAIT, STATE, TARGET_NODE, YES, confirm, duration_option
 from cli.exits import fail
 from cli.output.console import WorkLeft, follow_progress, paragraph, print_json, show
 from cli.output.drives import print_node_retirement
@@ -23,7 +22,6 @@ from cluster.admin.api import nodes as api
 
 _V = TypeVar("_V", bound=api.StopVerdict)
 
-_TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _MAINTENANCE_SECONDS = 60.0
 _RETRY_SECONDS = 1.0
 _WAIT = click.option("--wait", is_flag=True, help="Wait without a limit until the node can stop.")
@@ -33,23 +31,14 @@ _WAIT = click.option("--wait", is_flag=True, help="Wait without a limit until th
 @click.option(
     "--uses", type=int, default=1, show_default=True, help="How many nodes may join with it."
 )
-@click.option(
-    "--expires",
-    default="1h",
-    show_default=True,
-    metavar="TIME",
-    help="How long it is valid, such as 30m, 12h or 2d.",
-)
+@duration_option("--expires", "How long it is valid, such as 30m, 12h or 2d.", "1h")
 @STATE
-def node_token(*, uses: int, expires: str, state: Path | None) -> None:
+def node_token(*, uses: int, expires: int, state: Path | None) -> None:
     """Print a token with which new nodes can join.
 
     Keep it as secret as a password until it expires.
     """
-    match = re.fullmatch(r"(\d+)([smhd])", expires)
-    if match is None:
-        fail(f"--expires {expires}: give a number followed by s, m, h or d", exits.USAGE)
-    print(call_node(state, api.CreateJoinToken(uses, int(match[1]) * _TIME_UNITS[match[2]])).token)
+    print(call_node(state, api.CreateJoinToken(uses, expires)).token)
 
 
 @click.command("list")

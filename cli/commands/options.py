@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 
 import click
 
@@ -37,6 +37,7 @@ TARGET_NODE = click.option(
 )
 
 _SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
+_TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
 def STATE(command: _F) -> _F:  # noqa: N802 - it is used like the other options
@@ -54,6 +55,24 @@ def confirm(*, yes: bool) -> None:
             fail("nothing was changed", exits.FAILED)
     except click.Abort:
         fail("nothing was changed; use --yes to skip the confirmation", exits.USAGE)
+
+
+def read_text(file: IO[str] | None) -> str:
+    """Returns the content of the file of an option, or "" if it was not given. Ends the command for an unusable one."""
+    if file is None:
+        return ""
+    try:
+        text = file.read()
+    except UnicodeDecodeError:
+        fail(f"{file.name} is not UTF-8", exits.CONFIG)
+    if not text.strip():
+        fail(f"{file.name} is empty", exits.CONFIG)
+    return text
+
+
+def read_secret(file: IO[str] | None) -> str:
+    """Like `read_text`, but without the line break at the end."""
+    return read_text(file).rstrip("\r\n")
 
 
 def absolute_drive(name: str) -> str:
@@ -79,6 +98,29 @@ def check_quota_options(size: int, objects: int | None, *, unlimited: bool) -> t
     if unlimited == bool(size or objects):
         fail("give --bytes, --objects or both to set a quota, or --none to remove it", exits.USAGE)
     return size, objects or 0
+
+
+def duration_option(name: str, text: str, default: str | None = None) -> Callable[[_F], _F]:
+    """Returns an option that takes a time such as 30m, and gives the command its seconds."""
+    return click.option(
+        name,
+        default=default,
+        show_default=True,
+        metavar="TIME",
+        callback=_parse_duration,
+        help=text,
+    )
+
+
+def _parse_duration(
+    _context: click.Context, _option: click.Parameter, text: str | None
+) -> int | None:
+    if text is None:
+        return None
+    found = re.fullmatch(r"([0-9]{1,9})([smhd])", text)
+    if found is None:
+        raise click.BadParameter(f"{text!r}: give a number followed by s, m, h or d")
+    return int(found[1]) * _TIME_UNITS[found[2]]
 
 
 def _parse_size(_context: click.Context, _option: click.Parameter, text: str | None) -> int:

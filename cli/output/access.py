@@ -1,8 +1,10 @@
-"""Prints accounts, buckets, users, keys and policies."""
+"""Prints accounts, buckets, users, groups, keys, policies, tokens and providers."""
+
+import sys
 
 from cli.output.console import table
 from cli.output.text import format_size, format_time
-from cluster.admin.api import iam
+from cluster.admin.api import groups, iam, providers, sessions
 from cluster.admin.api.buckets import AccountInfo, BucketInfo, QuotaUsage
 
 
@@ -28,9 +30,10 @@ def print_buckets(rows: list[BucketInfo]) -> None:
 def print_users(rows: list[iam.UserInfo]) -> None:
     """Prints the output of `user list`."""
     table(
-        ("user", "account", "state", "created", "policies", "bytes", "objects"),
+        ("user", "account", "state", "created", "policies", "groups", "bytes", "objects"),
         [
-            (row.user, row.account, _state(row), _date(row.created_ms), ", ".join(row.policies), *_usage(row))
+            (row.user, row.account, _state(row), _date(row.created_ms), ", ".join(row.policies), ", ".join(row.groups),
+             *_usage(row))
             for row in rows
         ],
     )  # fmt: skip
@@ -39,9 +42,75 @@ def print_users(rows: list[iam.UserInfo]) -> None:
 def print_keys(rows: list[iam.AccessKeyInfo]) -> None:
     """Prints the output of `key list`."""
     table(
-        ("access key", "state", "created", "user"),
-        [(row.access_key, _state(row), _date(row.created_ms), row.user) for row in rows],
+        ("access key", "state", "created", "expires", "policy", "user"),
+        [
+            (
+                row.access_key,
+                _state(row),
+                _date(row.created_ms),
+                _date(row.expires_ms) if row.expires_ms else "",
+                "narrowed" if row.policy else "",
+                row.user,
+            )
+            for row in rows
+        ],
     )
+
+
+def print_groups(rows: list[groups.GroupInfo]) -> None:
+    """Prints the output of `group list`."""
+    table(
+        ("group", "state", "policies", "members"),
+        [(row.group, _state(row), ", ".join(row.policies), ", ".join(row.members)) for row in rows],
+    )
+
+
+def print_tokens(rows: list[sessions.AdminTokenInfo]) -> None:
+    """Prints the output of `token list`."""
+    table(
+        ("id", "label", "state", "expires", "user"),
+        [
+            (
+                row.id,
+                row.label,
+                "active" if row.is_valid else "ended",
+                _date(row.expires_ms),
+                row.user or "root",
+            )
+            for row in rows
+        ],
+    )
+
+
+def print_new_token(new: sessions.NewAdminToken) -> None:
+    """Prints a new token alone on standard output, so that it can be redirected to a file."""
+    print(new.token)
+    print(
+        f"Token {new.id} expires on {_date(new.expires_ms)}. It is not shown again.",
+        file=sys.stderr,
+    )
+
+
+def print_providers(rows: list[providers.ProviderInfo]) -> None:
+    """Prints the output of `oidc list`."""
+    table(
+        ("provider", "issuer", "audiences", "console", "policies"),
+        [
+            (
+                row.provider,
+                row.settings.issuer,
+                ", ".join(row.settings.audiences or (row.settings.client_id,)),
+                "yes" if row.settings.client_id else "no",
+                _granted(row.settings),
+            )
+            for row in rows
+        ],
+    )
+
+
+def _granted(settings: providers.ProviderSettings) -> str:
+    by_claim = [f"by the claim {settings.policy_claim}"] if settings.policy_claim else []
+    return ", ".join([*sorted({grant.policy for grant in settings.grants}), *by_claim])
 
 
 def print_encryption_keys(rows: list[iam.EncryptionKeyInfo]) -> None:
@@ -78,9 +147,11 @@ def _usage(row: QuotaUsage) -> tuple[str, str]:
     )
 
 
-def _state(row: iam.UserInfo | iam.AccessKeyInfo | iam.EncryptionKeyInfo) -> str:
+def _state(row: iam.UserInfo | iam.AccessKeyInfo | iam.EncryptionKeyInfo | groups.GroupInfo) -> str:
     if isinstance(row, iam.AccessKeyInfo) and row.needs_rotation:
         return "secret lost: key rotate"
+    if isinstance(row, iam.AccessKeyInfo) and row.is_expired:
+        return "expired"
     return "disabled" if row.disabled else "active"
 
 

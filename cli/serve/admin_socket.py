@@ -31,6 +31,10 @@ from cluster.base.supervision import Emit
 from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
 from cluster.state.directory import SOCKET
+from ext.identity.oidc.operations import PROVIDER_OPERATIONS
+from ext.identity.session_operations import SELF_SERVICE_OPERATIONS, TokenHandlers
+from ext.site import ROUTE_ACTIONS, outage_actions
+from s3.authorization.admin_actions import ASSUME_ROLE
 from s3.delegation import DelegatedS3, local_caller
 from s3.operations import all_actions
 from s3.policies.conditions import PolicyError
@@ -42,20 +46,34 @@ def node_operations(
     extra: Iterable[AdminOperation[Any]] = (), find_port: Callable[[], S3Port] = no_s3_port
 ) -> OperationTable:
     """Returns the operations of a node, with those of extensions. Raises ConfigError if two of them collide."""
-    built_in = built_in_operations(PolicyHandlers(BUILT_IN, _validate_policy))
+
+    def actions() -> list[str]:
+        of_operations = (operation.request.action() for operation in table)
+        return [*all_actions(), *of_operations, *ROUTE_ACTIONS, ASSUME_ROLE]
+
+    def validate_policy(name: str, document: str) -> list[str]:
+        try:
+            return list(without_effect(parse_policy(document), actions()))
+        except PolicyError as error:
+            raise ConfigError(f"policy {name}: {error}") from None
+
+    built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate_policy))
+    tokens = TokenHandlers(actions, lambda: outage_actions(table)).operations()
+    of_identities = [*tokens, *SELF_SERVICE_OPERATIONS, *PROVIDER_OPERATIONS]
     try:
-        return OperationTable(
-            [*built_in, *sharing_operations(find_port), *FEED_OPERATIONS, *FAULT_OPERATIONS, *extra]
+        table = OperationTable(
+            [
+                *built_in,
+                *of_identities,
+                *sharing_operations(find_port),
+                *FEED_OPERATIONS,
+                *FAULT_OPERATIONS,
+                *extra,
+            ]
         )
     except ValueError as error:
         raise ConfigError(f"node.extensions: {error}") from error
-
-
-def _validate_policy(name: str, document: str) -> list[str]:
-    try:
-        return list(without_effect(parse_policy(document), all_actions()))
-    except PolicyError as error:
-        raise ConfigError(f"policy {name}: {error}") from None
+    return table
 
 
 class AdminHandler:

@@ -15,6 +15,8 @@ from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from ext.api import Extension
 from ext.identity.authenticator import Authenticator
+from ext.identity.oidc.web_identities import WebIdentities
+from ext.identity.token_service import NodeSessionIssuer
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
@@ -55,10 +57,12 @@ class FrontEnd:
             key_encryption_keys=core.key_encryption_keys,
             find_id=core.directory.find_id,
         )
+        credentials = Authenticator(core, refusal=refusal)
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
-            credentials=Authenticator(core, refusal=refusal),
+            credentials=credentials,
+            sessions=NodeSessionIssuer(credentials, WebIdentities(core)),
             health=health,
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,

@@ -118,7 +118,7 @@ class Directory:
         users = [user.name for user in await self.users() if user.account == name]
         if users:
             raise ConfigError(f"account {name} has {_abbreviate(users)}: remove the users first")
-        for provider in await self._providers():
+        for provider in await self.providers():
             if provider.account == name:
                 raise ConfigError(f"the provider {provider.name} uses account {name}: remove it")
         await self.editor.remove(account_name(name), Account)
@@ -401,14 +401,15 @@ class Directory:
         ]
         holders += [
             f"provider {provider.name}"
-            for provider in await self._providers()
+            for provider in await self.providers()
             if any(rule.policy == name for rule in provider.rules)
         ]
         if holders:
             raise ConfigError(f"policy {name} is attached to {_abbreviate(holders)}: detach it")
         await self.editor.remove(policy_name(name), Policy)
 
-    async def _providers(self) -> Sequence[Provider]:
+    async def providers(self) -> Sequence[Provider]:
+        """Lists the OpenID Connect providers by name."""
         found = await read_record(self._table, PROVIDERS, Providers)
         return () if found is None else found[0].providers
 

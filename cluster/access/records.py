@@ -100,6 +100,7 @@ class AdminToken(_Record, frozen=True, tag="token"):
     user: str  # empty for the root key pair
     created_ms: int
     expires_ms: int
+    session: str  # its session token, which is no credential without its secret
 
 
 class SignOut(_Record, frozen=True, tag="sign-out"):
@@ -133,6 +134,7 @@ class Provider(_Record, frozen=True, kw_only=True):
     label: str
     ca_certificates: str
     keys: str
+    allow_http: bool
 
 
 class Providers(_Record, frozen=True, tag="providers"):

@@ -2,6 +2,7 @@
 
 from cluster.admin.handlers.buckets import BUCKET_OPERATIONS
 from cluster.admin.handlers.drives import DRIVE_OPERATIONS
+from cluster.admin.handlers.groups import GROUP_OPERATIONS
 from cluster.admin.handlers.healing import HEALING_OPERATIONS
 from cluster.admin.handlers.iam import IAM_OPERATIONS, PolicyHandlers
 from cluster.admin.handlers.layout import LAYOUT_OPERATIONS
@@ -15,5 +16,5 @@ def built_in_operations(policies: PolicyHandlers) -> OperationTable:
     """Returns the operations that every node has. The caller supplies the policy language, which belongs to S3."""
     return OperationTable([
         *STATUS_OPERATIONS, *DRIVE_OPERATIONS, *NODE_OPERATIONS, *LAYOUT_OPERATIONS, *HEALING_OPERATIONS,
-        *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *policies.operations(),
+        *RECOVERY_OPERATIONS, *BUCKET_OPERATIONS, *IAM_OPERATIONS, *GROUP_OPERATIONS, *policies.operations(),
     ])  # fmt: skip

@@ -185,9 +185,23 @@ class Authenticator:
         credential = self._issue(parent.holder, replace(session, token_id=session.session_id))
         expires_ms = credential.expires_ms or session.expires_ms
         await self._core.sessions.add_token(
-            AdminToken(session.session_id, label, parent.holder.user, self._now_ms(), expires_ms)
+            AdminToken(
+                session.session_id,
+                label,
+                parent.holder.user,
+                self._now_ms(),
+                expires_ms,
+                credential.token,
+            )
         )
         return credential
+
+    async def is_valid(self, token: AdminToken) -> bool:
+        """Returns whether an admin token has neither expired nor lost its origin."""
+        session = open_session(token.session, self._master_key())
+        if session is None or token.expires_ms <= self._now_ms():
+            return False
+        return await self._core.credentials.find(session) is not None
 
     def _draft(
         self, kind: SessionKind, origin: Origin, seconds: float, policy: str = ""

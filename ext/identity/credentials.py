@@ -43,6 +43,11 @@ class NodeCredential(Credential):
         return f"{self.token}{BEARER_SEPARATOR}{self.secret}"
 
     @property
+    def is_of_user(self) -> bool:
+        """Whether the credential stands for a user, and not for the root key pair or a web identity."""
+        return bool(self.holder.user) and not isinstance(self.holder.origin, WebOrigin)
+
+    @property
     def is_restricted(self) -> bool:
         """Whether the credential is worth less than a new access key of its user would be."""
         is_web = isinstance(self.holder.origin, WebOrigin)

@@ -144,11 +144,6 @@ def _header(facts: RequestFacts, name: bytes) -> str | None:
     return value
 
 
-def _arn(facts: RequestFacts) -> str:
-    identity = facts.identity
-    return f"arn:aws:iam::{identity.owner}:{f'user/{identity.user}' if identity.user else 'root'}"
-
-
 def _principal_type(facts: RequestFacts) -> str:
     if not facts.identity.access_key:
         return "Anonymous"
@@ -191,7 +186,7 @@ _OF_REQUEST: Mapping[str, _Fact] = {
 }
 _OF_SIGNED_REQUEST: Mapping[str, _Fact] = {
     "aws:principalaccount": lambda facts: facts.identity.owner,
-    "aws:principalarn": _arn,
+    "aws:principalarn": lambda facts: facts.identity.arn,
     "aws:userid": lambda facts: facts.identity.user_id or facts.identity.owner_id,
     ACCOUNT_ID: lambda facts: facts.identity.owner_id,
     "aws:username": lambda facts: facts.identity.user or None,

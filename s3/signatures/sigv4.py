@@ -90,18 +90,21 @@ class Verified(msgspec.Struct, frozen=True, kw_only=True):
     signing_key: bytes = b""
 
 
-def parse(head: RequestHead) -> Signed | None:
-    """Parses a request's signature, or returns None if it has none. Raises S3Error if it is malformed."""
+def parse(head: RequestHead, *, body_digest: str | None = None) -> Signed | None:
+    """Parses a request's signature, or returns None if it has none. Raises S3Error if it is malformed.
+
+    Services other than S3 sign the SHA-256 of the body without sending it. They pass it as `body_digest`.
+    """
     authorization = head.headers.get(b"authorization")
     presigned = any(name in {"X-Amz-Algorithm", "X-Amz-Signature"} for name, _ in head.parameters)
     if authorization is not None and presigned:
         raise S3Error("InvalidArgument", "Only one auth mechanism allowed.")
     if authorization is not None:
-        return _parse_header(head, authorization)
+        return _parse_header(head, authorization, body_digest)
     return _parse_query(head) if presigned else None
 
 
-def _parse_header(head: RequestHead, authorization: str) -> Signed:
+def _parse_header(head: RequestHead, authorization: str, body_digest: str | None) -> Signed:
     if len(head.headers.all(b"authorization")) != 1:
         raise S3Error("InvalidArgument", "Only one auth mechanism allowed.")
     if authorization.startswith("AWS4-ECDSA"):
@@ -117,7 +120,7 @@ def _parse_header(head: RequestHead, authorization: str) -> Signed:
         raise S3Error(
             "AccessDenied", "AWS authentication requires a valid Date or x-amz-date header."
         )
-    payload = head.headers.get(b"x-amz-content-sha256")
+    payload = head.headers.get(b"x-amz-content-sha256") or body_digest
     if payload is None:
         raise S3Error(
             "InvalidRequest", "Missing required header for this request: x-amz-content-sha256"
@@ -251,15 +254,19 @@ def verify(
     secret: str | None,
     region: str,
     now: float,
+    service: str = "s3",
 ) -> Verified:
     """Verifies a signature, or raises S3Error with the same code and details as S3.
 
     `secret` is None for an unknown access key. An empty `region` accepts any region. `now` is in seconds since 1970.
     """
-    _check_scope(signed, region)
+    _check_scope(signed, region, service)
     _check_time(signed, now)
     key = signing_key(
-        secret if secret is not None else DUMMY_SECRET, signed.scope.date, signed.scope.region
+        secret if secret is not None else DUMMY_SECRET,
+        signed.scope.date,
+        signed.scope.region,
+        service,
     )
     equal = any(
         _has_signed(_string_to_sign(canonical, signed), key, signed)
@@ -303,7 +310,7 @@ def hex_bytes(text: str) -> str:
     return text.encode("utf-8", "surrogateescape").hex(" ")
 
 
-def _check_scope(signed: Signed, region: str) -> None:
+def _check_scope(signed: Signed, region: str, service: str) -> None:
     scope = signed.scope
     code = (
         "AuthorizationQueryParametersError" if signed.presigned else "AuthorizationHeaderMalformed"
@@ -314,8 +321,8 @@ def _check_scope(signed: Signed, region: str) -> None:
             code, f"The region '{scope.region}' is wrong; expecting '{region}'.",
             headers=((b"x-amz-bucket-region", region.encode()),), Region=region,
         )  # fmt: skip
-    if scope.service != "s3":
-        raise S3Error(code, f"The service '{scope.service}' is wrong; expecting 's3'.")
+    if scope.service != service:
+        raise S3Error(code, f"The service '{scope.service}' is wrong; expecting '{service}'.")
     if scope.date != signed.amz_date[:8]:
         raise S3Error(
             code, "The date of the credential scope does not match the date of the request."
@@ -355,10 +362,10 @@ def parse_amz_date(amz_date: str) -> float:
 
 
 @memoize(MIB)
-def signing_key(secret: str, date: str, region: str) -> bytes:
-    """Derives the signing key for a date and a region."""
+def signing_key(secret: str, date: str, region: str, service: str = "s3") -> bytes:
+    """Derives the signing key for a date, a region and a service."""
     key = ("AWS4" + secret).encode()
-    for part in (date, region, "s3", "aws4_request"):
+    for part in (date, region, service, "aws4_request"):
         key = hmac.digest(key, part.encode(), "sha256")
     return key
 

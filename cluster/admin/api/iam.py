@@ -1,7 +1,15 @@
 """Messages about users, access keys, policies and encryption keys. A secret is returned only when it is created."""
 
+from typing import Annotated
+
+import msgspec
+
 from cluster.admin.api.base import AdminRequest, AdminResponse, Name
 from cluster.admin.api.buckets import QuotaUsage
+
+Expiry = Annotated[
+    int, msgspec.Meta(ge=1, le=253_402_300_799_000)
+]  # up to the end of the year 9999
 
 
 class UserInfo(QuotaUsage, frozen=True):
@@ -13,6 +21,8 @@ class UserInfo(QuotaUsage, frozen=True):
     disabled: bool
     policies: tuple[str, ...]
     created_ms: int
+    groups: tuple[str, ...]
+    has_password: bool
 
 
 class ListUsers(AdminRequest[list[UserInfo]], frozen=True):
@@ -38,7 +48,7 @@ class RemoveUser(AdminRequest[None], frozen=True):
 
 
 class DisableUser(AdminRequest[None], frozen=True):
-    """Makes all nodes refuse the access keys of a user."""
+    """Makes all nodes refuse the access keys and the password of a user, and ends its sessions."""
 
     route = "POST /user/disable"
     user: Name
@@ -49,6 +59,15 @@ class EnableUser(AdminRequest[None], frozen=True):
 
     route = "POST /user/enable"
     user: Name
+
+
+class SetPassword(AdminRequest[None], frozen=True):
+    """Sets the password with which a user signs in, or removes it with null. The user's sign-ins end."""
+
+    route = "POST /user/password"
+    unlogged = frozenset({"password"})
+    user: Name
+    password: str | None
 
 
 class AttachPolicy(AdminRequest[None], frozen=True):
@@ -75,6 +94,9 @@ class AccessKeyInfo(AdminResponse, frozen=True):
     disabled: bool
     needs_rotation: bool  # its secret was encrypted with a master key that has been lost
     created_ms: int
+    expires_ms: int | None
+    is_expired: bool
+    policy: str | None  # the document that narrows the user's permissions
 
 
 class NewKeyPair(AdminResponse, frozen=True):
@@ -97,17 +119,37 @@ class ListAccessKeys(AdminRequest[list[AccessKeyInfo]], frozen=True):
 
 
 class CreateAccessKey(AdminRequest[NewKeyPair], frozen=True):
-    """Creates an access key for a user."""
+    """Creates an access key for a user. An id or a secret that is not given is drawn at random.
+
+    `policy` is a document that narrows the user's permissions.
+    """
 
     route = "POST /key/create"
+    unlogged = frozenset({"secret_key", "policy"})
     user: Name
+    access_key: str = ""
+    secret_key: str = ""
+    expires_ms: Expiry | None = None
+    policy: str = ""
+
+
+class LimitAccessKey(AdminRequest[None], frozen=True):
+    """Replaces both the expiry and the narrowing policy of an access key. What is not given is removed."""
+
+    route = "POST /key/limit"
+    unlogged = frozenset({"policy"})
+    key: Name
+    expires_ms: Expiry | None = None
+    policy: str = ""
 
 
 class RotateAccessKey(AdminRequest[NewKeyPair], frozen=True):
-    """Gives an access key a new secret."""
+    """Gives an access key a new secret, by default a random one."""
 
     route = "POST /key/rotate"
+    unlogged = frozenset({"secret_key"})
     key: Name
+    secret_key: str = ""
 
 
 class RotateRootKey(AdminRequest[NewRootKeyPair], frozen=True):
@@ -187,7 +229,7 @@ class SetPolicy(AdminRequest[PolicyWarnings], frozen=True):
 
 
 class RemovePolicy(AdminRequest[None], frozen=True):
-    """Removes a policy that is not attached to any user."""
+    """Removes a policy that is not attached to any user, group or provider."""
 
     route = "POST /policy/remove"
     policy: Name

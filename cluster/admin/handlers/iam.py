@@ -1,10 +1,12 @@
 """Handles the operations on users, access keys, policies and encryption keys."""
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import attrs
 
+from cluster.access.records import AccessKey
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
 from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
@@ -22,7 +24,8 @@ async def _list_users(context: AdminContext, _: api.ListUsers) -> list[api.UserI
         quota = ledgers[user.account].users.get(user.name)
         rows.append(api.UserInfo(
             user=user.name, id=principal_id(user.name, user.user_id), account=user.account, disabled=user.disabled, policies=user.policies,
-            created_ms=user.created_ms, **quota_fields(quota, usage_of(user.name)),
+            created_ms=user.created_ms, groups=user.groups, has_password=bool(user.password),
+            **quota_fields(quota, usage_of(user.name)),
         ))  # fmt: skip
     return rows
 
@@ -51,24 +54,30 @@ async def _detach_policy(context: AdminContext, request: api.DetachPolicy) -> No
     await context.node.directory.detach(request.user, request.policy)
 
 
+async def _set_password(context: AdminContext, request: api.SetPassword) -> None:
+    await context.node.core.passwords.set(request.user, request.password)
+
+
+def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
+    """Returns what may be shown of an access key."""
+    return api.AccessKeyInfo(
+        access_key=key.key_id,
+        user=key.user,
+        disabled=key.disabled,
+        needs_rotation=not context.node.directory.has_secret(key),
+        created_ms=key.created_ms,
+        expires_ms=key.expires_ms,
+        is_expired=(key.expires_ms or math.inf) <= context.node.directory.editor.runtime.wall_ms(),
+        policy=key.policy or None,
+    )
+
+
 async def _list_keys(context: AdminContext, _: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
-    directory = context.node.directory
-    return [
-        api.AccessKeyInfo(
-            access_key=key.key_id, user=key.user, disabled=key.disabled,
-            needs_rotation=not directory.has_secret(key), created_ms=key.created_ms,
-        )
-        for key in await directory.keys()
-    ]  # fmt: skip
-
-
-async def _create_key(context: AdminContext, request: api.CreateAccessKey) -> api.NewKeyPair:
-    pair = await context.node.directory.create_key(request.user)
-    return api.NewKeyPair(pair.access_key, pair.secret_key)
+    return [describe_key(context, key) for key in await context.node.directory.keys()]
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:
-    pair = await context.node.directory.rotate_key(request.key)
+    pair = await context.node.directory.rotate_key(request.key, request.secret_key)
     return api.NewKeyPair(pair.access_key, pair.secret_key)
 
 
@@ -126,10 +135,10 @@ IAM_OPERATIONS = (
     AdminOperation(api.RemoveUser, _remove_user),
     AdminOperation(api.DisableUser, _switch_user),
     AdminOperation(api.EnableUser, _switch_user),
+    AdminOperation(api.SetPassword, _set_password),
     AdminOperation(api.AttachPolicy, _attach_policy),
     AdminOperation(api.DetachPolicy, _detach_policy),
     AdminOperation(api.ListAccessKeys, _list_keys),
-    AdminOperation(api.CreateAccessKey, _create_key),
     AdminOperation(api.RotateAccessKey, _rotate_key),
     AdminOperation(api.RotateRootKey, _rotate_root_key),
     AdminOperation(api.RemoveAccessKey, _remove_key),
@@ -146,7 +155,7 @@ IAM_OPERATIONS = (
 
 @attrs.frozen
 class PolicyHandlers:
-    """Handles the operations on policies. The cluster stores their documents, but cannot parse them.
+    """Handles the operations that take or return policies. The cluster stores their documents, but cannot parse them.
 
     Attributes:
         built_in: The documents of the built-in policies, by name.
@@ -164,7 +173,30 @@ class PolicyHandlers:
             AdminOperation(api.GetPolicy, self._get),
             AdminOperation(api.SetPolicy, self._set),
             AdminOperation(api.RemovePolicy, self._remove),
+            AdminOperation(api.CreateAccessKey, self._create_key),
+            AdminOperation(api.LimitAccessKey, self._limit_key),
         ]
+
+    async def _create_key(
+        self, context: AdminContext, request: api.CreateAccessKey
+    ) -> api.NewKeyPair:
+        if request.policy:
+            self.validate("of the key", request.policy)
+        pair = await context.node.directory.create_key(
+            request.user,
+            access_key=request.access_key,
+            secret=request.secret_key,
+            expires_ms=request.expires_ms,
+            policy=request.policy,
+        )
+        return api.NewKeyPair(pair.access_key, pair.secret_key)
+
+    async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
+        if request.policy:
+            self.validate("of the key", request.policy)
+        await context.node.directory.limit_key(
+            request.key, expires_ms=request.expires_ms, policy=request.policy
+        )
 
     async def _list(self, context: AdminContext, _: api.ListPolicies) -> list[api.PolicyInfo]:
         stored = [policy.name for policy in await context.node.directory.policies()]

@@ -1,0 +1,97 @@
+"""Turns the ID token of an OpenID Connect provider into the origin of a session.
+
+The HTTP client and the JOSE library are imported in a worker thread when the first token arrives.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from cluster.access.records import BUILT_IN_POLICIES, Provider, policy_name
+from cluster.access.session_tokens import WebOrigin
+from cluster.node.coordinator import Coordinator
+from ext.identity.oidc.claims import (
+    MAX_CLAIMED_POLICIES,
+    carried_claims,
+    claimed_policies,
+    granted_policies,
+)
+from ext.identity.oidc.errors import IdTokenError, NoPolicyError
+
+if TYPE_CHECKING:
+    from ext.identity.oidc.client import ProviderClient
+
+
+class WebIdentities:
+    """The clients of one process for the cluster's providers.
+
+    The coroutines raise the errors of ext.identity.oidc.errors, and UnavailableError.
+    """
+
+    def __init__(self, core: Coordinator) -> None:
+        self._core = core
+        self._clients: dict[str, ProviderClient] = {}  # by the name of the provider
+
+    async def find_provider(self, token: str, role: str) -> Provider:
+        """Returns the provider that a token claims to be from. If several fit, `role` must be the name of one."""
+        providers = await self._core.credentials.find_providers()
+        if not providers:
+            raise IdTokenError("the cluster has no OpenID Connect provider")
+        issuer, audiences = await self._core.runtime.offload(partial(_read_unverified, token))
+        fitting = [
+            provider
+            for provider in providers
+            if provider.issuer == issuer and not set(audiences).isdisjoint(audiences_of(provider))
+        ]
+        if len(fitting) > 1:
+            fitting = [provider for provider in fitting if provider.name == role]
+            if not fitting:
+                raise IdTokenError("several providers accept the token: name one as the role")
+        if not fitting:
+            raise IdTokenError("no provider has the issuer and the audience of the token")
+        return fitting[0]
+
+    async def client_of(self, provider: Provider) -> "ProviderClient":
+        """Returns the client for a provider's current settings. Raises ConfigError if they cannot be used."""
+        client = self._clients.get(provider.name)
+        if client is None or client.provider != provider:
+            made = await self._core.runtime.offload(partial(self._make_client, provider))
+            client = self._clients.get(provider.name)  # another request may have been faster
+            if client is None or client.provider != provider:
+                client = self._clients[provider.name] = made
+        return client
+
+    def _make_client(self, provider: Provider) -> "ProviderClient":
+        from ext.identity.oidc.client import ProviderClient  # noqa: PLC0415
+
+        return ProviderClient(provider, self._core.runtime)
+
+    async def origin_of(self, provider: Provider, claims: Mapping[str, Any]) -> WebOrigin:
+        """Returns the origin for verified claims. Raises NoPolicyError if they give it no policy."""
+        policies, claimed = granted_policies(provider, claims), claimed_policies(provider, claims)
+        if len(claimed) > MAX_CLAIMED_POLICIES:
+            raise IdTokenError(f"the token names more than {MAX_CLAIMED_POLICIES} policies")
+        find = self._core.credentials.find_record
+        for name in claimed:
+            if name in BUILT_IN_POLICIES or await find(policy_name(name)) is not None:
+                policies.add(name)
+        if not policies:
+            raise NoPolicyError(f"provider {provider.name} grants no policy to {claims['sub']!r}")
+        return WebOrigin(
+            provider.name,
+            provider.generation,
+            claims["sub"],
+            tuple(sorted(policies)),
+            carried_claims(provider, claims),
+        )
+
+
+def _read_unverified(token: str) -> tuple[str, Sequence[str]]:
+    from ext.identity.oidc.id_tokens import read_unverified  # noqa: PLC0415
+
+    return read_unverified(token)
+
+
+def audiences_of(provider: Provider) -> Sequence[str]:
+    """Returns the audiences that the web identity tokens of a provider may have."""
+    return provider.audiences or (provider.client_id,)

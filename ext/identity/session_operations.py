@@ -1,0 +1,133 @@
+"""Handles the admin operations that depend on the caller's credential: admin tokens, and its own password and keys."""
+
+from collections.abc import Callable, Collection
+from typing import Any
+
+import attrs
+
+from cluster.access.records import AccessKey
+from cluster.admin.api import sessions as api
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.iam import AccessKeyInfo, NewKeyPair
+from cluster.admin.handlers.iam import describe_key
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.base.errors import ConfigError, NotFoundError
+from cluster.base.ids import principal_id
+from ext.identity.authenticator import Authenticator, check_limit
+from ext.identity.credentials import NodeCredential
+from s3.policies.language import allow_everywhere, parse_policy, without_effect
+
+MAX_OWN_KEYS = 32
+
+
+@attrs.frozen
+class TokenHandlers:
+    """Handles the operations on admin tokens.
+
+    Attributes:
+        actions: Returns all actions that a policy can name.
+        outage_actions: Returns the admin actions that need no quorum.
+    """
+
+    actions: Callable[[], Collection[str]]
+    outage_actions: Callable[[], Collection[str]]
+
+    def operations(self) -> list[AdminOperation[Any]]:
+        """Returns the operations on admin tokens."""
+        return [
+            AdminOperation(api.ListTokens, self._list),
+            AdminOperation(api.CreateToken, self._create),
+            AdminOperation(api.RevokeToken, self._revoke),
+        ]
+
+    async def _create(self, context: AdminContext, request: api.CreateToken) -> api.NewAdminToken:
+        if bool(request.actions) == bool(request.policy):
+            raise ConfigError("a token needs either actions or a policy")
+        policy = check_limit(request.policy or allow_everywhere(*request.actions))
+        if unknown := without_effect(parse_policy(policy), self.actions()):
+            raise ConfigError(f"{', '.join(unknown)} names no action of this version")
+        authenticator = Authenticator(context.node.core, outage_actions=self.outage_actions())
+        parent = context.credential or await authenticator.root()
+        assert isinstance(parent, NodeCredential)
+        if request.user:
+            if parent.holder.user or parent.is_restricted:
+                raise AdminError(403, "only the root key can create a token for another user")
+            parent = await authenticator.of_user(request.user)
+        token = await authenticator.create_token(
+            parent, label=request.label, seconds=request.seconds, policy=policy
+        )
+        assert token.expires_ms is not None
+        return api.NewAdminToken(token.identity.access_key, token.bearer, token.expires_ms)
+
+    async def _list(self, context: AdminContext, _: api.ListTokens) -> list[api.AdminTokenInfo]:
+        authenticator = Authenticator(context.node.core)
+        return [
+            api.AdminTokenInfo(
+                id=token.token_id,
+                label=token.label,
+                user=token.user or None,
+                created_ms=token.created_ms,
+                expires_ms=token.expires_ms,
+                is_valid=await authenticator.is_valid(token),
+            )
+            for token in await context.node.core.sessions.tokens()
+        ]
+
+    async def _revoke(self, context: AdminContext, request: api.RevokeToken) -> None:
+        await context.node.core.sessions.remove_token(request.id)
+
+
+def _own_credential(context: AdminContext, *, to_change: bool = True) -> NodeCredential:
+    """Returns the caller's credential if it stands for a user. Raises AdminError."""
+    credential = context.credential
+    if not isinstance(credential, NodeCredential) or not credential.is_of_user:
+        raise AdminError(400, "only a user has a password and access keys of its own")
+    if to_change and credential.is_restricted:
+        raise AdminError(
+            403,
+            "a credential that is narrowed or expires cannot change the credentials of its user",
+        )
+    return credential
+
+
+async def _own_keys(context: AdminContext, credential: NodeCredential) -> list[AccessKey]:
+    keys = await context.node.directory.keys()
+    return [key for key in keys if principal_id(key.user, key.user_id) == credential.holder.user_id]
+
+
+async def _change_password(context: AdminContext, request: api.ChangeOwnPassword) -> None:
+    name, passwords = _own_credential(context).holder.user, context.node.core.passwords
+    if await passwords.verify(name, request.old_password) is None:
+        raise AdminError(403, "the current password is wrong")
+    await passwords.set(name, request.password)
+
+
+async def _list_keys(context: AdminContext, _: api.ListOwnAccessKeys) -> list[AccessKeyInfo]:
+    keys = await _own_keys(context, _own_credential(context, to_change=False))
+    return [describe_key(context, key) for key in keys]
+
+
+async def _create_key(context: AdminContext, request: api.CreateOwnAccessKey) -> NewKeyPair:
+    credential = _own_credential(context)
+    policy = request.policy and check_limit(request.policy)
+    if len(await _own_keys(context, credential)) >= MAX_OWN_KEYS:
+        raise ConfigError(f"you have {MAX_OWN_KEYS} access keys: remove one first")
+    pair = await context.node.directory.create_key(
+        credential.holder.user, expires_ms=request.expires_ms, policy=policy
+    )
+    return NewKeyPair(pair.access_key, pair.secret_key)
+
+
+async def _remove_key(context: AdminContext, request: api.RemoveOwnAccessKey) -> None:
+    keys = await _own_keys(context, _own_credential(context))
+    if all(key.key_id != request.key for key in keys):
+        raise NotFoundError("access key", request.key)
+    await context.node.directory.remove_key(request.key)
+
+
+SELF_SERVICE_OPERATIONS = (
+    AdminOperation(api.ChangeOwnPassword, _change_password),
+    AdminOperation(api.ListOwnAccessKeys, _list_keys),
+    AdminOperation(api.CreateOwnAccessKey, _create_key),
+    AdminOperation(api.RemoveOwnAccessKey, _remove_key),
+)

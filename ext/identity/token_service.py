@@ -1,0 +1,70 @@
+"""Issues the sessions that clients of STS ask for."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import attrs
+
+from cluster.base.errors import ConfigError, UnavailableError
+from ext.identity.authenticator import SIGN_IN_SECONDS, Authenticator
+from ext.identity.credentials import NodeCredential
+from ext.identity.oidc.errors import IdTokenError, IdTokenExpiredError, NoPolicyError, ProviderError
+from ext.identity.oidc.web_identities import WebIdentities, audiences_of
+from s3.request import Credential
+from s3.sts import IssuedSession, StsError
+
+
+@attrs.frozen
+class NodeSessionIssuer:
+    """A process's implementation of s3.sts.SessionIssuer."""
+
+    _authenticator: Authenticator
+    _web: WebIdentities
+
+    def assume_role(self, parent: Credential, *, seconds: int, policy: str) -> IssuedSession:
+        """See SessionIssuer."""
+        assert isinstance(parent, NodeCredential)
+        with _translate_errors():
+            return _issued(self._authenticator.derive(parent, seconds=seconds, policy=policy))
+
+    async def assume_web_identity(
+        self, token: str, *, role: str, seconds: int, policy: str
+    ) -> IssuedSession:
+        """See SessionIssuer. The session lasts no longer than a sign-in, since the provider cannot revoke it."""
+        with _translate_errors():
+            provider = await self._web.find_provider(token, role)
+            client = await self._web.client_of(provider)
+            claims = await client.verify(token, audiences_of(provider))
+            credential = await self._authenticator.start_session(
+                await self._web.origin_of(provider, claims),
+                kind="derived",
+                seconds=min(seconds, SIGN_IN_SECONDS),
+                policy=policy,
+            )
+        if credential is None:
+            raise UnavailableError(f"provider {provider.name} has just been changed")
+        return _issued(credential)
+
+
+def _issued(credential: NodeCredential) -> IssuedSession:
+    assert credential.expires_ms is not None
+    return IssuedSession(credential, credential.expires_ms)
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
+    except IdTokenExpiredError as error:
+        raise StsError("ExpiredTokenException", str(error)) from error
+    except IdTokenError as error:
+        raise StsError("InvalidIdentityToken", str(error)) from error
+    except NoPolicyError as error:
+        raise StsError("AccessDenied", str(error), 403) from error
+    except ProviderError as error:
+        # The details are in the log, because the caller is not authenticated.
+        raise StsError(
+            "IDPCommunicationError", "the identity provider cannot be reached"
+        ) from error
+    except ConfigError as error:
+        raise StsError("PackedPolicyTooLarge", str(error)) from error

@@ -1,0 +1,245 @@
+"""Serves the part of AWS's Security Token Service that issues temporary credentials, at `/` of the S3 port.
+
+There are no roles. As in MinIO, a session has the permissions of its caller or its web identity, narrowed by its session
+policy. Source: AWS Security Token Service API Reference, version 2011-06-15.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from hashlib import sha256
+from typing import Protocol
+from urllib.parse import parse_qsl
+
+import attrs
+
+from cluster.base.errors import UnavailableError
+from s3.answered import RequestTrace
+from s3.authorization.admin_actions import may_assume_role
+from s3.errors import S3Error
+from s3.policies.conditions import PolicyError
+from s3.policies.language import check_cost, parse_policy
+from s3.protocol.messages import RequestBody, RequestHead, Response
+from s3.protocol.router import QueryString, Route
+from s3.protocol.xml import DECLARATION, XML_TYPE, element, timestamp
+from s3.request import Credential, Credentials
+from s3.signatures import sigv4
+from s3.signatures.presigned import session_token_of
+
+MIN_SECONDS, DEFAULT_SECONDS, MAX_SECONDS = 900, 3600, 7 * 24 * 3600
+MAX_SESSION_POLICY = 2048  # characters, as in AWS
+_MAX_FORM_BYTES = 32 * 1024  # a web identity token has up to 20,000 characters
+_VERSION = "2011-06-15"
+_NAMESPACE = f"https://sts.amazonaws.com/doc/{_VERSION}/"
+_SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"})
+# The parameters of each action. ExternalId concerns only the trust policy of a role.
+_ACTIONS: Mapping[str, frozenset[str]] = {
+    "AssumeRole": _SESSION | {"ExternalId"},
+    "AssumeRoleWithWebIdentity": _SESSION | {"WebIdentityToken"},
+    "GetCallerIdentity": frozenset(),
+}
+_CODES_OF_S3 = {
+    "InvalidAccessKeyId": "InvalidClientTokenId",
+    "InvalidToken": "InvalidClientTokenId",
+}
+
+
+class StsError(Exception):
+    """An error with one of the codes of STS."""
+
+    def __init__(self, code: str, message: str, status: int = 400) -> None:
+        super().__init__(message)
+        self.code, self.status = code, status
+
+
+@attrs.frozen
+class IssuedSession:
+    """A new temporary credential."""
+
+    credential: Credential
+    expires_ms: int
+
+
+class SessionIssuer(Protocol):
+    """Issues sessions. `policy` is a valid document or empty. The methods raise StsError and UnavailableError."""
+
+    def assume_role(self, parent: Credential, *, seconds: int, policy: str) -> IssuedSession:
+        """Returns a session with at most the permissions of an access key."""
+        ...
+
+    async def assume_web_identity(
+        self, token: str, *, role: str, seconds: int, policy: str
+    ) -> IssuedSession:
+        """Returns a session for an ID token. `role` chooses among providers with the same issuer and audience."""
+        ...
+
+
+def is_sts_request(head: RequestHead) -> bool:
+    """Returns whether a request that names no bucket in its host is meant for STS."""
+    return head.path == b"/" and (
+        head.method == "POST" or any(name == "Action" for name, _ in head.parameters)
+    )
+
+
+@attrs.frozen
+class TokenService:
+    """Answers the requests for STS. `now` returns seconds since 1970."""
+
+    _credentials: Credentials
+    _issuer: SessionIssuer
+    _now: Callable[[], float]
+
+    async def answer(self, head: RequestHead, body: RequestBody, trace: RequestTrace) -> Response:
+        """Returns the response, which for an error has the format of STS. Raises BodyError."""
+        try:
+            return await self._answer(head, await _read_form(body), trace)
+        except StsError as error:
+            failure = error
+        except S3Error as error:
+            code = _CODES_OF_S3.get(error.code)
+            failure = StsError(code or error.code, error.message, 403 if code else error.status)
+        except UnavailableError as error:
+            trace.reason = str(error)
+            failure = StsError("ServiceUnavailable", "the store is unavailable: try again", 503)
+        trace.code = failure.code
+        fields = element("Type", "Receiver" if failure.status >= 500 else "Sender")
+        fields += element("Code", failure.code) + element("Message", failure)
+        content = f"<Error>{fields}</Error>{element('RequestId', trace.request_id)}"
+        return _response(failure.status, "ErrorResponse", content)
+
+    async def _answer(self, head: RequestHead, form: bytes, trace: RequestTrace) -> Response:
+        action, fields = _parse_fields(head, form)
+        trace.route = Route(operation=action, bucket=None, key=None, query=QueryString(()))
+        if action == "AssumeRoleWithWebIdentity":
+            result = await self._assume_web_identity(fields, trace)
+        else:
+            caller = await self._authenticate(head, form)
+            trace.identity = caller.identity
+            is_identity = action == "GetCallerIdentity"
+            result = (
+                _describe_caller(caller) if is_identity else self._assume_role(head, caller, fields)
+            )
+        metadata = f"<ResponseMetadata>{element('RequestId', trace.request_id)}</ResponseMetadata>"
+        content = f"<{action}Result>{result}</{action}Result>{metadata}"
+        return _response(200, f"{action}Response", content)
+
+    async def _authenticate(self, head: RequestHead, form: bytes) -> Credential:
+        digest = sha256(form).hexdigest()
+        signed = sigv4.parse(head, body_digest=digest)
+        if signed is None or signed.presigned:
+            raise StsError(
+                "MissingAuthenticationToken", "the request must be signed in a header", 403
+            )
+        if signed.payload != digest:
+            raise S3Error("SignatureDoesNotMatch", "The signature must cover the body.")
+        known = await self._credentials.find(signed.access_key, session_token_of(head))
+        secret = None if known is None else known.secret
+        sigv4.verify(head, signed, secret=secret, region="", now=self._now(), service="sts")
+        assert known is not None  # verify has refused an unknown key
+        return known
+
+    def _assume_role(self, head: RequestHead, caller: Credential, fields: Mapping[str, str]) -> str:
+        if caller.token:
+            raise StsError("AccessDenied", "AssumeRole needs an access key, and not a session", 403)
+        is_secure = head.scheme == "https"
+        if not may_assume_role(
+            caller.identity, remote=head.remote, is_secure=is_secure, now=self._now()
+        ):
+            raise StsError("AccessDenied", "a policy denies sts:AssumeRole", 403)
+        session = self._issuer.assume_role(caller, seconds=_seconds(fields), policy=_policy(fields))
+        return _describe_session(session, fields)
+
+    async def _assume_web_identity(self, fields: Mapping[str, str], trace: RequestTrace) -> str:
+        token = fields.get("WebIdentityToken", "").strip()  # a file may end with a newline
+        if not token:
+            raise StsError("MissingParameter", "WebIdentityToken is missing")
+        session = await self._issuer.assume_web_identity(
+            token, role=_role(fields), seconds=_seconds(fields), policy=_policy(fields)
+        )
+        trace.identity = session.credential.identity
+        claims = dict(trace.identity.claims)
+        about = element("SubjectFromWebIdentityToken", claims["sub"][0])
+        return _describe_session(session, fields) + about + element("Provider", claims["iss"][0])
+
+
+async def _read_form(body: RequestBody) -> bytes:
+    buffer, size = memoryview(bytearray(_MAX_FORM_BYTES + 1)), 0
+    while count := await body.readinto(buffer[size:]):
+        size += count
+        if size > _MAX_FORM_BYTES:
+            raise StsError("ValidationError", f"the request has more than {_MAX_FORM_BYTES} bytes")
+    return bytes(buffer[:size])
+
+
+def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str]]:
+    """Returns the action and its parameters, from the query and the body. Raises StsError."""
+    try:
+        pairs = [
+            *head.parameters,
+            *parse_qsl(form.decode(), keep_blank_values=True, errors="strict", max_num_fields=64),
+        ]
+        fields = {name: value.encode().decode() for name, value in pairs}
+    except ValueError:
+        raise StsError("MalformedQueryString", "the parameters are not a form in UTF-8") from None
+    if len(fields) < len(pairs):
+        raise StsError("InvalidParameterValue", "a parameter is given twice")
+    action = fields.pop("Action", "")
+    if action not in _ACTIONS:
+        raise StsError("InvalidAction", f"the Action must be one of {', '.join(_ACTIONS)}")
+    if fields.pop("Version", _VERSION) != _VERSION:
+        raise StsError("InvalidParameterValue", f"the Version must be {_VERSION}")
+    for name in sorted(fields.keys() - _ACTIONS[action]):
+        raise StsError("InvalidParameterValue", f"the parameter {name:.64} is not supported")
+    return action, fields
+
+
+def _seconds(fields: Mapping[str, str]) -> int:
+    text = fields.get("DurationSeconds", str(DEFAULT_SECONDS))
+    if not re.fullmatch(r"[0-9]{1,9}", text) or not MIN_SECONDS <= int(text) <= MAX_SECONDS:
+        raise StsError(
+            "ValidationError", f"DurationSeconds must be from {MIN_SECONDS} to {MAX_SECONDS}"
+        )
+    return int(text)
+
+
+def _policy(fields: Mapping[str, str]) -> str:
+    if "Policy" not in fields:
+        return ""
+    document = fields["Policy"]
+    if len(document) > MAX_SESSION_POLICY:
+        raise StsError(
+            "PackedPolicyTooLarge", f"the Policy has more than {MAX_SESSION_POLICY} characters"
+        )
+    try:
+        check_cost(parse_policy(document))
+    except PolicyError as error:
+        raise StsError("MalformedPolicyDocument", str(error)) from None
+    return document
+
+
+def _role(fields: Mapping[str, str]) -> str:
+    return re.split("[:/]", fields.get("RoleArn", ""))[-1][:64]
+
+
+def _describe_session(session: IssuedSession, fields: Mapping[str, str]) -> str:
+    credential, name = session.credential, fields.get("RoleSessionName", "session")[:64]
+    identity = credential.identity
+    secrets = (
+        element("AccessKeyId", identity.access_key)
+        + element("SecretAccessKey", credential.secret)
+        + element("SessionToken", credential.token)
+        + element("Expiration", timestamp(session.expires_ms))
+    )
+    user = element("AssumedRoleId", f"{identity.user_id or identity.owner_id}:{name}")
+    user += element("Arn", identity.arn)
+    return f"<Credentials>{secrets}</Credentials><AssumedRoleUser>{user}</AssumedRoleUser>"
+
+
+def _describe_caller(caller: Credential) -> str:
+    identity = caller.identity
+    user_id = element("UserId", identity.user_id or identity.owner_id)
+    return user_id + element("Account", identity.owner) + element("Arn", identity.arn)
+
+
+def _response(status: int, root: str, content: str) -> Response:
+    body = f'{DECLARATION}<{root} xmlns="{_NAMESPACE}">{content}</{root}>'
+    return Response(status=status, headers=[XML_TYPE], body=body.encode("utf-8", "replace"))
