@@ -11,6 +11,7 @@ from typing import Any, Generic, TypeVar
 import attrs
 
 from s3.authorization.access import RequestAccess
+from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME, MAY_IMPORT, MAY_IMPORT_MARKER
 from s3.objects.lock import MAY_BYPASS
 from s3.ops import (
     acl,
@@ -125,6 +126,7 @@ def _is_list_v2(query: QueryString, _headers: Headers) -> bool:
     return query.get("list-type") == "2"
 
 
+_IMPORT = frozenset({IMPORTED_TIME, IMPORTED_ETAG})
 _OF_VERSION = BODY_CHECKSUMS | {"versionId"}
 _NEW_BUCKET = (
     BODY_CHECKSUMS | GRANTS | {"x-amz-bucket-object-lock-enabled", "x-amz-object-ownership"}
@@ -136,7 +138,7 @@ _DELETE_OBJECT = (
     _OF_VERSION
     | NEW_OBJECT
     | ETAG_CONDITIONS
-    | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size"}
+    | {"x-amz-if-match-last-modified-time", "x-amz-if-match-size", IMPORTED_TIME}
 )
 # A caller who may upload can send large bodies anyway, so it is admitted. As in AWS, it gets an error for each key.
 _MAY_SEND_KEYS = ("s3:DeleteObject", "s3:DeleteObjectVersion", "s3:PutObject")
@@ -246,7 +248,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 accepts=PAGE_PARAMETERS),
     S3Operation("PutObject", "PUT", OBJECT,
                 action="s3:PutObject", parse=objects.parse_put_object, run=objects.put_object,
-                accepts=NEW_OBJECT | ETAG_CONDITIONS | BODY_CHECKSUMS),
+                accepts=NEW_OBJECT | ETAG_CONDITIONS | BODY_CHECKSUMS | _IMPORT),
     S3Operation("CopyObject", "PUT", OBJECT, when=_is_copy,
                 action="s3:PutObject", parse=copying.parse_copy_object, run=copying.copy_object,
                 accepts=NEW_OBJECT | ETAG_CONDITIONS | COPY_SOURCE),
@@ -259,7 +261,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 accepts=_DELETE_OBJECT),
     S3Operation("CreateMultipartUpload", "POST", OBJECT, query="uploads",
                 action="s3:PutObject", parse=multipart.parse_create_upload, run=multipart.create_multipart_upload,
-                accepts=NEW_OBJECT | SPLIT_REQUEST),
+                accepts=NEW_OBJECT | SPLIT_REQUEST | _IMPORT),
     S3Operation("GetObjectRetention", "GET", OBJECT, query="retention",
                 action="s3:GetObjectRetention", version_action="s3:GetObjectRetention", run=object_lock.get_retention),
     S3Operation("PutObjectRetention", "PUT", OBJECT, query="retention",
@@ -315,4 +317,4 @@ def all_actions(operations: Sequence[S3Operation[Any]] = S3_OPERATIONS) -> Seque
     actions = {
         action for one in operations for action in (one.action, one.version_action) if action
     }
-    return sorted(actions | {MAY_BYPASS, "s3:TagResource"})
+    return sorted(actions | {MAY_BYPASS, MAY_IMPORT, MAY_IMPORT_MARKER, "s3:TagResource"})

@@ -133,6 +133,7 @@ class Seal(msgspec.Struct, frozen=True, kw_only=True):
 
     etag: str  # the ETag, without quotes
     attributes: bytes
+    imported_ms: int | None = None  # the time of a version that is imported from another store
 
 
 # Computes the Seal of a multipart object from the upload and its ordered parts, or raises to reject them.
@@ -366,12 +367,13 @@ class Objects(Protocol):
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
+        imported_ms: int | None = None,
     ) -> Version | None:
         """Deletes the version `version_id`, or the object if that is None.
 
         In a versioned bucket, deleting the object inserts a delete marker. `expect` is checked against the current
         version. If there is none, the call succeeds without effect, as in S3, unless `version_id` names an existing
-        version.
+        version. `imported_ms` is the time of a marker that is imported from another store.
 
         Returns:
             The inserted marker or the removed version. None if nothing was removed, or if a retried proposal found that

@@ -21,7 +21,7 @@ from cluster.objects.model import (
     UploadInfo,
 )
 from cluster.objects.spill.registers import find_register, start_move
-from cluster.objects.write.put import committed_version, put_body
+from cluster.objects.write.put import committed_version, imported_at, put_body
 from cluster.register.keys import object_key, part_row
 from cluster.register.mutations import (
     AbortUpload,
@@ -168,7 +168,7 @@ def _make_version(
         attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(), body=body,
         parts=() if body is not None else parts, upload_id=upload_id,
     )  # fmt: skip
-    return version, bodies
+    return imported_at(version, seal.imported_ms), bodies
 
 
 async def abort_upload(context: StoreContext, bucket: Bucket, key: bytes, upload: UploadId) -> None:

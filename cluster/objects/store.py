@@ -250,9 +250,10 @@ class ObjectStore:
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
+        imported_ms: int | None = None,
     ) -> Version | None:
         """See Objects."""
-        return await self._run(delete_key, bucket, key, expect, version_id)
+        return await self._run(delete_key, bucket, key, expect, version_id, imported_ms)
 
     async def change_attributes(
         self,

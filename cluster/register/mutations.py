@@ -394,7 +394,7 @@ def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool)
     head = base.head
     # A promise only returns states with lower ballots, so version ballots increase strictly.
     assert head is None or head.version_ballot < ballot
-    mtime_ms, misdated_ms = _date_after(head, version.mtime_ms)
+    mtime_ms, misdated_ms = _date_after(head, version)
     introduced = replace(
         version,
         version_id=ballot.pack() if named else None,
@@ -406,15 +406,17 @@ def _introduce(version: Version, base: KeyState, ballot: Ballot, *, named: bool)
     return spill_when_long(replace(base, versions=versions), ballot)
 
 
-def _date_after(head: Version | None, wall_ms: int) -> tuple[int, int]:
-    """Returns the `mtime_ms` and `misdated_ms` of a version that is written over `head` at `wall_ms`.
+def _date_after(head: Version | None, version: Version) -> tuple[int, int]:
+    """Returns the `mtime_ms` and `misdated_ms` of a version that is written over `head`.
 
     A small clock skew must not make the new version look older than its predecessor, so it inherits a slightly later
-    date. A date far in the future is not inherited, because all writes would then share it until it is reached.
+    date. A date far in the future is not inherited, because all writes would then share it until it is reached. An
+    imported version keeps its date.
     """
+    wall_ms = version.mtime_ms
     if head is None:
         return wall_ms, 0
-    is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS
+    is_skew = wall_ms < head.mtime_ms <= wall_ms + MAX_SKEW_MS and not version.is_imported
     latest_ms = max(head.mtime_ms, head.misdated_ms)
     is_misdated = latest_ms > wall_ms + 1000  # HTTP dates have a resolution of one second
     return head.mtime_ms if is_skew else wall_ms, latest_ms if is_misdated else 0

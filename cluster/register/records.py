@@ -84,6 +84,7 @@ class Version(VersionOutline, frozen=True, forbid_unknown_fields=True):
     upload_id: UploadId | None = None  # the multipart upload that created the version
     # The latest Last-Modified of an earlier version of the key, if a wrong clock put that date after this write.
     misdated_ms: int = 0
+    is_imported: bool = False  # `mtime_ms` is the time at which another store received the version
 
 
 class Upload(_Record, frozen=True):

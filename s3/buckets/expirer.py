@@ -34,6 +34,7 @@ from cluster.objects.model import (
 from s3.buckets.lifecycle import (
     DAY_SECONDS,
     LifecycleRule,
+    StoredVersion,
     expired_upload,
     expired_versions,
     facts_of,
@@ -165,6 +166,13 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         by_ballot_ms = now * 1000 - (self.hybrid_ms() - hybrid_ms)
         return (by_ballot_ms if by_ballot_ms > mtime_ms + MAX_SKEW_MS else mtime_ms) / 1000
 
+    def _facts_of(self, version: Version, now: float) -> StoredVersion:
+        """Returns what the rules need to know of a version. An imported version is older than its ballot."""
+        if version.is_imported:
+            return facts_of(version)
+        modified = self._date_of(version.mtime_ms, version.version_ballot.hlc, now)
+        return replace(facts_of(version), modified=modified)
+
     async def _expire_versions(self, bucket: Bucket, rules: Sequence[LifecycleRule]) -> int:
         """Removes expired versions page by page, and returns their number."""
         if not any(rule.enabled for rule in rules):
@@ -196,12 +204,7 @@ class Expirer(msgspec.Struct, frozen=True, kw_only=True):
         found = []
         for key, group in groupby(entries, key=lambda entry: entry.key):
             versions = [entry.version for entry in group if entry.version is not None]
-            stored = [
-                replace(
-                    facts_of(one), modified=self._date_of(one.mtime_ms, one.version_ballot.hlc, now)
-                )
-                for one in versions
-            ]
+            stored = [self._facts_of(one, now) for one in versions]
             positions = expired_versions(
                 rules, key.decode(), stored, now, self.settings.day_seconds
             )

@@ -150,9 +150,11 @@ def part_etag(cipher: DigestCipher, part: Part) -> str:
     return cipher.decrypt(part.etag, b"%d" % part.number)
 
 
-async def codec_to_write(context: Context, bucket: Bucket, encryption: Encryption) -> ETagCodec:
-    """Returns the codec for the ETag of a new object. Raises UnavailableError."""
-    if encryption.algorithm == AES256:
+async def codec_to_write(
+    context: Context, bucket: Bucket, encryption: Encryption, imported_etag: str
+) -> ETagCodec:
+    """Returns the codec for the ETag of a new object, which may be imported. Raises UnavailableError."""
+    if encryption.algorithm == AES256 or (encryption.algorithm and imported_etag):
         return await cluster_codec(context, bucket)
     return ETagCodec(bucket.name)
 
@@ -161,22 +163,29 @@ async def codec_to_write(context: Context, bucket: Bucket, encryption: Encryptio
 
 
 async def store_object(
-    context: Context, bucket: Bucket, key: bytes, put: PutRequest, secret: bytes, how: Encryption
+    context: Context,
+    bucket: Bucket,
+    key: bytes,
+    put: PutRequest,
+    secret: bytes,
+    how: Encryption,
+    imported_etag: str = "",
 ) -> Version:
     """Stores an object, encrypted with the `secret` of `with_key` if there is one. Raises as Objects.put does.
 
-    The returned version has the ETag that clients see.
+    The returned version has the ETag that clients see. If `put` gives the version an imported ETag, `imported_etag`
+    must be that ETag.
     """
     if not secret:
         return await context.objects.put(bucket, key, put)
-    codec = await codec_to_write(context, bucket, how)
+    codec = await codec_to_write(context, bucket, how, imported_etag)
 
     def finish(seal: Seal, size: int) -> Seal:
         meta = decode(seal.attributes)
         checksum = DigestCipher([secret]).encrypt(meta.checksum_value)
         meta = replace(meta, encryption=replace(how, size=size), checksum_value=checksum)
-        etag = codec.for_store(key, _etag(how, secret, seal.etag))
-        return Seal(etag=etag, attributes=encode(meta))
+        etag = codec.for_store(key, imported_etag or _etag(how, secret, seal.etag))
+        return replace(seal, etag=etag, attributes=encode(meta))
 
     version = await context.objects.put(bucket, key, _encrypted(context, put, secret, finish))
     return codec.shown(key, version)

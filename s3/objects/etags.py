@@ -1,11 +1,10 @@
 """Translates between the ETags that clients see and those that the store holds (ADR 30).
 
-They differ only for SSE-S3. Clients then expect the MD5 of the content, which must not be readable on a drive, so it is
-stored encrypted with the cluster's default key. Listings and conditional writes need only that key, and not the keys of
-individual objects.
+They differ only for SSE-S3, and for encrypted objects with an imported ETag. Such an ETag is the MD5 of the content,
+which must not be readable on a drive, so it is stored encrypted with the cluster's default key. Listings and conditional
+writes need only that key, and not the keys of individual objects.
 """
 
-import re
 from collections.abc import Iterable
 from typing import TypeVar
 
@@ -22,11 +21,11 @@ from cluster.objects.model import (
     VersionOutline,
 )
 from s3.encryption.digests import NO_CIPHER, DigestCipher, is_encrypted
+from s3.objects.imports import ETAG_FORMAT
 from s3.objects.metadata import size_of
 from s3.request import Context
 
 _Version = TypeVar("_Version", bound=VersionOutline)
-_MD5_ETAG = re.compile(r"[0-9a-f]{32}(-[0-9]{1,5})?")
 
 
 @attrs.frozen
@@ -56,7 +55,7 @@ class ETagCodec:
     def stored_forms(self, key: bytes, etags: Iterable[str]) -> tuple[str, ...]:
         """Returns every text that the store may hold for one of these ETags."""
         forms = list(etags)
-        for etag in [etag for etag in forms if _MD5_ETAG.fullmatch(etag)]:
+        for etag in [etag for etag in forms if ETAG_FORMAT.fullmatch(etag)]:
             forms += self._cipher.ciphertexts(etag, self._bucket.encode(), key)
         return tuple(forms)
 

@@ -10,6 +10,7 @@ from s3.encryption.digests import DigestCipher
 from s3.encryption.kms import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
 from s3.errors import S3Error
+from s3.objects.imports import Origin
 from s3.objects.lock import Lock
 from s3.objects.tags import parse_tagging_header
 from s3.policies.acl import Acl
@@ -55,6 +56,7 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     arguments: dict[str, str] = {}  # only in an open upload: the condition keys of its creation
     owner_id: str = ""  # the id of the owning account, or empty if that is the bucket's
     initiator: str = ""  # only in an open upload: the name of the account that has created it
+    origin: Origin | None = None  # only in an open upload: the time and ETag of an imported version
 
 
 _PLAIN = ObjectMeta()

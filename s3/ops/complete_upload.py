@@ -24,6 +24,7 @@ from s3.objects.encrypted import (
     stored_part_etag,
 )
 from s3.objects.etags import codec_to_read, stored_conditions
+from s3.objects.imports import MAY_IMPORT
 from s3.objects.metadata import (
     ObjectMeta,
     PartMeta,
@@ -98,7 +99,8 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
     needs = condition_needs(request.target, expect)
     # Without an open upload nothing can be written, and the request can only repeat an earlier result.
     if opened is not None:
-        needs.append(request.target.given(opened.arguments | CREATES | condition_arguments(expect)))
+        need = request.target.given(opened.arguments | CREATES | condition_arguments(expect))
+        needs += [need] if opened.origin is None else [need, replace(need, action=MAY_IMPORT)]
         opened = replace(opened, arguments={}, initiator="")
     return CompleteMultipartUpload(upload, expect, listed, opened, needs=needs)
 
@@ -120,7 +122,9 @@ async def complete_multipart_upload(
         # As in S3, the customer's key is required only where the client cares about a checksum.
         needs_key = bool(opened.checksum or announced.checksums or announced.kind)
         cipher = await digest_cipher(context, encryption, request.headers, needs_key=needs_key)
-    codec = await codec_to_write(context, bucket, encryption)
+    origin, opened = opened.origin, replace(opened, origin=None)
+    imported_etag = "" if origin is None else origin.etag
+    codec = await codec_to_write(context, bucket, encryption, imported_etag)
 
     def seal(_upload: Upload, parts: Sequence[Part]) -> Seal:
         known = [decrypt_part(part.attributes, cipher) for part in parts]
@@ -134,7 +138,9 @@ async def complete_multipart_upload(
                 encryption=replace(encryption, size=sum(sizes)),
                 checksum_value=cipher.encrypt(meta.checksum_value),
             )
-        etag = codec.for_store(request.key, _multipart_etag(cipher, parts))
+        etag = codec.for_store(request.key, imported_etag or _multipart_etag(cipher, parts))
+        if origin is not None:  # an imported version has exactly the retention that it had
+            return Seal(etag=etag, attributes=encode(meta), imported_ms=origin.mtime_ms)
         return Seal(etag=etag, attributes=encode(protected_by(meta, bucket, context.now())))
 
     def choose() -> list[PartChoice]:

@@ -84,7 +84,7 @@ async def parse_create_upload(context: Context, request: S3Request) -> CreateMul
     are authorized.
     """
     new = parse_new_object(context, request)
-    meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments)
+    meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments, origin=new.origin)
     return CreateMultipartUpload(meta, needs=new.needs(request.target, PREPARES))
 
 

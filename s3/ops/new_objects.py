@@ -19,6 +19,7 @@ from s3.buckets.encryption import wanted_encryption
 from s3.buckets.ownership import with_owner
 from s3.buckets.settings import settings_of
 from s3.errors import S3Error, invalid_argument
+from s3.objects.imports import MAY_IMPORT, Origin, origin_of_headers
 from s3.objects.lock import lock_of_headers
 from s3.objects.metadata import STANDARD, ObjectMeta, from_headers
 from s3.policies.acl import acl_of_headers, names_grantees
@@ -32,11 +33,13 @@ class NewObject(msgspec.Struct, frozen=True):
         meta: Its attributes as the client wants them, before the defaults of the bucket are applied.
         arguments: The same as the values of condition keys, apart from the tags.
         actions: The actions that these attributes need in addition to s3:PutObject, apart from the one for tags.
+        origin: The time and the ETag that it keeps, if it is imported from another store.
     """
 
     meta: ObjectMeta
     arguments: Mapping[str, str] = {}
     actions: Sequence[str] = ()
+    origin: Origin | None = None
 
     @property
     def all_arguments(self) -> dict[str, str]:
@@ -76,11 +79,10 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
     meta = from_headers(headers)
     if headers.are_plain:
         return NewObject(meta)
-    acl, lock, encryption = (
-        acl_of_headers(headers),
-        lock_of_headers(headers, context.now()),
-        wanted_encryption(headers),
-    )
+    acl, origin = acl_of_headers(headers), origin_of_headers(headers)
+    # The retention of an imported version may have ended already.
+    lock = lock_of_headers(headers, context.now() if origin is None else 0)
+    encryption = wanted_encryption(headers)
     arguments = encryption_arguments(encryption) | retention_arguments(lock.mode, lock.until_ms)
     actions = ["s3:PutObjectRetention"] if lock.mode else []
     if headers.get(b"x-amz-object-lock-legal-hold"):
@@ -90,9 +92,13 @@ def parse_new_object(context: Context, request: S3Request) -> NewObject:
         arguments |= acl_arguments(acl, headers.get(b"x-amz-acl"), request.identity.owner)
     if names_grantees(acl):
         actions.append("s3:PutObjectAcl")
+    if origin is not None:
+        actions.append(MAY_IMPORT)
     if b"x-amz-storage-class" in headers:
         arguments["s3:x-amz-storage-class"] = meta.storage_class or STANDARD
-    return NewObject(replace(meta, acl=acl, lock=lock, encryption=encryption), arguments, actions)
+    return NewObject(
+        replace(meta, acl=acl, lock=lock, encryption=encryption), arguments, actions, origin
+    )
 
 
 async def in_bucket(

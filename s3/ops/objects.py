@@ -24,6 +24,7 @@ from s3.encryption.digests import NO_CIPHER, DigestCipher
 from s3.errors import S3Error, invalid_argument
 from s3.objects.encrypted import decrypted, digest_cipher, store_object, with_key
 from s3.objects.etags import stored_conditions
+from s3.objects.imports import MAY_IMPORT_MARKER, Origin, origin_of_headers
 from s3.objects.lock import lock_headers
 from s3.objects.metadata import (
     ObjectMeta,
@@ -83,17 +84,21 @@ class PutObject(Parsed, frozen=True):
 
     meta: ObjectMeta
     expect: tuple[Precondition, ...]
+    origin: Origin | None
 
 
 async def parse_put_object(context: Context, request: S3Request) -> PutObject:
     """Parses PutObject. Raises S3Error."""
     new, expect = parse_new_object(context, request), write_conditions(request.headers)
-    return PutObject(new.meta, expect, needs=new.needs_to_commit(request.target, expect))
+    return PutObject(
+        new.meta, expect, new.origin, needs=new.needs_to_commit(request.target, expect)
+    )
 
 
 async def put_object(context: Context, request: S3Request, parsed: PutObject) -> Response:
     """PutObject."""
-    meta, expect = parsed.meta, parsed.expect
+    meta, expect, origin = parsed.meta, parsed.expect, parsed.origin
+    imported_ms, etag = (None, "") if origin is None else (origin.mtime_ms, origin.etag)
     body = request.body()
     body.ensure_checksum()
     stored = meta
@@ -102,11 +107,14 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         nonlocal stored
         sealed = body.seal(size)
         stored = with_checksum(meta, sealed.checksum)
-        return Seal(etag=sealed.md5.hex(), attributes=encode(stored))
+        return Seal(
+            etag=etag or sealed.md5.hex(), attributes=encode(stored), imported_ms=imported_ms
+        )
 
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
-    meta = protected_by(meta, bucket, context.now())
+    if origin is None:  # an imported version has exactly the retention that it had
+        meta = protected_by(meta, bucket, context.now())
     if expect:
         expect = await stored_conditions(context, bucket, request.key, expect)
         # Fail early to spare the client the upload. The commit checks the preconditions again.
@@ -119,7 +127,7 @@ async def put_object(context: Context, request: S3Request, parsed: PutObject) ->
         expect=expect,
         is_repeatable=is_replayable(request.raw_body),
     )
-    version = await store_object(context, bucket, request.key, put, key, meta.encryption)
+    version = await store_object(context, bucket, request.key, put, key, meta.encryption, etag)
     headers = [
         (b"ETag", quoted(version.etag)),
         *checksum_headers(stored),
@@ -339,6 +347,7 @@ class DeleteObject(Parsed, frozen=True):
     """The arguments of DeleteObject."""
 
     expect: tuple[Precondition, ...]
+    origin: Origin | None  # of a delete marker that is imported
 
 
 async def parse_delete_object(_context: Context, request: S3Request) -> DeleteObject:
@@ -348,14 +357,25 @@ async def parse_delete_object(_context: Context, request: S3Request) -> DeleteOb
         value = request.headers.get(name.encode())
         if value is not None:
             expect.append(parse(value, name))
-    return DeleteObject(tuple(expect), needs=deletion_needs(request.target, expect))
+    needs, origin = deletion_needs(request.target, expect), origin_of_headers(request.headers)
+    if origin is not None:
+        needs.append(Need(MAY_IMPORT_MARKER, request.bucket, request.key))
+    return DeleteObject(tuple(expect), origin, needs=needs)
 
 
 async def delete_object(context: Context, request: S3Request, parsed: DeleteObject) -> Response:
     """DeleteObject. It also succeeds if the key or version does not exist."""
     version_id = request.target.version_id
     bucket = await find_bucket(request)
-    done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
+    if parsed.origin is None:
+        done = await remove(context, request, bucket, request.key, parsed.expect, version_id)
+    elif version_id is None and bucket.names_versions and not parsed.expect:
+        done = await context.objects.delete(bucket, request.key, imported_ms=parsed.origin.mtime_ms)
+    else:
+        raise S3Error(
+            "InvalidRequest",
+            "A delete marker is imported without a version id or conditions, into a bucket with versioning enabled.",
+        )
     headers = []
     if done is not None and done.delete_marker:  # a marker was inserted, or removed by its id
         headers += [DELETE_MARKER, (VERSION_ID, version_text(done.version_id).encode())]

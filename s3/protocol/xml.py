@@ -81,8 +81,8 @@ class Element(msgspec.Struct):
         return next((child.text.strip() for child in self.children if child.name == name), None)
 
 
-def parse_xml(data: bytes, root: str) -> Element:
-    """Parses a plain document with that root element. Raises S3Error MalformedXML for anything else."""
+def parse_xml(data: bytes, root: str | None) -> Element:
+    """Parses a plain document with that root element, or any if it is None. Raises S3Error MalformedXML for anything else."""
     # Expat stores all attributes of a tag before any handler can count them.
     for start_at in range(0, len(data) - _MAX_TOKEN_BYTES, _MAX_TOKEN_BYTES):
         if data.find(b"<", start_at, start_at + _MAX_TOKEN_BYTES + 1) < 0:
@@ -124,6 +124,6 @@ def parse_xml(data: bytes, root: str) -> Element:
         parser.Parse(data, True)
     except (expat.ExpatError, ValueError, LookupError) as error:
         raise S3Error("MalformedXML") from error
-    if len(top) != 1 or top[0].name != root:
+    if len(top) != 1 or root not in {None, top[0].name}:
         raise S3Error("MalformedXML")
     return top[0]

@@ -421,7 +421,7 @@ def presign_query(
 def sign_request(
     head: RequestHead, *, access_key: str, secret: str, region: str, amz_date: str, payload: str
 ) -> list[tuple[bytes, bytes]]:
-    """Returns the headers that sign a request. It is used by the clients in tests and benchmarks."""
+    """Returns the headers that sign a request."""
     extra = [(b"x-amz-date", amz_date.encode()), (b"x-amz-content-sha256", payload.encode())]
     items: Mapping[bytes, bytes] = dict(head.headers.items) | dict(extra)
     names = tuple(

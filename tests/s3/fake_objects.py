@@ -31,6 +31,7 @@ from cluster.objects.model import (
 )
 from cluster.objects.read.get import choose_version
 from cluster.objects.spill.listing import versions_after
+from cluster.objects.write.put import imported_at
 from cluster.register.mutations import (
     AbortUpload,
     BelowVersionLimit,
@@ -204,11 +205,12 @@ class FakeObjects:
         return bytes(data), request.seal(len(data))
 
     def _version(self, seal: Seal, size: int, parts: tuple[Part, ...] = ()) -> Version:
-        return Version(
+        version = Version(
             version_id=None, delete_marker=False, version_ballot=BALLOT_ZERO, op_hlc=0, size=size,
             etag=seal.etag, attributes=seal.attributes,
             mtime_ms=START_MS + 1000 * (self.ticks + 1) + 123, parts=parts,
         )  # fmt: skip
+        return imported_at(version, seal.imported_ms)
 
     async def put(self, bucket: Bucket, key: bytes, request: PutRequest) -> Version:
         data, seal = await self._drain(request)
@@ -236,6 +238,7 @@ class FakeObjects:
         expect: tuple[Precondition, ...] = (),
         *,
         version_id: bytes | None = None,
+        imported_ms: int | None = None,
     ) -> Version | None:
         await trio.lowlevel.checkpoint()
         base, now = self._state(bucket, key), self._now(bucket)
@@ -245,7 +248,8 @@ class FakeObjects:
                 raise PreconditionError
             return None
         if version_id is None and now.versioning is not Versioning.UNVERSIONED:
-            marker = replace(self._version(Seal(etag="", attributes=b""), 0), delete_marker=True)
+            seal = Seal(etag="", attributes=b"", imported_ms=imported_ms)
+            marker = replace(self._version(seal, 0), delete_marker=True)
             put = PutVersion(version=marker, named=now.names_versions)
             return self._commit(bucket, key, put, expect).head
         self._commit(bucket, key, DeleteVersion(version_id=version_id or None), expect)

@@ -26,6 +26,7 @@ LOCKED = (
 PUBLIC = ((b"x-amz-acl", b"public-read"),)
 TAGS = ((b"x-amz-tagging", b"a=b"),)
 SIZE = ((b"x-amz-object-attributes", b"ObjectSize"),)
+IMPORTED = ((b"x-amz-storectl-last-modified", b"2020-01-01T00:00:00Z"),)
 IF_MATCH = ((b"if-match", b'"0"'),)
 OLD_SOURCE = ((b"x-amz-copy-source", b"/source/some%2Fkey?versionId=null"),)
 # A request, and the permissions that it needs: "Action" is on the key where there is one, else on the bucket.
@@ -34,6 +35,9 @@ ROUTES = {
     ("PUT", "/bucket", PUBLIC): ["CreateBucket", "PutBucketAcl"],
     ("PUT", "/bucket", ((b"x-amz-object-ownership", b"ObjectWriter"),)):
         ["CreateBucket", "PutBucketOwnershipControls"],
+    ("PUT", "/bucket/some/key", IMPORTED): ["PutObject", "ReplicateObject"],
+    ("POST", "/bucket/some/key?uploads", IMPORTED): ["PutObject", "ReplicateObject"],
+    ("DELETE", "/bucket/some/key", IMPORTED): ["DeleteObject", "ReplicateDelete"],
     ("HEAD", "/bucket"): ["ListBucket"],
     ("DELETE", "/bucket"): ["DeleteBucket"],
     ("GET", "/bucket"): ["ListBucket"],

@@ -7,7 +7,7 @@ from cluster.base.errors import PreconditionError, QuotaExceededError
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Versioning
 from cluster.objects.spill.registers import change_version, locate_version, start_move
-from cluster.objects.write.put import committed_version
+from cluster.objects.write.put import committed_version, imported_at
 from cluster.register.mutations import (
     BelowVersionLimit,
     DeleteVersion,
@@ -26,12 +26,13 @@ async def delete_key(
     key: bytes,
     expect: tuple[Precondition, ...],
     version_id: bytes | None,
+    imported_ms: int | None,
 ) -> Version | None:
     """See Objects.delete."""
     ref, mutation = context.key_ref(bucket, key), DeleteVersion(version_id=version_id or None)
     try:
         if version_id is None and bucket.versioning is not Versioning.UNVERSIONED:
-            return await _insert_marker(context, bucket, key, expect)
+            return await _insert_marker(context, bucket, key, expect, imported_ms)
         write = partial(change_version, context.table, ref, mutation.version_id, mutation, expect)
         done = await context.quotas.commit(bucket, key, mutation, write)
     except PreconditionError as error:
@@ -46,7 +47,11 @@ async def delete_key(
 
 
 async def _insert_marker(
-    context: StoreContext, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
+    context: StoreContext,
+    bucket: Bucket,
+    key: bytes,
+    expect: tuple[Precondition, ...],
+    imported_ms: int | None,
 ) -> Version:
     """Inserts a delete marker as the newest version. As in S3, the key need not exist."""
     named = bucket.names_versions
@@ -54,6 +59,7 @@ async def _insert_marker(
         version_id=None, delete_marker=True, version_ballot=BALLOT_ZERO, op_hlc=0, size=0, etag="",
         attributes=b"", mtime_ms=context.runtime.wall_ms(),
     )  # fmt: skip
+    marker = imported_at(marker, imported_ms)
     ref, mutation = context.key_ref(bucket, key), PutVersion(version=marker, named=named)
     conditions = (*expect, BelowVersionLimit()) if named else expect
     write = partial(context.table.commit, ref, mutation, expect=conditions)

@@ -161,7 +161,14 @@ async def _receive(
         etag=seal.etag, attributes=seal.attributes, mtime_ms=context.runtime.wall_ms(),
         body=body, parts=parts, upload_id=upload_id,
     )  # fmt: skip
-    return version, bodies, begun, early
+    return imported_at(version, seal.imported_ms), bodies, begun, early
+
+
+def imported_at(version: Version, imported_ms: int | None) -> Version:
+    """Returns a new version with the time that it had in another store, or unchanged if that is None."""
+    if imported_ms is None:
+        return version
+    return replace(version, mtime_ms=imported_ms, is_imported=True)
 
 
 async def _fill(source: Source, buffer: memoryview) -> int:
