@@ -106,7 +106,7 @@ e2e: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/interop --override-channels --channel conda-forge \
 	  opentofu=1.11 terraform-provider-aws=6.46 minio-client=2025.08
 
-interop: $(STAMP) .cache/interop/bin/tofu
+interop: $(STAMP) .cache/interop/bin/tofu .cache/minio/bin/minio
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
 .cache/minio/bin/minio:

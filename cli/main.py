@@ -23,6 +23,7 @@ _GROUPS = {
     "heal": ("cli.commands.healing", "heal"),
     "key": ("cli.commands.access", "key"),
     "layout": ("cli.commands.layout", "layout"),
+    "migrate": ("cli.migrate.command", "migrate_command"),
     "node": (__name__, "node"),
     "object": ("cli.commands.cluster", "object_group"),
     "oidc": ("cli.commands.sessions", "oidc"),

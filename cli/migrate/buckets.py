@@ -1,0 +1,101 @@
+"""Migrates whole buckets: lists both sides in step, and hands each key to a pool of tasks."""
+
+from collections.abc import Sequence
+
+import trio
+
+from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.keys import migrate_key
+from cli.migrate.listing import KeyListing, ListedKey, list_key
+from cli.migrate.plan import ListedVersion
+from cli.migrate.report import Finding
+from cli.migrate.settings import copy_settings, prepare_bucket
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+_Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
+_KEYS_AHEAD = 1000  # so that the tasks have work while the next page is listed
+
+
+async def list_bucket_names(server: RemoteS3) -> list[str]:
+    """Returns the names of all buckets. Raises RemoteError."""
+    listing = await server.document(RemoteRequest("GET"), "ListAllMyBucketsResult")
+    return [bucket.get("Name") or "" for bucket in listing.child("Buckets").all("Bucket")]
+
+
+async def migrate_bucket(run: Migration, name: str) -> None:
+    """Migrates a bucket, and reports what fails. Raises RemoteError if a server cannot be reached."""
+    try:
+        originals = KeyListing(run.source, name)
+        first = (
+            await originals.next()
+        )  # fails before anything is created if there is no such bucket
+        bucket = await prepare_bucket(run, name)
+        await _migrate_keys(bucket, first, originals)
+        await copy_settings(run, name)
+    except* RemoteError as errors:
+        error = errors.exceptions[0]
+        assert isinstance(error, RemoteError)
+        if not error.status:
+            raise error from None
+        run.report.add(
+            Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
+        )
+    run.report.counts.buckets += 1
+
+
+async def _migrate_keys(
+    bucket: BucketMigration, first: ListedKey | None, originals: KeyListing
+) -> None:
+    jobs, pending = trio.open_memory_channel[_Job](_KEYS_AHEAD)
+
+    async def work() -> None:
+        async for job in pending:
+            await migrate_key(bucket, *job)
+
+    async with trio.open_nursery() as nursery, jobs:
+        for _ in range(bucket.run.parallel):
+            nursery.start_soon(work)
+        await _merge_listings(bucket, first, originals, jobs)
+
+
+async def _merge_listings(
+    bucket: BucketMigration,
+    original: ListedKey | None,
+    originals: KeyListing,
+    jobs: trio.MemorySendChannel[_Job],
+) -> None:
+    """Sends a job for each key that either side has.
+
+    The target's listing is always ahead of the writes, so it does not show what this run has copied. Python orders
+    strings by code point, which is the order of their UTF-8 bytes.
+    """
+    run, highest = bucket.run, ""
+    copies = KeyListing(run.target, bucket.name)
+    try:
+        copy = await copies.next()
+    except RemoteError as error:
+        if not (run.is_dry_run and error.code == "NoSuchBucket"):
+            raise
+        copy = None
+    while original is not None or copy is not None:
+        if copy is not None and (original is None or copy.key < original.key):
+            await jobs.send((copy.key, [], copy.versions))
+            copy = await copies.next()
+            continue
+        assert original is not None
+        found: Sequence[ListedVersion] = []
+        if copy is not None and copy.key == original.key:
+            found, copy = copy.versions, await copies.next()
+        elif original.key < highest:  # servers that keep objects as files may list out of order
+            found = await list_key(run.target, bucket.name, original.key)
+        highest = max(highest, original.key)
+        await jobs.send((original.key, original.versions, found))
+        original = await originals.next()
+
+
+async def count_keys(server: RemoteS3, name: str) -> int:
+    """Returns the number of keys in a bucket, including deleted ones that have versions. Raises RemoteError."""
+    listing, count = KeyListing(server, name), 0
+    while await listing.next() is not None:
+        count += 1
+    return count

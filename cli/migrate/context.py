@@ -1,0 +1,62 @@
+"""What all steps of a migration share."""
+
+import attrs
+import trio
+
+from cli.migrate.plan import ListedVersion
+from cli.migrate.report import Finding, MigrationReport
+from s3.remote import RemoteS3
+
+
+@attrs.frozen(kw_only=True)
+class Migration:
+    """The two servers, the options and the report of one run.
+
+    Attributes:
+        parallel: How many keys are handled at once, and how many bodies are in transit at once.
+        deletes: What the source does not have is deleted from the target.
+        is_quick: Versions that the target already has are not examined.
+        verifies: The data of all versions is read from both sides and compared.
+        is_dry_run: Nothing is changed.
+    """
+
+    source: RemoteS3
+    target: RemoteS3
+    report: MigrationReport
+    parallel: int = 16
+    deletes: bool = False
+    is_quick: bool = False
+    verifies: bool = False
+    is_dry_run: bool = False
+    transfers: trio.Semaphore = attrs.field(
+        init=False,
+        default=attrs.Factory(lambda self: trio.Semaphore(self.parallel), takes_self=True),
+    )
+
+
+@attrs.define(kw_only=True)
+class BucketMigration:
+    """A bucket that is being migrated.
+
+    Attributes:
+        is_versioned: The target bucket keeps versions.
+        has_lock: The source bucket has Object Lock.
+        counts_tags: The source is known to allow reading tags, and to announce them in x-amz-tagging-count.
+    """
+
+    run: Migration
+    name: str
+    is_versioned: bool
+    has_lock: bool
+    counts_tags: bool = False
+
+    def report(
+        self, reason: str, key: str, version: ListedVersion | None = None, *, is_loss: bool = True
+    ) -> None:
+        """Records a finding about a key, or about one of its versions."""
+        version_id = "" if version is None or version.version_id == "null" else version.version_id
+        self.run.report.add(
+            Finding(
+                is_loss=is_loss, reason=reason, bucket=self.name, key=key, version_id=version_id
+            )
+        )

@@ -1,0 +1,258 @@
+"""Copies the data of one version, and verifies it before the copy becomes visible.
+
+An ETag is normally the MD5 of the data, or of the MD5s of its parts. The target computes these anyway, so an object is
+streamed once, in its original parts, and is committed only if they yield the source's ETag. If the ETag is something
+else, as for encrypted objects, each piece is read twice: once for its MD5, and once to be sent with that as Content-MD5.
+"""
+
+import base64
+import hashlib
+import re
+from collections.abc import AsyncIterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import accumulate, pairwise
+
+import attrs
+import trio
+
+from cli.migrate.attributes import import_headers, report_dropped, source_attributes
+from cli.migrate.context import BucketMigration
+from cli.migrate.plan import ListedVersion
+from cli.migrate.retries import with_retries
+from s3.ops.objects import MAX_PARTS
+from s3.protocol.checksums import ALGORITHMS
+from s3.protocol.xml import document, element
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+_MD5_ETAG = re.compile(r"[0-9a-f]{32}(?:-([1-9][0-9]{0,4}))?")
+_MAX_PUT_BYTES = 5 << 30
+_RANGE_BYTES = 64 << 20  # of a part, if the original parts are unknown
+_PARTS_AT_ONCE = 4  # of one object
+_ABORT_SECONDS = 10.0
+_CHECKSUM_HEADERS = {one.header.decode(): name for name, one in ALGORITHMS.items()}
+
+
+class _ETagMismatchError(Exception):
+    """The data does not have the MD5 that its ETag suggests."""
+
+
+@attrs.frozen
+class VersionCopy:
+    """The transfer of one version. `conditions` are the preconditions of the write, as headers."""
+
+    bucket: BucketMigration
+    key: str
+    version: ListedVersion
+    conditions: Mapping[str, str]
+
+    async def run(self) -> str:
+        """Returns the id of the copy, which is empty in an unversioned bucket. Raises RemoteError."""
+        etag = _MD5_ETAG.fullmatch(self.version.etag)
+        is_multipart = (etag is not None and etag[1]) or self.version.size > _MAX_PUT_BYTES
+        transfer = self._upload if is_multipart else self._put
+        if etag is not None:
+            with suppress(_ETagMismatchError):
+                return await transfer(trusts_etag=True)
+        return await transfer(trusts_etag=False)
+
+    async def _put(self, *, trusts_etag: bool) -> str:
+        run, read = self.bucket.run, self._read("GET")
+        async with run.transfers:
+            md5 = self.version.etag if trusts_etag else await digest_of(run.source, read, "md5")
+            async with run.source.open(read) as original:
+                self._require_size(original.headers)
+                headers = await self._describe(original.headers) | self.conditions
+                headers |= _body_headers(original.headers, md5)
+                headers |= {
+                    name: original.headers[name]
+                    for name in _CHECKSUM_HEADERS.keys() & original.headers.keys()
+                    if "-" not in original.headers[name]  # not a checksum of checksums
+                }
+                try:
+                    stored, _ = await run.target.call(
+                        self._write("PUT", {}, headers, original.body)
+                    )
+                except RemoteError as error:
+                    if trusts_etag and error.code == "BadDigest":
+                        raise _ETagMismatchError from error
+                    raise
+        run.report.counts.copied_bytes += self.version.size
+        self._report(original.headers, matches_etag=md5 == self.version.etag)
+        return stored.get("x-amz-version-id", "")
+
+    async def _upload(self, *, trusts_etag: bool) -> str:
+        run = self.bucket.run
+        original, _ = await run.source.call(self._read("HEAD"))
+        self._require_size(original)
+        sizes = await self._part_sizes()
+        if trusts_etag and not sizes:
+            raise _ETagMismatchError
+        headers = await self._describe(original)
+        for name in _CHECKSUM_HEADERS.keys() & original.keys():
+            headers["x-amz-checksum-algorithm"] = _CHECKSUM_HEADERS[name]
+            headers["x-amz-checksum-type"] = "COMPOSITE" if "-" in original[name] else "FULL_OBJECT"
+        await self._abort_earlier_uploads()
+        created = await run.target.document(self._write("POST", {"uploads": ""}, headers))
+        upload = {"uploadId": created.get("UploadId") or ""}
+        try:
+            parts = await self._send_parts(upload, self._ranges(sizes), trusts_etag=trusts_etag)
+            matches_etag = _multipart_etag([part.md5 for part in parts]) == self.version.etag
+            if trusts_etag and not matches_etag:
+                run.report.counts.copied_bytes -= self.version.size
+                raise _ETagMismatchError  # noqa: TRY301 - the upload must be aborted
+            version_id = await self._complete(upload, parts)
+        except BaseException:
+            with trio.move_on_after(_ABORT_SECONDS, shield=True), suppress(RemoteError):
+                await run.target.call(self._write("DELETE", upload))
+            raise
+        self._report(original, matches_etag=matches_etag or not sizes)
+        return version_id
+
+    async def _part_sizes(self) -> list[int]:
+        """Returns the sizes of the original's parts, or none if the source does not tell them."""
+        etag = _MD5_ETAG.fullmatch(self.version.etag)
+        sizes: list[int] = []
+        try:
+            for number in range(int(etag[1]) if etag and etag[1] else 0):
+                read = self._read("HEAD", partNumber=str(number + 1))
+                headers, _ = await self.bucket.run.source.call(read)
+                sizes.append(int(headers.get("content-length", "0")))
+                if sum(sizes) > self.version.size:  # the server ignores the parameter
+                    break
+        except RemoteError as error:  # MinIO refuses if the numbers of the parts have gaps
+            if error.is_transient:
+                raise
+        return sizes if sum(sizes) == self.version.size and all(sizes) else []
+
+    def _ranges(self, sizes: Sequence[int]) -> list[RemoteRequest]:
+        """Returns a request for each part of these sizes, or for equal parts if there are none."""
+        size, whole = self.version.size, self._read("GET")
+        if len(sizes) == 1 or not size:
+            return [whole]
+        step = max(_RANGE_BYTES, -(-size // MAX_PARTS))
+        stops = list(accumulate(sizes)) or [*range(step, size, step), size]
+        return [
+            attrs.evolve(whole, headers={**whole.headers, "range": f"bytes={start}-{stop - 1}"})
+            for start, stop in pairwise([0, *stops])
+        ]
+
+    async def _abort_earlier_uploads(self) -> None:
+        """Frees the space of what an interrupted migration has left of this key."""
+        target, query = self.bucket.run.target, {"uploads": "", "prefix": self.key}
+        listing = await target.document(RemoteRequest("GET", self.bucket.name, query=query))
+        for upload in listing.all("Upload"):
+            if upload.child("Key").text == self.key:
+                await target.call(self._write("DELETE", {"uploadId": upload.get("UploadId") or ""}))
+
+    async def _send_parts(
+        self, upload: Mapping[str, str], reads: Sequence[RemoteRequest], *, trusts_etag: bool
+    ) -> list["_SentPart"]:
+        run, pending = self.bucket.run, enumerate(reads, 1)
+        sent: dict[int, _SentPart] = {}
+        errors: list[RemoteError] = []
+
+        async def send(number: int, read: RemoteRequest) -> None:
+            md5 = "" if trusts_etag else await digest_of(run.source, read, "md5")
+            async with run.source.open(read) as part:
+                query, headers = (
+                    {"partNumber": str(number), **upload},
+                    _body_headers(part.headers, md5),
+                )
+                stored, _ = await run.target.call(self._write("PUT", query, headers, part.body))
+            etag = stored["etag"].strip('"')
+            sent[number] = _SentPart(number, etag, md5 or etag)
+            run.report.counts.copied_bytes += int(headers["content-length"])
+
+        async def work() -> None:
+            try:
+                for number, read in pending:
+                    async with run.transfers:
+                        await with_retries(partial(send, number, read))
+            except RemoteError as error:
+                errors.append(error)
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(_PARTS_AT_ONCE):
+                nursery.start_soon(work)
+        if errors:
+            raise errors[0]
+        return [sent[number] for number in sorted(sent)]
+
+    async def _complete(self, upload: Mapping[str, str], parts: Sequence["_SentPart"]) -> str:
+        listed = "".join(
+            f"<Part>{element('PartNumber', part.number)}{element('ETag', part.etag)}</Part>"
+            for part in parts
+        )
+        headers = {"x-amz-mp-object-size": str(self.version.size), **self.conditions}
+        request = self._write("POST", upload, headers, document("CompleteMultipartUpload", listed))
+        target = self.bucket.run.target
+        await target.document(request, "CompleteMultipartUploadResult")
+        # A slow completion has no version id in its head, whereas a repeated one is quick and has the same result.
+        stored, _ = await target.call(request)
+        return stored.get("x-amz-version-id", "")
+
+    async def _describe(self, headers: Mapping[str, str]) -> dict[str, str]:
+        attributes = await source_attributes(self.bucket, self.key, self.version, headers)
+        return import_headers(self.version, attributes)
+
+    def _require_size(self, headers: Mapping[str, str]) -> None:
+        if headers.get("content-length") != str(self.version.size):
+            message = "the object does not have the size that its listing shows"
+            raise RemoteError(self.bucket.run.source.url, 200, "SizeMismatch", message)
+
+    def _report(self, headers: Mapping[str, str], *, matches_etag: bool) -> None:
+        report_dropped(self.bucket, self.key, self.version, headers)
+        is_encrypted = any(name.startswith("x-amz-server-side-encryption") for name in headers)
+        if not matches_etag and not is_encrypted and _MD5_ETAG.fullmatch(self.version.etag):
+            reason = (
+                "The data does not match its ETag, although two reads agree. It was copied as it is. Either the "
+                "source does not use MD5 for ETags, or the object is corrupt there."
+            )
+            self.bucket.report(reason, self.key, self.version, is_loss=False)
+
+    def _read(self, method: str, **query: str) -> RemoteRequest:
+        headers = {"x-amz-checksum-mode": "ENABLED"}
+        if self.version.etag:  # the null version can be replaced at any time
+            headers["if-match"] = f'"{self.version.etag}"'
+        return RemoteRequest(
+            method, self.bucket.name, self.key, self.version.query | query, headers
+        )
+
+    def _write(
+        self,
+        method: str,
+        query: Mapping[str, str],
+        headers: Mapping[str, str] | None = None,
+        body: bytes | AsyncIterable[bytes] = b"",
+    ) -> RemoteRequest:
+        return RemoteRequest(method, self.bucket.name, self.key, query, headers or {}, body)
+
+
+@attrs.frozen
+class _SentPart:
+    number: int
+    etag: str  # in the target
+    md5: str
+
+
+async def digest_of(server: RemoteS3, read: RemoteRequest, algorithm: str) -> str:
+    """Returns the hexadecimal digest of a response body. Raises RemoteError."""
+    digest = hashlib.new(algorithm, usedforsecurity=False)
+    async with server.open(read) as response:
+        async for piece in response.body:
+            digest.update(piece)
+    return digest.hexdigest()
+
+
+def _body_headers(original: Mapping[str, str], md5: str) -> dict[str, str]:
+    headers = {"content-length": original.get("content-length", "0")}
+    if md5:
+        headers["content-md5"] = base64.b64encode(bytes.fromhex(md5)).decode()
+    return headers
+
+
+def _multipart_etag(md5s: Sequence[str]) -> str:
+    digest = hashlib.md5(bytes.fromhex("".join(md5s)), usedforsecurity=False)
+    return f"{digest.hexdigest()}-{len(md5s)}"

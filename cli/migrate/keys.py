@@ -1,0 +1,166 @@
+"""Brings the versions of one key in the target up to date with the source."""
+
+from collections.abc import Sequence
+
+from cli.migrate.attributes import attribute_updates, source_attributes, target_attributes
+from cli.migrate.context import BucketMigration
+from cli.migrate.copying import VersionCopy, digest_of
+from cli.migrate.listing import list_key
+from cli.migrate.plan import ListedVersion, plan_key
+from cli.migrate.retries import with_retries
+from s3.objects.imports import IMPORTED_TIME
+from s3.objects.lock import date_text
+from s3.remote import RemoteError, RemoteRequest
+
+_OVERTAKEN = (
+    "The target has a newer version of this key, which must stay on top. To copy this one, delete the newer "
+    "versions from the target, and run the command again."
+)
+_SURPLUS = (
+    "Only the target has this version. It was deleted from the source after an earlier run, or written to the "
+    "target. --delete removes such versions."
+)
+_NO_KMS_KEY = ". Create it with `storectl encryption-key create NAME`, and run the command again."
+_CUSTOMER_KEY = (
+    "The source refuses to send this version. That is normal if it is encrypted with a client's key (SSE-C); copy "
+    "it with a program that has the key."
+)
+
+
+async def migrate_key(
+    bucket: BucketMigration,
+    key: str,
+    originals: Sequence[ListedVersion],
+    copies: Sequence[ListedVersion],
+) -> None:
+    """Migrates a key, given its versions on both sides, and reports what fails.
+
+    Raises RemoteError if a server cannot be reached, because all other keys would then fail, too.
+    """
+    run, is_first = bucket.run, True
+
+    async def attempt() -> None:
+        nonlocal originals, copies, is_first
+        if not is_first:  # a write whose response was lost must not be repeated
+            originals = await list_key(run.source, bucket.name, key)
+            copies = await list_key(run.target, bucket.name, key)
+        is_first = False
+        try:
+            await _reconcile(bucket, key, originals, copies)
+        except RemoteError as error:
+            if error.status not in {404, 412} or error.code == "NoSuchBucket":
+                raise
+            raise RemoteError(error.server, 503, error.code, "the key keeps changing") from error
+
+    try:
+        await with_retries(attempt)
+    except RemoteError as error:
+        if not error.status:
+            raise
+        advice = _NO_KMS_KEY if error.code == "KMS.NotFoundException" else ""
+        bucket.report(f"This key is incomplete. {error}{advice}", key)
+    run.report.counts.examined_keys += 1
+
+
+async def _reconcile(
+    bucket: BucketMigration,
+    key: str,
+    originals: Sequence[ListedVersion],
+    copies: Sequence[ListedVersion],
+) -> None:
+    run = bucket.run
+    plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
+    if run.deletes and plan.surplus:
+        copies = await _delete_surplus(bucket, key, copies)
+        plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
+    for original, copy in plan.present:
+        if not (run.is_quick or original.is_marker):
+            await _update(bucket, key, original, copy)
+        await _record(bucket, key, original, copy.version_id)
+        run.report.counts.present_versions += 1
+    for original in plan.missing:
+        try:
+            await _copy(bucket, key, original, copies)
+        except RemoteError as error:
+            # After any other error the newer versions are left out too, so that the next run can keep the order.
+            if (error.server, error.status) != (run.source.url, 400):
+                raise
+            bucket.report(f"{_CUSTOMER_KEY} {error}", key, original)
+    for original in plan.overtaken:
+        bucket.report(_OVERTAKEN, key, original)
+    for copy in plan.surplus:
+        bucket.report(_SURPLUS, key, copy, is_loss=False)
+
+
+async def _copy(
+    bucket: BucketMigration, key: str, original: ListedVersion, copies: Sequence[ListedVersion]
+) -> None:
+    """Adds a version or a delete marker to the target, which had the versions `copies` when it was listed."""
+    run, counts = bucket.run, bucket.run.report.counts
+    if run.is_dry_run:
+        counts.copied_bytes += original.size
+    elif original.is_marker:
+        headers = {IMPORTED_TIME: date_text(original.mtime_ms)}
+        stored, _ = await run.target.call(RemoteRequest("DELETE", bucket.name, key, {}, headers))
+        await _record(bucket, key, original, stored.get("x-amz-version-id", ""))
+    else:
+        # Without versioning, the write would destroy what a client has written since the listing.
+        unchanged = {"if-match": f'"{copies[-1].etag}"'} if copies else {"if-none-match": "*"}
+        transfer = VersionCopy(bucket, key, original, {} if bucket.is_versioned else unchanged)
+        await _record(bucket, key, original, await transfer.run())
+    counts.copied_markers += original.is_marker
+    counts.copied_versions += not original.is_marker
+
+
+async def _update(
+    bucket: BucketMigration, key: str, original: ListedVersion, copy: ListedVersion
+) -> None:
+    """Carries over the changes to a version that an earlier run has copied."""
+    run = bucket.run
+    headers, _ = await run.source.call(RemoteRequest("HEAD", bucket.name, key, original.query))
+    wanted = await source_attributes(bucket, key, original, headers)
+    found = await target_attributes(bucket, key, copy)
+    if not wanted.metadata.items() <= found.metadata.items():
+        if not bucket.is_versioned:  # it was replaced within the second, by the same data
+            await _copy(bucket, key, original, [copy])
+            return
+        bucket.report("The copy has other metadata than its original.", key, original)
+    updates = attribute_updates(bucket.name, key, copy, wanted, found, run.source.now())
+    run.report.counts.updated_versions += bool(updates)
+    for update in () if run.is_dry_run else updates:
+        await run.target.call(update)
+    if wanted.lock.until_ms < found.lock.until_ms:
+        reason = "The copy is retained for longer than its original. A migration never shortens a retention."
+        bucket.report(reason, key, original, is_loss=False)
+
+
+async def _record(bucket: BucketMigration, key: str, original: ListedVersion, new_id: str) -> None:
+    """Records the id of a version that the target now has, and compares its data if that was asked for."""
+    run = bucket.run
+    run.report.add_version_id(bucket.name, key, original, new_id)
+    if not run.verifies or original.is_marker:
+        return
+    read = RemoteRequest("GET", bucket.name, key, original.query)
+    read_copy = RemoteRequest("GET", bucket.name, key, {"versionId": new_id or "null"})
+    async with run.transfers:
+        wanted = await digest_of(run.source, read, "sha256")
+        found = await digest_of(run.target, read_copy, "sha256")
+    run.report.counts.compared_bytes += original.size
+    if wanted != found:
+        bucket.report("The copy has other data than its original.", key, original)
+
+
+async def _delete_surplus(
+    bucket: BucketMigration, key: str, copies: Sequence[ListedVersion]
+) -> list[ListedVersion]:
+    """Deletes the copies that have no original, and returns the others."""
+    run = bucket.run
+    # The listing of the bucket may be hours old, or may have been out of order.
+    originals = await list_key(run.source, bucket.name, key)
+    deleted = set()
+    for copy in plan_key(originals, copies, is_versioned=bucket.is_versioned).surplus:
+        if not run.is_dry_run:
+            await run.target.call(RemoteRequest("DELETE", bucket.name, key, copy.query))
+        deleted.add(copy)
+        run.report.counts.deleted_versions += 1
+    return [copy for copy in copies if copy not in deleted]

@@ -1,0 +1,88 @@
+"""Shows the progress of a migration, and its report."""
+
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+
+import trio
+from rich.console import Console
+from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
+
+from cli.migrate.buckets import count_keys
+from cli.migrate.context import Migration
+from cli.migrate.report import Finding, MigrationCounts, MigrationReport
+from cli.output.console import paragraph
+from cli.output.text import escaped, format_size, plural
+from s3.remote import RemoteError
+
+_REFRESH_SECONDS = 0.25
+_LINE_SECONDS = 30.0  # between two lines of progress if standard error is not a terminal
+
+
+async def show_progress(run: Migration, buckets: Sequence[str]) -> None:
+    """Shows the progress on standard error until it is cancelled. For a bar, it lists the source a second time."""
+    counts, began = run.report.counts, trio.current_time()
+
+    def describe() -> str:
+        rate = format_size(int(counts.copied_bytes / max(1, trio.current_time() - began)))
+        return f"{counts.examined_keys:,} keys, {format_size(counts.copied_bytes)} copied, {rate}/s"
+
+    while not sys.stderr.isatty():
+        await trio.sleep(_LINE_SECONDS)
+        print(describe(), file=sys.stderr, flush=True)
+    columns = BarColumn(), TextColumn("{task.description}"), TimeRemainingColumn()
+    console = Console(stderr=True)
+    with Progress(*columns, console=console, transient=True, speed_estimate_period=300) as bar:
+        task = bar.add_task("", total=None)
+
+        async def find_total() -> None:
+            with suppress(RemoteError):  # the migration meets the same error, and reports it
+                bar.update(task, total=sum([await count_keys(run.source, one) for one in buckets]))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(find_total)
+            while True:
+                bar.update(task, completed=counts.examined_keys, description=describe())
+                await trio.sleep(_REFRESH_SECONDS)
+
+
+def print_report(report: MigrationReport, *, is_dry_run: bool) -> None:
+    """Prints what was done, and each kind of finding with its first examples."""
+    for line in _summary(report.counts, is_dry_run=is_dry_run):
+        paragraph(line)
+    for group in sorted(report.groups.values(), key=lambda one: one.is_loss):
+        label, colour = ("not carried over", "red") if group.is_loss else ("note", "yellow")
+        print()
+        paragraph(group.reason, label=f"{label} ({group.count}): ", colour=colour)
+        for finding in group.examples:
+            print(f"  {escaped(_subject_of(finding))}")
+        if more := group.count - len(group.examples):
+            hint = "" if report.findings_file else "; --report FILE lists all"
+            print(f"  and {more} more{hint}")
+
+
+def _summary(counts: MigrationCounts, *, is_dry_run: bool) -> list[str]:
+    was = "would be" if is_dry_run else "were"
+    versions = plural(counts.copied_versions, "version")
+    markers = plural(counts.copied_markers, "delete marker")
+    copied = f"{versions} ({format_size(counts.copied_bytes)}) and {markers} {was} copied"
+    lines = [
+        f"{plural(counts.buckets, 'bucket')}: {copied}; {counts.present_versions} were there already."
+    ]
+    if counts.updated_versions:
+        lines.append(
+            f"The tags or locks of {plural(counts.updated_versions, 'version')} {was} updated."
+        )
+    if counts.deleted_versions:
+        lines.append(f"Versions that {was} deleted from the target: {counts.deleted_versions}.")
+    if counts.compared_bytes:
+        lines.append(
+            f"{format_size(counts.compared_bytes)} were read from both sides and compared."
+        )
+    return lines
+
+
+def _subject_of(finding: Finding) -> str:
+    name = f"{finding.bucket}/{finding.key}" if finding.key else finding.bucket
+    version = f" (version {finding.version_id})" if finding.version_id else ""
+    return ": ".join(part for part in (name + version, finding.subject) if part)

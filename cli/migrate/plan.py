@@ -1,0 +1,89 @@
+"""Compares the versions of one key in the source and in the target, without I/O.
+
+A migration keeps no state of its own. An imported version has the time, the size and the ETag of its original, so two
+listings show what is left to do.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Sequence
+
+import msgspec
+
+from s3.objects.imports import ETAG_FORMAT
+
+
+class ListedVersion(msgspec.Struct, frozen=True, kw_only=True):
+    """A version or a delete marker as a listing shows it. `version_id` is empty if the server has no versions."""
+
+    version_id: str
+    mtime_ms: int
+    etag: str = ""  # without quotes
+    size: int = 0
+    is_marker: bool = False
+
+    @property
+    def query(self) -> dict[str, str]:
+        """The query parameter that addresses it."""
+        return {"versionId": self.version_id} if self.version_id else {}
+
+    @property
+    def second(self) -> int:
+        """Its time in whole seconds, which is all that a listing of storectl or AWS shows."""
+        return self.mtime_ms // 1000
+
+    @property
+    def keeps_etag(self) -> bool:
+        """Whether its ETag has a form that can be imported."""
+        return ETAG_FORMAT.fullmatch(self.etag) is not None
+
+
+class KeyPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The differences of one key. All lists are ordered from the oldest version to the newest.
+
+    Attributes:
+        present: Source versions that the target has, each with its copy.
+        missing: Source versions that can be added to the target in this order.
+        overtaken: Source versions that cannot be added, because the target has a newer version.
+        surplus: Target versions that the source does not have, and that no missing version replaces.
+    """
+
+    present: Sequence[tuple[ListedVersion, ListedVersion]]
+    missing: Sequence[ListedVersion]
+    overtaken: Sequence[ListedVersion]
+    surplus: Sequence[ListedVersion]
+
+
+def plan_key(
+    source: Sequence[ListedVersion], target: Sequence[ListedVersion], *, is_versioned: bool
+) -> KeyPlan:
+    """Compares two lists of versions, oldest first, in linear time. `is_versioned` describes the target bucket."""
+    positions: defaultdict[object, deque[int]] = defaultdict(deque)
+    for position, version in enumerate(source):
+        etag = version.etag if version.keeps_etag else None
+        positions[version.second, version.size, version.is_marker, etag].append(position)
+
+    copies: dict[int, ListedVersion] = {}
+    surplus, last = [], -1
+    for copy in target:
+        shape = copy.second, copy.size, copy.is_marker
+        candidates = positions[*shape, copy.etag] or positions[*shape, None]
+        while candidates and candidates[0] <= last:
+            candidates.popleft()
+        if candidates:
+            last = candidates.popleft()
+            copies[last] = copy
+        else:
+            surplus.append(copy)
+
+    # A client may have written to the target since the cut-over. An older version must never replace or hide that.
+    first = last + 1
+    newest_second = max((copy.second for copy in surplus), default=0)
+    while first < len(source) and source[first].second < newest_second:
+        first += 1
+    missing = source[first:]
+    return KeyPlan(
+        present=[(source[position], copy) for position, copy in copies.items()],
+        missing=missing,
+        overtaken=[source[position] for position in range(first) if position not in copies],
+        surplus=surplus if is_versioned or not missing else [],
+    )

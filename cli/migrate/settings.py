@@ -1,0 +1,181 @@
+"""Creates a bucket in the target, and carries its settings over."""
+
+from functools import partial
+
+from cli.migrate.attributes import key_name
+from cli.migrate.context import BucketMigration, Migration
+from cli.migrate.report import Finding
+from cli.migrate.retries import with_retries
+from s3.protocol.xml import Element, document, element
+from s3.remote import RemoteError, RemoteRequest, RemoteS3
+
+# The sub-resources that are copied. The policy comes last, because it may deny the other changes.
+_SETTINGS = (
+    "object-lock", "encryption", "tagging", "cors", "lifecycle", "notification", "replication", "website", "logging",
+    "publicAccessBlock", "policy",
+)  # fmt: skip
+# These name targets or roles of the source, which mean nothing here.
+_NOT_PORTABLE = frozenset({"notification", "replication", "logging"})
+_DELETABLE = frozenset({"encryption", "tagging", "cors", "lifecycle", "policy"})
+_PUBLIC_GROUPS = ("/AllUsers", "/AuthenticatedUsers")
+
+
+async def prepare_bucket(run: Migration, name: str) -> BucketMigration:
+    """Creates a bucket if necessary, and enables versioning and Object Lock as its versions need. Raises RemoteError.
+
+    All other settings follow the objects, because lifecycle rules and policies could interfere with the copying.
+    """
+    is_versioned = bool(await _versioning(run.source, name))
+    lock = await _read(run.source, name, "object-lock")
+    has_lock = lock is not None and lock.get("ObjectLockEnabled") == "Enabled"
+    if not run.is_dry_run:
+        try:
+            await _call(run.target, RemoteRequest("PUT", name))
+        except RemoteError as error:
+            if error.code != "BucketAlreadyOwnedByYou":
+                raise
+    status = await _versioning(run.target, name)
+    if not run.is_dry_run and (is_versioned or status) and status != "Enabled":
+        await _set_versioning(run, name, "Enabled")
+    if not run.is_dry_run and has_lock and await _read(run.target, name, "object-lock") is None:
+        enabled = document("ObjectLockConfiguration", element("ObjectLockEnabled", "Enabled"))
+        await _write(run, name, "object-lock", enabled)
+    is_versioned = is_versioned or bool(status)
+    return BucketMigration(run=run, name=name, is_versioned=is_versioned, has_lock=has_lock)
+
+
+async def copy_settings(run: Migration, name: str) -> None:
+    """Copies the settings of a bucket, and reports those that fail. Raises RemoteError if a server is down."""
+    steps = {
+        "versioning": partial(_copy_versioning, run, name),
+        "acl": partial(_check_acl, run, name),
+    }
+    steps |= {setting: partial(_copy_setting, run, name, setting) for setting in _SETTINGS}
+    for setting, step in steps.items():
+        try:
+            await step()
+        except RemoteError as error:
+            if not error.status:
+                raise
+            _report(run, name, setting, f"This setting was not copied. {error}")
+
+
+async def _copy_versioning(run: Migration, name: str) -> None:
+    found = await _read(run.source, name, "versioning") or Element("")
+    if found.get("Status") == "Suspended" and not run.is_dry_run:
+        await _set_versioning(run, name, "Suspended")
+    if found.all("ExcludedPrefixes") or found.get("ExcludeFolders") == "true":
+        reason = "Prefixes cannot be excluded from versioning here. Use a lifecycle rule for their old versions."
+        _report(run, name, "versioning", reason)
+
+
+async def _check_acl(run: Migration, name: str) -> None:
+    acl = await _read(run.source, name, "acl") or Element("")
+    grantees = [grant.child("Grantee") for grant in acl.child("AccessControlList").all("Grant")]
+    if len(grantees) > 1 or any(
+        (one.get("URI") or "").endswith(_PUBLIC_GROUPS) for one in grantees
+    ):
+        _report(run, name, "acl", "ACLs are not copied. Grant the same access by a bucket policy.")
+
+
+async def _copy_setting(run: Migration, name: str, setting: str) -> None:
+    found = await _read(run.source, name, setting)
+    if found is None:
+        if setting in _DELETABLE and await _read(run.target, name, setting) is not None:
+            await _remove(run, name, setting)
+    elif setting in _NOT_PORTABLE:
+        _report(run, name, setting, "This setting names other systems, and is not copied.")
+    elif setting == "policy":
+        await _write(run, name, setting, found.text.encode())
+    elif setting == "lifecycle":
+        await _copy_lifecycle(run, name, found)
+    else:
+        await _write(run, name, setting, document(found.name, _content_of(found)))
+
+
+async def _remove(run: Migration, name: str, setting: str) -> None:
+    if not run.deletes:
+        reason = "Only the target has this setting. --delete removes it."
+        _report(run, name, setting, reason, is_loss=False)
+    elif not run.is_dry_run:
+        await _call(run.target, RemoteRequest("DELETE", name, query={setting: ""}))
+
+
+async def _copy_lifecycle(run: Migration, name: str, found: Element) -> None:
+    """Copies all rules that the target accepts. A rule is never copied in part, as it might then expire more."""
+
+    async def write(rules: list[Element]) -> None:
+        content = _content_of(Element("", children=rules))
+        await _write(run, name, "lifecycle", document("LifecycleConfiguration", content))
+
+    try:
+        await write(found.all("Rule"))
+    except RemoteError as error:
+        if error.status not in {400, 501}:
+            raise
+    else:
+        return
+    accepted: list[Element] = []
+    for rule in found.all("Rule"):
+        try:
+            await write([*accepted, rule])
+            accepted.append(rule)
+        except RemoteError as error:
+            if error.status not in {400, 501}:
+                raise
+            subject = f"lifecycle rule {rule.get('ID') or ''}".strip()
+            _report(run, name, subject, f"This rule was not copied. {error}")
+
+
+async def _versioning(server: RemoteS3, name: str) -> str:
+    """Returns "Enabled", "Suspended", or "" for a bucket that never had versions."""
+    found = await _read(server, name, "versioning")
+    return "" if found is None else found.get("Status") or ""
+
+
+async def _set_versioning(run: Migration, name: str, status: str) -> None:
+    body = document("VersioningConfiguration", element("Status", status))
+    await _write(run, name, "versioning", body)
+
+
+async def _read(server: RemoteS3, name: str, setting: str) -> Element | None:
+    """Returns a setting, or None if it is absent or empty. A policy is the text of the element."""
+    request = RemoteRequest("GET", name, query={setting: ""})
+    try:
+        if setting == "policy":
+            return Element(setting, (await _call(server, request)).decode(errors="replace"))
+        found = await with_retries(partial(server.document, request))
+    except RemoteError as error:
+        if error.status in {404, 405, 501}:
+            return None
+        raise
+    # A server that does not know the sub-resource may list the bucket instead.
+    is_empty = found.name == "ListBucketResult" or not any(
+        child.text.strip() or child.children for child in found.children
+    )
+    return None if is_empty else found
+
+
+async def _write(run: Migration, name: str, setting: str, body: bytes) -> None:
+    if not run.is_dry_run:
+        await _call(run.target, RemoteRequest("PUT", name, query={setting: ""}, body=body))
+
+
+async def _call(server: RemoteS3, request: RemoteRequest) -> bytes:
+    return (await with_retries(partial(server.call, request)))[1]
+
+
+def _content_of(parent: Element) -> str:
+    """Formats the children of an element. Only the name of a KMS key is kept."""
+    return "".join(
+        f"<{child.name}>{_content_of(child)}</{child.name}>"
+        if child.children
+        else element(
+            child.name, key_name(child.text) if child.name == "KMSMasterKeyID" else child.text
+        )
+        for child in parent.children
+    )
+
+
+def _report(run: Migration, name: str, subject: str, reason: str, *, is_loss: bool = True) -> None:
+    run.report.add(Finding(is_loss=is_loss, reason=reason, bucket=name, subject=subject))

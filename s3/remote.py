@@ -1,0 +1,235 @@
+"""A client of any S3 server, which streams bodies and sends keys exactly as they are.
+
+It uses httpcore rather than httpx, because httpx would normalise a key such as "a/../b" and decode compressed objects.
+It does not use the pool of httpcore, whose cost for each request grows with the square of the number of connections.
+"""
+
+import base64
+import hashlib
+import ssl
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from datetime import UTC, datetime
+from urllib.parse import quote, urlsplit
+
+import attrs
+import httpcore
+import trio
+
+from s3.errors import S3Error
+from s3.protocol.messages import Headers, RequestHead
+from s3.protocol.xml import Element, parse_xml  # noqa: TID251 - it parses responses, not requests
+from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, sign_request
+
+_CONNECT_SECONDS = 15.0
+_IDLE_SECONDS = 5.0  # less than servers wait before they close a connection
+_TIMEOUTS = {"read": 300.0, "write": 300.0}  # seconds without progress
+_MAX_DOCUMENT_BYTES = 16 << 20
+_NO_VALUES: Mapping[str, str] = {}
+
+
+class RemoteError(Exception):
+    """A server has answered with an error, or has not answered (`status` is then 0)."""
+
+    def __init__(self, server: str, status: int, code: str, message: str) -> None:
+        super().__init__(f"{server}: {code}: {message}" if message else f"{server}: {code}")
+        self.server, self.status, self.code = server, status, code
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether the same request may succeed later. A write may have taken effect all the same."""
+        return self.status in {0, 408, 429, 500, 502, 503, 504} or self.code == "RequestTimeout"
+
+
+@attrs.frozen
+class RemoteRequest:
+    """A path-style request. Header names are in lower case, and values are Latin-1 text, one character for each byte.
+
+    A streamed body needs the header content-length.
+    """
+
+    method: str
+    bucket: str = ""
+    key: str = ""
+    query: Mapping[str, str] = _NO_VALUES
+    headers: Mapping[str, str] = _NO_VALUES
+    body: bytes | AsyncIterable[bytes] = b""
+
+
+@attrs.frozen
+class RemoteResponse:
+    """A successful response, with headers in the same form as those of a request."""
+
+    headers: Mapping[str, str]
+    body: AsyncIterator[bytes]
+
+
+class _Connection(httpcore.AsyncHTTP11Connection):
+    READ_NUM_BYTES = 1 << 20  # with the default of 64 KiB, a large body takes four times the CPU
+
+
+@attrs.define
+class RemoteS3:
+    """An endpoint with its credentials and a pool of connections. Close it with `aclose`.
+
+    Attributes:
+        url: Such as "https://s3.example.com:9000".
+        now: Returns the time in seconds since 1970.
+        region: The region to sign for. It is corrected when the server names another one.
+        tls: Verifies the server's certificate.
+    """
+
+    url: str
+    access_key: str
+    secret_key: str = attrs.field(repr=False)
+    now: Callable[[], float]
+    region: str = "us-east-1"
+    tls: ssl.SSLContext = attrs.field(factory=ssl.create_default_context)
+    _idle: list[_Connection] = attrs.field(init=False, factory=list)
+
+    async def aclose(self) -> None:
+        """Closes the idle connections."""
+        while self._idle:
+            await self._idle.pop().aclose()
+
+    @asynccontextmanager
+    async def open(self, request: RemoteRequest) -> AsyncIterator[RemoteResponse]:
+        """Sends a request once, and provides the response. This and reading its body raise RemoteError."""
+        with _network_errors(self.url):
+            signed = self._signed(request)
+            connection = await self._connection(signed.url.origin)
+            response = await connection.handle_async_request(signed)
+        try:
+            headers: dict[str, str] = {}
+            for raw_name, raw_value in response.headers:
+                name, value = raw_name.decode("latin-1").lower(), raw_value.decode("latin-1")
+                headers[name] = f"{headers[name]},{value}" if name in headers else value
+            body = _Body(self.url, aiter(response.aiter_stream()))
+            if not 200 <= response.status < 300:
+                raise self._error(response.status, await self._read(body))
+            yield RemoteResponse(headers, body)
+        finally:
+            with trio.CancelScope(shield=True):  # it does not wait for the server
+                await response.aclose()
+            if connection.is_idle():
+                self._idle.append(connection)
+
+    async def call(self, request: RemoteRequest) -> tuple[Mapping[str, str], bytes]:
+        """Returns the headers and the body, at most 16 MiB, of the response to a request. Raises RemoteError."""
+        region = self.region
+        try:
+            async with self.open(request) as response:
+                return response.headers, await self._read(response.body)
+        except RemoteError:
+            if region == self.region or not isinstance(request.body, bytes):
+                raise
+        async with self.open(request) as response:
+            return response.headers, await self._read(response.body)
+
+    async def document(self, request: RemoteRequest, root: str | None = None) -> Element:
+        """Returns the XML document with which a request is answered. Raises RemoteError."""
+        _, body = await self.call(request)
+        try:
+            found = parse_xml(body.lstrip(), None)
+        except S3Error:
+            found = None
+        if found is not None and found.name == "Error":  # a slow operation fails after its status
+            raise self._error(500, body.lstrip())
+        if found is None or root not in {None, found.name}:
+            raise RemoteError(self.url, 200, "MalformedXML", "this is not a response of S3")
+        return found
+
+    async def _connection(self, origin: httpcore.Origin) -> _Connection:
+        """Returns an idle connection, or else a new one. It closes itself if a request fails."""
+        while self._idle:
+            connection = self._idle.pop()
+            if not connection.has_expired():
+                return connection
+            await connection.aclose()
+        host = origin.host.decode()
+        stream = await httpcore.TrioBackend().connect_tcp(host, origin.port, _CONNECT_SECONDS)
+        if origin.scheme == b"https":
+            stream = await stream.start_tls(self.tls, host, _CONNECT_SECONDS)
+        return _Connection(origin, stream, keepalive_expiry=_IDLE_SECONDS)
+
+    def _signed(self, request: RemoteRequest) -> httpcore.Request:
+        url, headers, payload = urlsplit(self.url), dict(request.headers), UNSIGNED_PAYLOAD
+        if isinstance(request.body, bytes):
+            payload = hashlib.sha256(request.body).hexdigest()
+            if request.method in {"PUT", "POST"}:
+                headers["content-length"] = str(len(request.body))
+            if request.body:
+                digest = hashlib.md5(request.body, usedforsecurity=False).digest()
+                headers["content-md5"] = base64.b64encode(digest).decode()
+        items = [(name.encode("latin-1"), text.encode("latin-1")) for name, text in headers.items()]
+        items.append((b"host", url.netloc.encode()))
+        path = f"/{request.bucket}/{quote(request.key)}" if request.key else f"/{request.bucket}"
+        query = "&".join(f"{name}={quote(text, safe='')}" for name, text in request.query.items())
+        head = RequestHead(
+            method=request.method,
+            path=path.encode(),
+            query=query.encode(),
+            headers=Headers(items),
+            remote="",
+        )
+        items += sign_request(
+            head,
+            access_key=self.access_key,
+            secret=self.secret_key,
+            region=self.region,
+            amz_date=f"{datetime.fromtimestamp(self.now(), UTC):%Y%m%dT%H%M%SZ}",
+            payload=payload,
+        )
+        target = f"{path}?{query}" if query else path
+        return httpcore.Request(
+            request.method,
+            httpcore.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),
+            headers=items,
+            content=request.body,
+            extensions={"timeout": _TIMEOUTS},
+        )
+
+    async def _read(self, body: AsyncIterator[bytes]) -> bytes:
+        data = bytearray()
+        async for piece in body:
+            data += piece
+            if len(data) > _MAX_DOCUMENT_BYTES:
+                raise RemoteError(self.url, 200, "ResponseTooLarge", "")
+        return bytes(data)
+
+    def _error(self, status: int, body: bytes) -> RemoteError:
+        try:
+            error = parse_xml(body, "Error")
+        except S3Error:
+            error = Element("Error")
+        code = error.get("Code") or f"HTTP {status}"
+        if code == "AuthorizationHeaderMalformed":
+            self.region = error.get("Region") or self.region
+        return RemoteError(self.url, status, code, error.get("Message") or "")
+
+
+@contextmanager
+def _network_errors(server: str) -> Iterator[None]:
+    try:
+        yield
+    except (httpcore.NetworkError, httpcore.TimeoutException, httpcore.ProtocolError) as error:
+        reason = str(error) or str(error.__cause__ or "")
+        raise RemoteError(server, 0, type(error).__name__, reason) from error
+
+
+@attrs.frozen
+class _Body:
+    """The pieces of a response body.
+
+    Its errors are RemoteError, so they name the right server when it is the body of a request to another one.
+    """
+
+    _server: str
+    _pieces: AsyncIterator[bytes]
+
+    def __aiter__(self) -> "_Body":
+        return self
+
+    async def __anext__(self) -> bytes:
+        with _network_errors(self._server):
+            return await anext(self._pieces)

@@ -1,0 +1,84 @@
+"""Compares `storectl migrate` with `rclone sync`: both copy from one MinIO into a new node, in turn.
+
+Run it with `python -m tests.bench.migration [PAIRS]`, after `make interop` has installed MinIO.
+"""
+
+import os
+import random
+import resource
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+from tests.e2e.client import Client
+from tests.e2e.node import running_node
+from tests.interop.minio_server import running_minio
+from tests.migrate.stores import connect, migration, put_parts
+
+# The name of a bucket, and the number and size of its objects.
+DATA = (("small", 1500, 8 << 10), ("medium", 200, 1 << 20), ("large", 4, 64 << 20))
+
+
+def fill(minio, bucket, count, size):
+    def put(number):
+        with closing(Client(minio.endpoint, minio.access_key, minio.secret_key)) as client:
+            assert client.ask("PUT", f"/{bucket}/{number}", random.randbytes(size))[0] == 200
+
+    with closing(connect(minio)) as s3, ThreadPoolExecutor(4) as pool:
+        s3.create_bucket(Bucket=bucket)
+        if size > 16 << 20:
+            for number in range(count):
+                put_parts(s3, bucket, str(number), [size // 4] * 4, range(1, 5))
+        else:
+            list(pool.map(put, range(count)))
+
+
+def rclone(source, target, bucket):
+    """Returns the command with as many transfers as `storectl migrate` has. Its default is four."""
+    environment = {name: os.environ[name] for name in ("PATH", "HOME")}
+    for name, server in (("OLD", source), ("NEW", target)):
+        remote = {
+            "TYPE": "s3",
+            "PROVIDER": "Minio",
+            "ENDPOINT": server.endpoint,
+            "ACCESS_KEY_ID": server.access_key,
+            "SECRET_ACCESS_KEY": server.secret_key,
+        }
+        environment |= {f"RCLONE_CONFIG_{name}_{key}": value for key, value in remote.items()}
+    arguments = "sync", "--metadata", "--transfers=16", f"old:{bucket}", f"new:{bucket}"
+    return {"args": ["rclone", *arguments], "env": environment}
+
+
+def measure(command):
+    """Returns the elapsed seconds and the CPU seconds of a command."""
+    before, began = resource.getrusage(resource.RUSAGE_CHILDREN), time.monotonic()
+    subprocess.run(**command, capture_output=True, check=True)
+    elapsed, after = time.monotonic() - began, resource.getrusage(resource.RUSAGE_CHILDREN)
+    return elapsed, sum(after[:2]) - sum(before[:2])
+
+
+def main(pairs):
+    tools, samples = {"storectl migrate": migration, "rclone sync": rclone}, {}
+    with tempfile.TemporaryDirectory() as root, running_minio(Path(root, "minio")) as minio:
+        for bucket, count, size in DATA:
+            fill(minio, bucket, count, size)
+        for name, command in [*tools.items()] * pairs:
+            with tempfile.TemporaryDirectory(dir=root) as own, running_node(Path(own)) as node:
+                for bucket, *_ in DATA:
+                    figures = measure(command(minio, node, bucket))
+                    samples.setdefault((bucket, name), []).append(figures)
+    for bucket, count, size in DATA:
+        for name in tools:
+            elapsed, cpu = map(statistics.median, zip(*samples[bucket, name], strict=True))
+            print(
+                f"{count} x {size >> 10} KiB, {name}: {elapsed:.1f} s, {cpu:.1f} s of its own CPU"
+            )
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]) if sys.argv[1:] else 3)

@@ -1,0 +1,64 @@
+"""A real MinIO on one directory, with a key for server-side encryption. `make interop` installs it."""
+
+import base64
+import contextlib
+import os
+import secrets
+import subprocess
+import time
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from tests.bench.minio import MinioProcess
+from tests.e2e.cluster import READY_SECONDS, free_port
+
+PROGRAM = Path(__file__).parents[2] / ".cache" / "minio" / "bin" / "minio"
+KMS_KEY = "the-key"
+
+
+@contextlib.contextmanager
+def running_minio(root: Path):
+    """Yields a MinioProcess that is ready."""
+    if not PROGRAM.exists():
+        pytest.skip("minio is not installed: run `make interop`")
+    root.mkdir(parents=True, exist_ok=True)
+    address, log, secret = f"127.0.0.1:{free_port()}", root / "log.txt", secrets.token_hex(16)
+    settings = {
+        "MINIO_ROOT_USER": "minio-root",
+        "MINIO_ROOT_PASSWORD": secret,
+        "MINIO_KMS_SECRET_KEY": f"{KMS_KEY}:{base64.b64encode(secrets.token_bytes(32)).decode()}",
+        "MINIO_BROWSER": "off",
+        "MINIO_UPDATE": "off",
+    }
+    command = [
+        PROGRAM,
+        "server",
+        f"--address={address}",
+        f"--certs-dir={root}/certs",
+        root / "data",
+    ]
+    with (
+        log.open("wb") as output,
+        subprocess.Popen(
+            command, env=os.environ | settings, stdout=output, stderr=output
+        ) as process,
+    ):
+        try:
+            deadline = time.monotonic() + READY_SECONDS
+            while not _is_ready(f"http://{address}"):
+                assert process.poll() is None, log.read_text()
+                assert time.monotonic() < deadline, log.read_text()
+                time.sleep(0.1)
+            yield MinioProcess(process, f"http://{address}", "minio-root", secret, log)
+        finally:
+            process.kill()
+
+
+def _is_ready(endpoint: str) -> bool:
+    try:
+        urllib.request.urlopen(f"{endpoint}/minio/health/cluster", timeout=10).close()
+    except OSError:
+        return False
+    return True

@@ -1,0 +1,61 @@
+"""`storectl migrate` from a real MinIO."""
+
+import random
+import subprocess
+import time
+from contextlib import closing
+
+import pytest
+
+from tests.e2e.node import running_node
+from tests.interop.minio_server import KMS_KEY, running_minio
+from tests.migrate.stores import connect, fill, migrate, migration, put_parts, snapshot
+
+pytestmark = pytest.mark.interop
+
+
+@pytest.fixture
+def servers(tmp_path):
+    with running_minio(tmp_path / "minio") as minio, running_node(tmp_path / "node") as node:
+        yield minio, node
+
+
+def test_a_migration_that_is_killed_three_times_ends_with_equal_stores(servers):
+    minio, node = servers
+    with closing(connect(minio)) as old, closing(connect(node)) as new:
+        fill(old)
+        node.storectl("encryption-key", "create", KMS_KEY).check_returncode()
+        named = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": KMS_KEY}
+        old.put_object(Bucket="plain", Key="kms", Body=b"secret", **named)
+        put_parts(old, "plain", "kms-parts", [5 << 20, 9], **named)
+        old.create_bucket(Bucket="many")
+        old.put_bucket_versioning(Bucket="many", VersioningConfiguration={"Status": "Enabled"})
+        for number in range(1300):  # the versions of a key span two pages of the listing
+            old.put_object(
+                Bucket="many", Key=f"key-{number % 9}", Body=random.randbytes(number * 9)
+            )
+        put_parts(old, "many", "a-large-one", [20 << 20, 20 << 20, 1])
+
+        for count in (10, 300, 700):
+            with subprocess.Popen(**migration(minio, node)) as process:
+                while count_versions(new) < count:
+                    assert process.poll() is None
+                    time.sleep(0.05)
+                process.kill()
+        counts = migrate(minio, node, "--verify")["counts"]
+        assert counts["present_versions"] >= 700
+        assert counts["copied_versions"] > 0
+        for bucket in old.list_buckets()["Buckets"]:
+            assert snapshot(new, bucket["Name"]) == snapshot(old, bucket["Name"])
+        first = new.head_object(Bucket="many", Key="a-large-one", PartNumber=1)
+        assert (first["PartsCount"], first["ContentLength"]) == (3, 20 << 20)
+        assert "Uploads" not in new.list_multipart_uploads(Bucket="many")
+        report = migrate(minio, node)
+        assert (report["counts"]["copied_versions"], report["findings"]) == (0, [])
+
+
+def count_versions(s3):
+    try:
+        return len(s3.list_object_versions(Bucket="many").get("Versions", ()))
+    except s3.exceptions.ClientError:
+        return 0
