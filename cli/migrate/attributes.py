@@ -91,11 +91,11 @@ def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dic
     if algorithm := attributes.headers.get(_ENCRYPTION):
         headers[_ENCRYPTION] = algorithm
     if key_id := attributes.headers.get(_KEY_ID):
-        headers[_KEY_ID] = key_name(key_id)
+        headers[_KEY_ID] = kms_key_name(key_id)
     return headers
 
 
-def key_name(key_id: str) -> str:
+def kms_key_name(key_id: str) -> str:
     """Returns the name of a KMS key, given its name, AWS's ARN or MinIO's "arn:aws:kms:NAME"."""
     return key_id.rpartition(":")[2].rpartition("/")[2]
 

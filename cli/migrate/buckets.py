@@ -10,6 +10,7 @@ from cli.migrate.listing import KeyListing, ListedKey, list_key
 from cli.migrate.plan import ListedVersion
 from cli.migrate.report import Finding
 from cli.migrate.settings import copy_settings, prepare_bucket
+from cli.migrate.steps import run_all
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
 _Job = tuple[str, Sequence[ListedVersion], Sequence[ListedVersion]]  # key, originals, copies
@@ -32,11 +33,9 @@ async def migrate_bucket(run: Migration, name: str) -> None:
         bucket = await prepare_bucket(run, name)
         await _migrate_keys(bucket, first, originals)
         await copy_settings(run, name)
-    except* RemoteError as errors:
-        error = errors.exceptions[0]
-        assert isinstance(error, RemoteError)
+    except RemoteError as error:
         if not error.status:
-            raise error from None
+            raise
         run.report.add(
             Finding(is_loss=True, reason=f"This bucket is incomplete. {error}", bucket=name)
         )
@@ -52,10 +51,11 @@ async def _migrate_keys(
         async for job in pending:
             await migrate_key(bucket, *job)
 
-    async with trio.open_nursery() as nursery, jobs:
-        for _ in range(bucket.run.parallel):
-            nursery.start_soon(work)
-        await _merge_listings(bucket, first, originals, jobs)
+    async def list_keys() -> None:
+        async with jobs:
+            await _merge_listings(bucket, first, originals, jobs)
+
+    await run_all([list_keys, *[work] * bucket.run.parallel])
 
 
 async def _merge_listings(

@@ -166,16 +166,16 @@ async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | 
             names = buckets or await list_bucket_names(run.source)
         except RemoteError as error:
             fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+        interruption = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(show_progress, run, names)
             try:
                 for name in names:
                     await migrate_bucket(run, name)
             except RemoteError as error:
-                return f"{error}. {_RESUME}", exits.UNREACHABLE
-            finally:
-                nursery.cancel_scope.cancel()
-    return None
+                interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
+            nursery.cancel_scope.cancel()
+    return interruption
 
 
 async def _check_credentials(server: RemoteS3) -> None:

@@ -19,7 +19,7 @@ import trio
 from cli.migrate.attributes import import_headers, report_dropped, source_attributes
 from cli.migrate.context import BucketMigration
 from cli.migrate.plan import ListedVersion
-from cli.migrate.retries import with_retries
+from cli.migrate.steps import run_all, with_retries
 from s3.ops.objects import MAX_PARTS
 from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.xml import document, element
@@ -62,7 +62,7 @@ class VersionCopy:
             md5 = self.version.etag if trusts_etag else await digest_of(run.source, read, "md5")
             async with run.source.open(read) as original:
                 self._require_size(original.headers)
-                headers = await self._describe(original.headers) | self.conditions
+                headers = {**await self._describe(original.headers), **self.conditions}
                 headers |= _body_headers(original.headers, md5)
                 headers |= {
                     name: original.headers[name]
@@ -150,7 +150,6 @@ class VersionCopy:
     ) -> list["_SentPart"]:
         run, pending = self.bucket.run, enumerate(reads, 1)
         sent: dict[int, _SentPart] = {}
-        errors: list[RemoteError] = []
 
         async def send(number: int, read: RemoteRequest) -> None:
             md5 = "" if trusts_etag else await digest_of(run.source, read, "md5")
@@ -165,19 +164,11 @@ class VersionCopy:
             run.report.counts.copied_bytes += int(headers["content-length"])
 
         async def work() -> None:
-            try:
-                for number, read in pending:
-                    async with run.transfers:
-                        await with_retries(partial(send, number, read))
-            except RemoteError as error:
-                errors.append(error)
-                nursery.cancel_scope.cancel()
+            for number, read in pending:
+                async with run.transfers:
+                    await with_retries(partial(send, number, read))
 
-        async with trio.open_nursery() as nursery:
-            for _ in range(_PARTS_AT_ONCE):
-                nursery.start_soon(work)
-        if errors:
-            raise errors[0]
+        await run_all([work] * _PARTS_AT_ONCE)
         return [sent[number] for number in sorted(sent)]
 
     async def _complete(self, upload: Mapping[str, str], parts: Sequence["_SentPart"]) -> str:

@@ -7,7 +7,7 @@ from cli.migrate.context import BucketMigration
 from cli.migrate.copying import VersionCopy, digest_of
 from cli.migrate.listing import list_key
 from cli.migrate.plan import ListedVersion, plan_key
-from cli.migrate.retries import with_retries
+from cli.migrate.steps import with_retries
 from s3.objects.imports import IMPORTED_TIME
 from s3.objects.lock import date_text
 from s3.remote import RemoteError, RemoteRequest

@@ -7,7 +7,7 @@ from urllib.parse import unquote_plus
 import attrs
 
 from cli.migrate.plan import ListedVersion
-from cli.migrate.retries import with_retries
+from cli.migrate.steps import with_retries
 from s3.protocol.dates import parse_date
 from s3.protocol.xml import Element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3

@@ -2,10 +2,10 @@
 
 from functools import partial
 
-from cli.migrate.attributes import key_name
+from cli.migrate.attributes import kms_key_name
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
-from cli.migrate.retries import with_retries
+from cli.migrate.steps import with_retries
 from s3.protocol.xml import Element, document, element
 from s3.remote import RemoteError, RemoteRequest, RemoteS3
 
@@ -171,7 +171,7 @@ def _content_of(parent: Element) -> str:
         f"<{child.name}>{_content_of(child)}</{child.name}>"
         if child.children
         else element(
-            child.name, key_name(child.text) if child.name == "KMSMasterKeyID" else child.text
+            child.name, kms_key_name(child.text) if child.name == "KMSMasterKeyID" else child.text
         )
         for child in parent.children
     )

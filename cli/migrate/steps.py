@@ -1,0 +1,41 @@
+"""Runs the steps of a migration: again after a transient error, or several at once."""
+
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TypeVar
+
+import trio
+
+from s3.remote import RemoteError
+
+_T = TypeVar("_T")
+_DELAYS_SECONDS = (0.25, 0.5, 1, 2, 4, 8, 15, 30)  # enough for a server to restart
+
+
+async def with_retries(step: Callable[[], Awaitable[_T]]) -> _T:
+    """Returns the result of `step`, which is repeated for a minute while its RemoteError is transient."""
+    for delay in _DELAYS_SECONDS:
+        try:
+            return await step()
+        except RemoteError as error:
+            if not error.is_transient:
+                raise
+        await trio.sleep(delay)
+    return await step()
+
+
+async def run_all(steps: Iterable[Callable[[], Awaitable[None]]]) -> None:
+    """Runs steps concurrently. The first RemoteError cancels the others, and is raised by itself."""
+    errors: list[RemoteError] = []
+
+    async def run(step: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await step()
+        except RemoteError as error:
+            errors.append(error)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for step in steps:
+            nursery.start_soon(run, step)
+    if errors:
+        raise errors[0]
