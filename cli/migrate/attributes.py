@@ -7,6 +7,7 @@ import attrs
 
 from cli.migrate.context import BucketMigration
 from cli.migrate.plan import ListedVersion
+from s3.encryption.kms import kms_key_name
 from s3.objects.imports import IMPORTED_ETAG, IMPORTED_TIME
 from s3.objects.lock import Lock, date_text, lock_headers
 from s3.objects.metadata import STANDARD, STORAGE_CLASSES
@@ -91,13 +92,13 @@ def import_headers(version: ListedVersion, attributes: VersionAttributes) -> dic
     if algorithm := attributes.headers.get(_ENCRYPTION):
         headers[_ENCRYPTION] = algorithm
     if key_id := attributes.headers.get(_KEY_ID):
-        headers[_KEY_ID] = kms_key_name(key_id)
+        headers[_KEY_ID] = portable_key_id(key_id)
     return headers
 
 
-def kms_key_name(key_id: str) -> str:
-    """Returns the name of a KMS key, given its name, AWS's ARN or MinIO's "arn:aws:kms:NAME"."""
-    return key_id.rpartition(":")[2].rpartition("/")[2]
+def portable_key_id(key_id: str) -> str:
+    """Returns the name of a KMS key, given its id in a form of AWS, or MinIO's "arn:aws:kms:NAME"."""
+    return kms_key_name(key_id).removeprefix("arn:aws:kms:")
 
 
 def report_dropped(

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from cli.migrate.attributes import kms_key_name
+from cli.migrate.attributes import portable_key_id
 from cli.migrate.context import BucketMigration, Migration
 from cli.migrate.report import Finding
 from cli.migrate.steps import with_retries
@@ -171,7 +171,8 @@ def _content_of(parent: Element) -> str:
         f"<{child.name}>{_content_of(child)}</{child.name}>"
         if child.children
         else element(
-            child.name, kms_key_name(child.text) if child.name == "KMSMasterKeyID" else child.text
+            child.name,
+            portable_key_id(child.text) if child.name == "KMSMasterKeyID" else child.text,
         )
         for child in parent.children
     )
