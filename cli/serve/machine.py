@@ -20,7 +20,6 @@ from cluster.base.runtime import lacks_thread_or_memory
 
 _T = TypeVar("_T")
 _THREADS = 8  # mostly for CPU-bound work; drives have their own threads
-_MAX_IO_THREADS = 64  # including threads abandoned on hung disks
 _CALLS_SHOWN = 6
 _RANDOM_BYTES = 4096
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8  # <malloc.h>
@@ -161,8 +160,6 @@ class Machine:
         self.rng: random.Random = BufferedRandom()
         self._listener = listener
         self._threads = trio.CapacityLimiter(_THREADS)
-        self._io_callers = trio.CapacityLimiter(_THREADS)
-        self._io_threads = trio.CapacityLimiter(_MAX_IO_THREADS)
         self._boot_ns = boot_time_ns() if boot_ns is None else boot_ns
         self.clock_error_ms = 0  # `storectl chaos` adds this to the wall clock
 
@@ -176,19 +173,12 @@ class Machine:
 
     async def offload(self, work: Callable[[], _T]) -> _T:
         """See Runtime."""
-        return await _run(work, self._threads)
-
-    async def offload_io(self, work: Callable[[], _T]) -> _T:
-        """See Runtime."""
-        # Only callers that are still waiting count against this limit, so that hung threads do not delay other disks.
         try:
-            self._io_callers.acquire_nowait()
-        except trio.WouldBlock:
-            await self._io_callers.acquire()
-        try:
-            return await _run(work, self._io_threads, abandon_on_cancel=True)
-        finally:
-            self._io_callers.release()
+            return await trio.to_thread.run_sync(work, limiter=self._threads)
+        except (RuntimeError, MemoryError) as error:
+            if lacks_thread_or_memory(error):
+                raise OverloadedError(f"the machine is at its limits: {error!r}") from error
+            raise
 
     def emit(self, event: object) -> None:
         """See Runtime."""
@@ -197,16 +187,3 @@ class Machine:
     def now(self) -> float:
         """Returns the seconds since 1970."""
         return time.time() + self.clock_error_ms / 1000
-
-
-async def _run(
-    work: Callable[[], _T], limiter: trio.CapacityLimiter, *, abandon_on_cancel: bool = False
-) -> _T:
-    try:
-        return await trio.to_thread.run_sync(
-            work, limiter=limiter, abandon_on_cancel=abandon_on_cancel
-        )
-    except (RuntimeError, MemoryError) as error:
-        if lacks_thread_or_memory(error):
-            raise OverloadedError(f"the machine is at its limits: {error!r}") from error
-        raise

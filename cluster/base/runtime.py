@@ -41,13 +41,6 @@ class Runtime(Protocol):
         """
         ...
 
-    def offload_io(self, work: Callable[[], _T]) -> Awaitable[_T]:
-        """Runs I/O that may hang forever on a failing disk, in a thread that no other work depends on.
-
-        Cancellation returns immediately and abandons the thread. It raises the errors of `offload`.
-        """
-        ...
-
     def emit(self, event: object) -> None:
         """Publishes an event for logging, metrics and healing. It never blocks or raises."""
         ...

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from cluster.drives.drive import Drive
 
 _FINEST_SECONDS = 0.001  # smaller differences, as within a data center, are noise
+_DECODING_SECONDS = 0.005  # a read of a data shard may take this much longer to save decoding
 _WEIGHT = 1 / 4  # weight of the latest sample; four samples reflect two thirds of a change
 
 
@@ -42,3 +43,16 @@ def order_by_distance(drives: Sequence[Drive], among: Sequence[int]) -> Sequence
         if drives[index].cost:
             return sorted(among, key=lambda index: distance_rank(drives[index].cost))
     return among
+
+
+def prefer_data_shards(drives: Sequence[Drive], nearest: Sequence[int], k: int) -> Sequence[int]:
+    """Moves data positions ahead in `nearest`, unless they are much farther away than the k nearest drives.
+
+    A read takes as long as its farthest shard. If it needs another node anyway, fetching a data shard is cheaper than
+    decoding a local parity shard, which is also less likely to be in the page cache.
+    """
+    needed = drives[nearest[k - 1]].cost
+    if not needed:
+        return nearest
+    limit = 2 * needed + _DECODING_SECONDS
+    return sorted(nearest, key=lambda position: position >= k or drives[position].cost > limit)

@@ -124,13 +124,13 @@ class Stage(Protocol):
 
 
 class LocalShard(Protocol):
-    """A shard file on this node, which the caller reads in its own worker thread."""
+    """A shard file on this node. Its cached reads never wait for the disk, so the Trio thread may call them."""
 
-    def read_cached(self, first: int, into: Sequence[memoryview]) -> bool:
-        """Reads consecutive blocks from the page cache into the given buffers, and verifies their CRCs.
+    def read_cached(self, first: int, into: Sequence[memoryview]) -> bytes | None:
+        """Reads consecutive blocks from the page cache into the given buffers, and returns their stored CRCs.
 
-        Only opening the file can block on the disk. If this returns False, the buffers' contents are undefined and the
-        caller must fall back to Drive.read_blocks.
+        The blocks are not verified. If this returns None, or if the CRCs differ from `block_crcs`, the caller must fall
+        back to Drive.read_blocks, which records any corruption.
         """
         ...
 
@@ -143,7 +143,8 @@ class LocalShard(Protocol):
     ) -> Sequence[memoryview] | None:
         """Reads and verifies blocks with direct I/O, or returns None if the caller must use Drive.read_blocks.
 
-        The blocks are slices of `buffer`, which must be page-aligned and have the size given by `direct_io_buffer_size`.
+        It must run in a worker thread. The blocks are slices of `buffer`, which must be page-aligned and have the size
+        given by `direct_io_buffer_size`.
         """
         ...
 
@@ -195,7 +196,7 @@ class Drive(Protocol):
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """Reads consecutive blocks of a shard and verifies their CRCs.
 
@@ -203,8 +204,8 @@ class Drive(Protocol):
             header: Identifies the shard.
             first: The number of the first block.
             lengths: The length of each block in bytes.
-            buffer: An optional buffer of at least `sum(lengths)` bytes, which the drive may use instead of allocating.
-                After a cancellation or any error but ShardMissingError, the drive may still be writing to it.
+            into: Optional buffers of these lengths. The drive may fill them and return `into` instead of allocating.
+                After a cancellation or any error but ShardMissingError, the drive may still be writing to them.
 
         Raises:
             ShardMissingError: The drive does not hold the shard.

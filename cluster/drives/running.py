@@ -43,6 +43,11 @@ class DiskFaultInjector:
         self._delay = (seconds, threading.Event())
         released.set()
 
+    @property
+    def delays_calls(self) -> bool:
+        """Whether calls are being delayed."""
+        return bool(self._delay[0])
+
     def hold(self) -> None:
         """Blocks the calling thread for the configured delay."""
         seconds, released = self._delay

@@ -46,9 +46,9 @@ class SucceedingDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
-        """See Drive. `buffer` is ignored, because a failed read could still write to it during the fallback."""
+        """See Drive. `into` is ignored, because a failed read could still write to it during the fallback."""
         return await self._read(lambda drive: drive.read_blocks(header, first, lengths))
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:

@@ -46,7 +46,7 @@ class Geometry(msgspec.Struct, frozen=True, kw_only=True):
 
     def block_lengths(self, first: int, stop: int) -> list[int]:
         """Returns the block length of each stripe in [first, stop)."""
-        return [self.block_bytes(stripe) for stripe in range(first, stop)]
+        return [self.block] * (stop - first - 1) + [self.block_bytes(stop - 1)] * (stop > first)
 
     def stripes_for(self, start: int, stop: int) -> range:
         """Returns the stripes that hold the bytes [start, stop), which must be a non-empty range of the body."""

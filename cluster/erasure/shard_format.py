@@ -108,6 +108,20 @@ def block_crc(
     return _CRC.pack(crc)
 
 
+def block_crcs(
+    header: ShardHeader, first: int, blocks: Sequence[bytes | bytearray | memoryview]
+) -> bytes:
+    """Returns the concatenated checksums of consecutive blocks, starting at block number `first`. See `block_crc`."""
+    crc, shard = (
+        crc32c.crc32c,
+        crc32c.crc32c(header.data_id + header.position.to_bytes(2, "little")),
+    )
+    crcs = [
+        crc(block, crc(_CRC.pack(number), shard), 0) for number, block in enumerate(blocks, first)
+    ]
+    return struct.pack(f"<{len(crcs)}I", *crcs)
+
+
 def block_offset(block_number: int, block: int) -> int:
     """Returns the file offset of a block, given that all blocks but the last have `block` bytes."""
     return SHARD_HEADER_BYTES + block_number * (block + CRC_BYTES)

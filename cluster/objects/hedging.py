@@ -4,7 +4,6 @@ When a read is late, a hedged read of another shard is started alongside it (Dea
 2013). This is cheap as long as it is rare. A token bucket keeps it rare even when all drives are slow at once.
 """
 
-import math
 from collections import deque
 
 import attrs
@@ -42,7 +41,6 @@ class ReadTimes:
         self._median = 0.0
         self._drives: dict[DriveId, _Drive] = {}
         self._slow: set[DriveId] = set()
-        self._stalled: dict[DriveId, float] = {}
         self.delay = max(_FIRST_DELAY, least_seconds)  # seconds after which a read is late
         self.started = self.hedged = 0
 
@@ -94,22 +92,9 @@ class ReadTimes:
         """Returns whether other drives should be preferred to this one."""
         return drive in self._slow and now - self._drives[drive].read_at <= _RETRY_SLOW_SECONDS
 
-    def note_stalled(self, drive: DriveId, now: float) -> None:
-        """Records that a read from the page cache blocked on the drive's disk."""
-        self._stalled[drive] = now
-
-    def has_stalled(self, drive: DriveId, now: float) -> bool:
-        """Returns whether the drive stalled recently, in which case only its own threads should read its files."""
-        return now - self._stalled.get(drive, -math.inf) <= _RETRY_SLOW_SECONDS
-
-    @property
-    def can_hedge(self) -> bool:
-        """Whether the budget allows another hedged read."""
-        return self._tokens >= 1
-
     def try_hedge(self) -> bool:
         """Takes one hedged read from the budget. Returns False if the budget is exhausted."""
-        if not self.can_hedge:
+        if self._tokens < 1:
             return False
         self._tokens -= 1
         self.hedged += 1

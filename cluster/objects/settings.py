@@ -32,7 +32,6 @@ class ObjectSettings:
         client_seconds: A client may hold as much memory as it fills or drains in this time.
         hedge_share: The fraction of shard reads that may be hedged. Zero disables hedging of late reads.
         hedge_min_seconds: The minimum time before a read counts as late.
-        cached_seconds: A read from the page cache that takes longer is assumed to be blocked on a disk.
         stall_seconds: A shard read that takes longer is hedged regardless of the budget.
     """
 
@@ -50,5 +49,4 @@ class ObjectSettings:
     client_seconds: float = 0.25
     hedge_share: float = 0.03
     hedge_min_seconds: float = 0.02
-    cached_seconds: float = 0.25
     stall_seconds: float = 2.0

@@ -10,6 +10,8 @@ from trio.abc import Stream
 from cluster.base.ids import NodeId
 from cluster.base.supervision import Background
 from cluster.transport.base import Medium, PeerDirectory, TransportError
+from cluster.transport.dedicated.pool import MAX_ACCEPTED
+from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.greeting import GreetingError, Hello, answer, read_hello
 from cluster.transport.join_channel import JOINING_SECONDS, MAX_JOINING, JoinHandler, serve_joining
 from cluster.transport.mux.link import MuxLink, OnStream
@@ -42,14 +44,16 @@ class PeerAcceptor:
         peers: PeerDirectory,
         on_stream: Callable[[NodeId], OnStream],
         run_link: _RunLink,
+        run_dedicated: Callable[[DedicatedStream, Hello], Awaitable[None]],
     ) -> None:
         """Creates the acceptor.
 
-        `run_link` runs an accepted connection until it ends. `on_stream` returns the callback for the streams that a given
-        peer opens.
+        `run_link` and `run_dedicated` run an accepted connection until it ends. `on_stream` returns the callback for
+        the streams that a given peer opens.
         """
         self._keyring, self._background = keyring, background
         self._peers, self._on_stream, self._run_link = peers, on_stream, run_link
+        self._run_dedicated, self._dedicated = run_dedicated, 0
         self._handshakes = FairSlots(MAX_HANDSHAKES, trio.CancelScope.cancel)
         self._joins = FairSlots(MAX_JOINING, trio.CancelScope.cancel)
         self.join_handler: JoinHandler | None = None  # None while the join server is not running
@@ -72,6 +76,8 @@ class PeerAcceptor:
             link.close(str(error))
         if hello is None:
             link.close("the greeting took too long")
+        elif hello.is_dedicated:
+            link.close("a dedicated connection must use TCP")
         else:
             on_accepted()
             await self._serve_peer(link, hello, Medium.QUIC, join_address(*link.address))
@@ -93,7 +99,13 @@ class PeerAcceptor:
             protocol = stream.protocol
             if protocol == PEER_ALPN:
                 hello = await self._answer_greeting(stream, self._identify(stream.peer_certificate))
-        if hello is not None:
+        if hello is not None and hello.is_dedicated:
+            self._dedicated += 1
+            try:
+                await self._run_dedicated(DedicatedStream(tcp, stream, lambda _: None), hello)
+            finally:
+                self._dedicated -= 1
+        elif hello is not None:
             pipe = SocketPipe(tcp, stream)
             await self._serve_peer(pipe, hello, Medium.TCP, join_address(host, port))
         elif protocol == JOIN_ALPN and self.join_handler is not None and self._joins.admits(host):
@@ -148,6 +160,8 @@ class PeerAcceptor:
             raise GreetingError(f"this is node {me.node}")
         if refusal := self._peers.why_refused(caller.node):
             raise GreetingError(refusal)
+        if hello.is_dedicated and self._dedicated >= MAX_ACCEPTED:
+            raise GreetingError("it has too many dedicated connections")
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol
 
 import trio
-from trio.abc import HalfCloseableStream
+from trio.abc import Stream
 
 from cluster.base.ids import NodeId
 
@@ -55,8 +55,29 @@ Blob = bytes | bytearray | memoryview
 Take = Callable[[Blob], bool | None]  # returns True when it needs no more bytes
 
 
-class CallStream(HalfCloseableStream):
-    """A stream to a peer, with two fast paths that avoid a task switch for latency-critical messages."""
+# Pieces are joined into writes of up to this size, because the copy costs less than a system call for each block.
+_WRITE_BYTES = 384 << 10
+_CLOSE_SECONDS = 1.0
+
+
+class CallStream(Stream):
+    """A stream to a peer, with fast paths that avoid task switches and copies. They are not always checkpoints."""
+
+    async def send_pieces(self, pieces: Sequence[Blob], *, close: bool = False) -> None:
+        """Sends the pieces in order, and with `close` closes the stream. Raises the errors of `send_all`."""
+        first = size = 0
+        for number, piece in enumerate(pieces):
+            if size and size + len(piece) > _WRITE_BYTES:
+                data, first, size = b"".join(pieces[first:number]), number, 0
+                if not self.send_now(data):
+                    await self.send_all(data)
+            size += len(piece)
+        data = b"".join(pieces[first:])
+        if not self.send_now(data, close=close):
+            await self.send_all(data)
+            if close:
+                with trio.move_on_after(_CLOSE_SECONDS, shield=True):
+                    await self.aclose()
 
     # New streams use another connection now. A long-lived stream should be replaced when that is convenient.
     is_superseded = False
@@ -74,6 +95,36 @@ class CallStream(HalfCloseableStream):
         while data := await self.receive_some():
             if take(data):
                 return
+
+    async def fill(self, buffers: list[memoryview]) -> Blob:
+        """Fills the buffers as `fill_buffers` does, until the stream ends. Returns the bytes received beyond them."""
+        rest = memoryview(b"")
+
+        def take(data_untrusted: Blob) -> bool:
+            nonlocal rest
+            rest = fill_buffers(buffers, memoryview(data_untrusted))
+            return not buffers
+
+        await self.deliver(take)
+        return rest
+
+    def keep_connection(self) -> None:
+        """Declares that the peer's last message has been received, so that another stream may use the connection."""
+
+    def close_now(self) -> bool:
+        """Closes the stream at once. Returns False if `aclose` must be used."""
+        return False
+
+
+def fill_buffers(buffers: list[memoryview], data: memoryview) -> memoryview:
+    """Copies `data` into `buffers`, last one first, and removes what is filled. Returns the rest of `data`."""
+    while buffers and len(buffers[-1]) <= len(data):
+        buffer = buffers.pop()
+        buffer[:], data = data[: len(buffer)], data[len(buffer) :]
+    if buffers:
+        buffers[-1][: len(data)] = data
+        buffers[-1], data = buffers[-1][len(data) :], memoryview(b"")
+    return data
 
 
 StreamHandler = Callable[[NodeId, CallStream], Awaitable[None]]
@@ -109,8 +160,12 @@ class PeerDirectory(Protocol):
 class Transport(Protocol):
     """Opens streams to peers, and accepts theirs."""
 
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+    async def open_stream(
+        self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
+    ) -> CallStream:
         """Opens a stream. The peer learns of it when the first bytes are sent.
+
+        `size` is the expected number of bytes of shards, for which the stream may get a connection to itself.
 
         Raises PeerDownError. If the stream breaks later, its methods raise trio.BrokenResourceError.
         """
@@ -132,8 +187,11 @@ class Transport(Protocol):
 class NoTransport:
     """The Transport of a node without a peer port."""
 
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+    async def open_stream(
+        self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
+    ) -> CallStream:
         """See Transport."""
+        del size
         await trio.lowlevel.checkpoint()
         raise PeerDownError(f"this node has no peer port to send {traffic.value} to node {peer}")
 

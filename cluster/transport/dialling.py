@@ -2,7 +2,7 @@
 
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Literal
 
 import trio
@@ -17,6 +17,7 @@ from cluster.transport.base import (
     PeerRefusedError,
     Traffic,
 )
+from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.greeting import Hello, send_hello
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.pipe import SocketPipe
@@ -41,7 +42,8 @@ class Dialler:
         self._protocols: list[tuple[Medium, _Dial]] = []
         if prefer != "tcp":
             self._protocols.append((Medium.QUIC, self._dial_quic))
-        if prefer != "quic":
+        self.may_use_tcp = prefer != "quic"
+        if self.may_use_tcp:
             self._protocols.append((Medium.TCP, self._dial_tcp))
 
     async def dial(
@@ -71,7 +73,20 @@ class Dialler:
                 errors.append(f"{medium.value}: no answer in {DIAL_SECONDS:.0f} s")
         raise PeerDownError("; ".join(errors))
 
+    async def dial_dedicated(
+        self, peer: NodeId, address: str, on_end: Callable[[DedicatedStream], None]
+    ) -> DedicatedStream | None:
+        """Opens a dedicated connection, or returns None if that fails. See DedicatedStream for `on_end`."""
+        hello = Hello(self._keyring.name, peer, Traffic.SHARDS, self._gateway, is_dedicated=True)
+        with trio.move_on_after(DIAL_SECONDS), suppress(PeerDownError):
+            return DedicatedStream(*await self._connect_tcp(hello, address), on_end)
+        return None
+
     async def _dial_tcp(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
+        pipe = SocketPipe(*await self._connect_tcp(hello, address))
+        return MuxLink(pipe, on_stream, dialled=True)
+
+    async def _connect_tcp(self, hello: Hello, address: str) -> tuple[trio.SocketStream, TlsStream]:
         host, port = split_address(address)
         try:
             tcp = await trio.open_tcp_stream(host, port)
@@ -81,7 +96,7 @@ class Dialler:
         async with _closing_on_error(stream):
             await stream.do_handshake()
             await self._check_and_greet(stream, stream.peer_certificate, hello, address)
-        return MuxLink(SocketPipe(tcp, stream), on_stream, dialled=True)
+        return tcp, stream
 
     async def _dial_quic(self, hello: Hello, address: str, on_stream: OnStream) -> MuxLink:
         host, port = split_address(address)

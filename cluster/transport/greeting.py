@@ -21,7 +21,7 @@ _VERSION: Final = 1
 _HELLO = struct.Struct(">4sBB16sIIQ")
 _ANSWER = struct.Struct(">qB")
 _MAGIC = b"STCL"
-_TRAFFIC_CODES = {Traffic.CALLS: 1, Traffic.SHARDS: 2}
+_TRAFFIC_CODES = {(Traffic.CALLS, False): 1, (Traffic.SHARDS, False): 2, (Traffic.SHARDS, True): 3}
 _TRAFFIC_BY_CODE = {number: traffic for traffic, number in _TRAFFIC_CODES.items()}
 _MAX_REASON = 255
 
@@ -37,6 +37,7 @@ class Hello(msgspec.Struct, frozen=True):
     called: NodeId
     traffic: Traffic
     gateway: int = 0  # chosen at random when a gateway starts; 0 for a storage process
+    is_dedicated: bool = False  # the connection has no multiplexer
 
     def pack(self) -> bytes:
         """Encodes the Hello."""
@@ -44,7 +45,7 @@ class Hello(msgspec.Struct, frozen=True):
         return _HELLO.pack(
             _MAGIC,
             _VERSION,
-            _TRAFFIC_CODES[self.traffic],
+            _TRAFFIC_CODES[self.traffic, self.is_dedicated],
             name.cluster,
             name.node,
             self.called,
@@ -71,12 +72,9 @@ def unpack_hello(data_untrusted: bytes) -> Hello:
         )
     if traffic not in _TRAFFIC_BY_CODE:
         raise GreetingError(f"unknown traffic class {traffic}")
-    return Hello(
-        PeerName(ClusterId(cluster), NodeId(caller)),
-        NodeId(called),
-        _TRAFFIC_BY_CODE[traffic],
-        gateway,
-    )
+    kind, is_dedicated = _TRAFFIC_BY_CODE[traffic]
+    name = PeerName(ClusterId(cluster), NodeId(caller))
+    return Hello(name, NodeId(called), kind, gateway, is_dedicated)
 
 
 async def send_hello(stream: Stream, hello: Hello) -> HelloAnswer:

@@ -97,9 +97,14 @@ class Links:
 
     def find(self, key: Key) -> MuxLink | None:
         """Returns the connection for a new stream to a storage process, or None if one must be dialled."""
-        for entry in self._entries.get((*key, 0), ()):
+        entry = self.find_entry(*key)
+        return None if entry is None else entry.link
+
+    def find_entry(self, peer: NodeId, traffic: Traffic, gateway: int = 0) -> LinkEntry | None:
+        """Returns the connection that is in use with a remote process, if there is one."""
+        for entry in self._entries.get((peer, traffic, gateway), ()):
             if entry.link.is_up:
-                return entry.link
+                return entry
         return None
 
     def find_fallbacks(self) -> list[LinkEntry]:

@@ -21,10 +21,13 @@ from cluster.transport.base import (
     StreamHandler,
     Traffic,
 )
+from cluster.transport.dedicated.pool import DedicatedPool
+from cluster.transport.dedicated.stream import DedicatedStream
 from cluster.transport.dialling import DIAL_SECONDS, Dialler, Preference
 from cluster.transport.greeting import Hello
 from cluster.transport.join_channel import JoinHandler
 from cluster.transport.links import SWEEP_SECONDS, Key, LinkEntry, Links, LinkStatus
+from cluster.transport.mux.frames import STREAM_WINDOW
 from cluster.transport.mux.link import MuxLink, OnStream
 from cluster.transport.mux.stream import PeerStream
 from cluster.transport.quic.listener import QuicListener
@@ -33,6 +36,11 @@ from cluster.transport.tls.identity import PeerCredentials
 from cluster.transport.tls.keyring import Keyring
 
 _RETURN_SECONDS = 10.0  # how often the preferred protocol is tried again after a fallback
+# Streams with fewer bytes are cheaper on the multiplexed connection, where they share system calls.
+_DEDICATED_BYTES = 64 << 10
+# A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
+# round trip.
+_LONG_STREAM_BYTES = 4 * STREAM_WINDOW
 
 
 @attrs.define
@@ -69,6 +77,7 @@ class PeerTransport:
         self._keyring, self._emit, self._peers = keyring, emit, peers
         self._background = Background(nursery, emit)
         self._links = Links(keyring.name.node, lambda node: not peers.why_refused(node))
+        self._pool = DedicatedPool()
         self._searching = set[NodeId]()
         self._dials: dict[Key, _Dial] = {}
         self._serving: tuple[Background, StreamHandler] | None = None
@@ -79,6 +88,7 @@ class PeerTransport:
             peers=peers,
             on_stream=self._stream_callback,
             run_link=self._run_accepted,
+            run_dedicated=self._run_dedicated,
         )
         self._quic: list[QuicListener] = []
         self.address = ""  # the bound address; empty if the transport does not listen
@@ -86,7 +96,9 @@ class PeerTransport:
 
     # -- see Transport
 
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+    async def open_stream(
+        self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
+    ) -> CallStream:
         """See Transport."""
         if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
@@ -94,6 +106,10 @@ class PeerTransport:
         link = self._links.find((peer, traffic))
         if link is None:
             link = await self._dial((peer, traffic))
+        if size >= _DEDICATED_BYTES and not self.is_cut_off:
+            stream = self._pool.take(peer) or await self._add_dedicated(peer, size)
+            if stream is not None:
+                return stream
         return await link.open_stream()
 
     async def serve(self, handler: StreamHandler) -> None:
@@ -120,6 +136,7 @@ class PeerTransport:
         self.is_cut_off = is_cut_off
         for entry in self._links:
             entry.link.is_cut |= is_cut_off
+        self._pool.sweep(self._why_unlinked)
 
     @property
     def credentials(self) -> PeerCredentials:
@@ -230,17 +247,71 @@ class PeerTransport:
             await entry.link.run()
         finally:
             self._links.remove(entry)
+            self._pool.sweep(self._why_unlinked)
 
     async def _sweep(self) -> None:
         while True:
             await trio.sleep(SWEEP_SECONDS)
             self._links.sweep(trio.current_time())
+            self._pool.sweep(self._why_unlinked)
 
     def close(self) -> None:
         """Closes all connections, and refuses new streams."""
         self._is_closed = True
         for entry in self._links:
             entry.link.close("the node is stopping")
+
+    # -- dedicated connections
+
+    async def _add_dedicated(self, peer: NodeId, size: int) -> DedicatedStream | None:
+        """Dials another connection if shards travel over TCP. Only a long stream waits for it, and returns it."""
+        entry, address = self._links.find_entry(peer, Traffic.SHARDS), self._peers.address_of(peer)
+        if entry is None or entry.medium is not Medium.TCP or not address:
+            return None
+        if not self._dialler.may_use_tcp or not self._pool.begin_dial(peer):
+            return None
+        if size > _LONG_STREAM_BYTES:
+            await self._dial_dedicated(peer, address)
+            return self._pool.take(peer)
+        self._background.start_soon(self._dial_dedicated, peer, address)
+        return None
+
+    async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
+        stream, on_end = None, partial(self._pool.put, peer)
+        try:
+            stream = await self._dialler.dial_dedicated(peer, address, on_end)
+        finally:
+            self._pool.end_dial(peer, stream)
+            if self._is_closed:
+                self._pool.sweep(self._why_unlinked)
+
+    def _why_unlinked(self, peer: NodeId, gateway: int) -> str:
+        entry = self._links.find_entry(peer, Traffic.SHARDS, gateway)
+        is_linked = entry is not None and not entry.link.is_cut
+        return "" if is_linked else f"the connection for shards to node {peer} has ended"
+
+    async def _run_dedicated(self, stream: DedicatedStream, hello: Hello) -> None:
+        """Serves the RPCs of an accepted connection, one after another."""
+        peer, done = hello.caller.node, trio.Event()
+
+        async def serve(handler: StreamHandler) -> None:
+            try:
+                while await stream.wait_for_rpc():
+                    stream.begin()
+                    await handler(peer, stream)
+                    stream.close_now()
+            finally:
+                done.set()
+
+        if self._serving is not None and not self.is_cut_off:
+            background, handler = self._serving
+            self._pool.accepted[stream] = peer, hello.gateway
+            try:
+                background.start_soon(serve, handler)
+                await done.wait()
+            finally:
+                del self._pool.accepted[stream]
+                stream.disconnect("the connection has ended")
 
     # -- incoming streams
 

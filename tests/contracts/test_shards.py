@@ -65,12 +65,12 @@ async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks):
 
 
 @SIZES
-async def test_a_room_for_the_blocks_may_be_larger_than_they_are(bench, blocks):
+async def test_blocks_may_be_read_into_given_buffers(bench, blocks):
     lengths = [len(block) for block in blocks]
-    room = memoryview(bytearray(b"x" * (sum(lengths) + 100)))
+    into = [memoryview(bytearray(b"x" * length)) for length in lengths]
     async with bench.open() as drive:
         await stage(drive, header(), blocks)
-        assert list(await drive.read_blocks(header(), 0, lengths, room)) == blocks
+        assert list(await drive.read_blocks(header(), 0, lengths, into)) == blocks
 
 
 @SIZES

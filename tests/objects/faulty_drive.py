@@ -111,10 +111,10 @@ class FaultyDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         await self.reading()
-        return await self.inner.read_blocks(header, first, lengths, buffer)
+        return await self.inner.read_blocks(header, first, lengths, into)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         await self.reading()

@@ -51,9 +51,6 @@ class ThreadRuntime:
     def offload(self, work: Callable[[], T]) -> Awaitable[T]:
         return trio.to_thread.run_sync(work)
 
-    def offload_io(self, work: Callable[[], T]) -> Awaitable[T]:
-        return trio.to_thread.run_sync(work, abandon_on_cancel=True)
-
     def emit(self, event: object) -> None:
         if isinstance(event, TaskFailed):
             raise event.error  # a bug, which a node survives and a test must not

@@ -1,7 +1,6 @@
-"""A chunk in the page cache is read by one thread into a buffer of the pool; what is unusual is read as any other chunk."""
+"""Shards in the page cache are read without a thread, and all shards are read into one buffer of the pool."""
 
 import contextlib
-import threading
 from collections.abc import AsyncIterator
 from pathlib import Path
 from random import Random
@@ -11,11 +10,11 @@ import pytest
 import trio
 
 from cluster.drives.drive import DriveError, ShardMissingError
-from cluster.drives.local.file_ops import CachedFileOps
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.page_cache import CachedFileOps
 from cluster.objects.settings import ObjectSettings
 from tests.objects.faulty_drive import FaultyDrive
 from tests.objects.local_store import noise, open_store, put_request, read_all, read_range
-from tests.waiting import until
 
 MI = 1 << 20
 
@@ -23,7 +22,7 @@ MI = 1 << 20
 @pytest.fixture(autouse=True)
 def all_is_cached(monkeypatch: pytest.MonkeyPatch) -> None:
     """Some file systems cannot tell what they have in memory."""
-    monkeypatch.setattr(CachedFileOps, "_read_flags", 0)
+    monkeypatch.setattr(CachedFileOps, "open_read", FileOps.open_read)
 
 
 class CountingDrive(FaultyDrive):
@@ -47,10 +46,7 @@ class Cached:
 
 
 @contextlib.asynccontextmanager
-async def open_cached(
-    root: Path, *, cached_seconds: float = 60.0, **settings: float
-) -> AsyncIterator[Cached]:
-    settings["cached_seconds"] = cached_seconds  # a busy machine is no hung disk
+async def open_cached(root: Path, **settings: float) -> AsyncIterator[Cached]:
     settings |= {"straggler_min_seconds": 60.0, "straggler_max_seconds": 60.0}
     drives: list[CountingDrive] = []
 
@@ -111,9 +107,9 @@ async def test_reads_from_the_drives_use_one_buffer_again_and_again(
             async with contextlib.aclosing(await found.open(0, MI)) as reader:
                 buffers = await reader.next()
                 assert b"".join(buffers) == data
-                memories += [
-                    buffer.obj for n, buffer in enumerate(buffers) if n % 4 >= missing
-                ]  # not the decoded ones
+                assert missing or len(buffers) == 1
+                # Decoded blocks have their own memory.
+                memories += [buffer.obj for n, buffer in enumerate(buffers) if n % 4 >= missing]
         assert all(memory is memories[0] for memory in memories)
 
 
@@ -139,7 +135,8 @@ async def test_a_drive_that_writes_too_late_writes_into_no_buffer_of_another_rea
         found = await store.get(cached.bucket, b"key")
         async with contextlib.aclosing(await found.open(0, MI)) as reader:
             checked = await reader.next()
-            rooms[0][:] = bytes(len(rooms[0]))
+            for block in rooms[0]:
+                block[:] = bytes(len(block))
             assert b"".join(checked) == data
 
 
@@ -178,52 +175,17 @@ async def test_readers_never_see_each_others_bytes(
                 nursery.start_soon(read, key, patience, rng.choice([0, 0.005, 0.03]))
 
 
-async def test_a_hung_disk_delays_one_read_and_is_avoided_by_the_next(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_a_corrupt_block_in_the_page_cache_is_not_served_and_is_queued_for_repair(
+    tmp_path: Path,
 ) -> None:
-    let_go, opened, open_read = threading.Event(), list[str](), CachedFileOps.open_read
-
-    def hang(self: CachedFileOps, path: Path) -> int:
-        if "d1" in path.parts:
-            opened.append(path.name)
-            let_go.wait(120)
-        return open_read(self, path)
-
-    async with open_cached(tmp_path, cached_seconds=0.5) as cached:
-        data = noise(MI)
+    async with open_cached(tmp_path) as cached:
+        data, drive = noise(MI), cached.drives[1].inner
         await cached.local.store.put(cached.bucket, b"key", put_request(data))
-        monkeypatch.setattr(CachedFileOps, "open_read", hang)
-        try:
-            with trio.fail_after(60):
-                for _ in range(5):
-                    assert await read_all(cached.local.store, cached.bucket, b"key") == data
-            running = cached.drives[1].inner._threads.running
-            # Chores come and go, and may be older than the read.
-            await until(lambda: running.count == 1 and running.oldest(0.0)[1] == "a read of a file")
-            assert len(opened) == 1
-        finally:
-            let_go.set()
-
-
-async def test_a_thread_that_begins_too_late_writes_into_no_buffer_of_another_reader(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    late = []
-
-    async def begin_late(_: object, work: object) -> None:
-        late.append(work)
-        await trio.sleep_forever()
-
-    async with open_cached(tmp_path, cached_seconds=0.2) as cached:
-        store, first, second = cached.local.store, noise(MI, 1), noise(MI, 2)
-        await store.put(cached.bucket, b"first", put_request(first))
-        await store.put(cached.bucket, b"second", put_request(second))
-        with monkeypatch.context() as patch:
-            patch.setattr(type(cached.local.runtime), "offload_io", begin_late)
-            assert await read_all(store, cached.bucket, b"first") == first
-        found = await store.get(cached.bucket, b"second")
-        async with contextlib.aclosing(await found.open(0, MI)) as reader:
-            checked = await reader.next()
-            for work in late:
-                work()
-            assert b"".join(checked) == second
+        (path,) = drive.root.glob("shards/*/*")
+        content = bytearray(path.read_bytes())
+        content[1000] ^= 1
+        path.write_bytes(content)
+        assert await read_all(cached.local.store, cached.bucket, b"key") == data
+        assert cached.count() == 1
+        while not (await drive.status()).missing_shards:  # noqa: ASYNC110
+            await trio.sleep(0.01)

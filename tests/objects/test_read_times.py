@@ -62,15 +62,6 @@ def test_nobody_is_slow_before_the_usual_is_known():
     assert not times.is_slow(SLOW, 0.0)
 
 
-def test_a_disk_that_was_waited_for_is_avoided_for_a_while():
-    times = usual()
-    times.note_stalled(SLOW, 1.0)
-    assert times.has_stalled(SLOW, 11.0)
-    assert not times.has_stalled(SLOW, 11.1)
-    assert not times.has_stalled(FAST, 1.0)
-    assert not times.is_slow(SLOW, 1.0)
-
-
 def test_the_budget_is_a_share_of_the_reads_and_a_small_burst():
     times = ReadTimes(0.03, 0.02)
     while times.try_hedge():

@@ -84,7 +84,7 @@ class ProcessTransport:
         self._process = process
         self._transport = SimTransport(process.world.network, process.node)
 
-    async def open_stream(self, peer, traffic=Traffic.CALLS):
+    async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
         if self._process.died.is_set():
             raise PeerDownError("we are dead")
         return await self._transport.open_stream(peer, traffic)
@@ -113,9 +113,9 @@ class LocalFace:
         self._check()
         return LocalStage(self, self._drive.open_stage(header, size_hint, **options))
 
-    async def read_blocks(self, header, first, lengths, buffer=None):
+    async def read_blocks(self, header, first, lengths, into=None):
         self._check()
-        return await self._drive.read_blocks(header, first, lengths, buffer)
+        return await self._drive.read_blocks(header, first, lengths, into)
 
     async def read_digests(self, header, stripes):
         self._check()

@@ -88,7 +88,7 @@ class SharedClocks:
 class GatewayNetwork(ProcessTransport):
     """The streams of a gateway end with it, while those of its node stay."""
 
-    async def open_stream(self, peer, traffic=Traffic.CALLS):
+    async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
         life, stream = self._process, await super().open_stream(peer, traffic)
         if life.died.is_set():
             stream.reset()

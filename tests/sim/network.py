@@ -104,7 +104,7 @@ class Pipe:
             self.mirror.break_off()
 
 
-class SimStream(CallStream):
+class SimStream(CallStream, trio.abc.HalfCloseableStream):
     """One end of a stream."""
 
     def __init__(self, out: Pipe, into: Pipe, network: "SimNetwork") -> None:
@@ -378,7 +378,9 @@ class SimTransport:
     network: SimNetwork
     node: NodeId
 
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+    async def open_stream(
+        self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
+    ) -> CallStream:
         del traffic  # one connection is enough here: calls of all kinds break together
         return await self.network.open_stream(self.node, peer)
 

@@ -139,7 +139,7 @@ class Life:
         )  # fmt: skip
         self.store = self.core.store
 
-    async def open_stream(self, peer, traffic=Traffic.CALLS):
+    async def open_stream(self, peer, traffic=Traffic.CALLS, size=0):
         """The network, as a process sees it: gone with its death."""
         if self.died.is_set():
             raise PeerDownError("we are dead")

@@ -292,11 +292,11 @@ class LocalDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         self._check_answering()
-        return await self._shards.read_blocks(header, first, lengths, buffer)
+        return await self._shards.read_blocks(header, first, lengths, into)
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
@@ -308,7 +308,14 @@ class LocalDrive:
         if self.state not in ANSWERING:
             return None
         self._shards.reads += 1
-        return LocalShardFile(self.root, self._cluster, header, self._files, self._threads.running)
+        return LocalShardFile(
+            self.root,
+            self._cluster,
+            header,
+            self._files,
+            self._shards.cached,
+            self._threads.running,
+        )
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""

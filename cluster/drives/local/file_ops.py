@@ -75,7 +75,7 @@ class FileOps:
             batch = buffers[at : at + 512]
             got = os.preadv(fd, batch, offset + total, self._read_flags)
             total += got
-            if got != sum(len(buffer) for buffer in batch):
+            if got != sum(map(len, batch)):
                 break
         return total
 
@@ -125,12 +125,6 @@ class FileOps:
         """Returns the file system's total and free inodes, or (0, 0) if it has no fixed number, as with Btrfs."""
         stat = os.statvfs(path)
         return stat.f_files, stat.f_favail
-
-
-class CachedFileOps(FileOps):
-    """FileOps that read only from the page cache. `read` raises OSError on a miss or if RWF_NOWAIT is unsupported."""
-
-    _read_flags = os.RWF_NOWAIT
 
 
 def make_private(path: Path) -> None:

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, suppress
-from itertools import accumulate, pairwise
 from typing import NoReturn, TypeVar
 
 import trio
@@ -11,6 +10,7 @@ from cluster.base.ids import DataId, DriveId
 from cluster.drives.drive import (
     FULL,
     STAGING,
+    UNLIMITED,
     Blob,
     DriveError,
     DriveFullError,
@@ -22,7 +22,7 @@ from cluster.drives.drive import (
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS, RemoteNode
 from cluster.drives.remote.transfers import WRITE_SECONDS, transfer_shard
-from cluster.erasure.shard_format import ShardHeader
+from cluster.erasure.shard_format import ShardHeader, block_crcs
 from cluster.register.messages import ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import PeerDownError, StreamBrokenError
@@ -73,18 +73,18 @@ class RemoteDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
-        """See Drive."""
-        if buffer is None:
-            blocks = [memoryview(bytearray(length)) for length in lengths]
-        else:
-            blocks = [buffer[at:end] for at, end in pairwise(accumulate(lengths, initial=0))]
-        read = rpc.ReadBlocks(self._drive_id, rpc.pack_shard(header), first, tuple(lengths))
-        result = await transfer_shard(self._node, read, blocks)
-        reply = _check_reply(self._node, self._drive_id, result, rpc.Blocks)
-        rpc.check_block_crcs(header, first, blocks, reply.crcs)
-        return blocks
+        """See Drive. The CRCs are verified here. If one is wrong, the peer is asked to verify its own copy."""
+        blocks = into or [memoryview(bytearray(length)) for length in lengths]
+        shard = rpc.pack_shard(header)
+        for verify in (False, True):
+            read = rpc.ReadBlocks(self._drive_id, shard, first, tuple(lengths), verify)
+            result = await transfer_shard(self._node, read, blocks)
+            reply = _check_reply(self._node, self._drive_id, result, rpc.Blocks)
+            if reply.crcs == block_crcs(header, first, blocks):
+                return blocks
+        raise DriveError("a block was corrupted in transit")
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:
         """See Drive."""
@@ -178,7 +178,7 @@ class _RemoteStage:
 
     async def _send(self, call: Call, blocks: Sequence[Blob]) -> None:
         for run in _split_runs(blocks):
-            crcs = rpc.block_crcs(self._header, self._written, run)
+            crcs = block_crcs(self._header, self._written, run)
             announcement = rpc.StageBlocks(tuple(map(len, run)), crcs)
             await call.send(rpc.STAGES.encode(announcement), run)
             self._written += len(run)
@@ -193,13 +193,14 @@ class _RemoteStage:
             await call.send(rpc.STAGES.encode(rpc.StageClose(digests)))
             reply = await self._node.receive(call)
             _check_reply(self._node, self._drive, reply, rpc.Stored)
+            call.note_all_received()
         await self._abandon()
 
     async def _write_whole(self, digests: bytes, blocks: Sequence[Blob]) -> None:
         self._is_over = True
         write = rpc.WriteShard(
             self._drive, rpc.pack_shard(self._header), self._size_hint, tuple(map(len, blocks)),
-            rpc.block_crcs(self._header, 0, blocks), digests,
+            block_crcs(self._header, 0, blocks), digests,
         )  # fmt: skip
         result = await transfer_shard(self._node, write, blocks)
         _check_reply(self._node, self._drive, result, rpc.Stored)
@@ -227,7 +228,9 @@ class _RemoteStage:
             if self._call is None:
                 shard = rpc.pack_shard(self._header)
                 request = rpc.OpenStage(self._drive, shard, self._size_hint, confirm)
-                self._call = await self._node.begin_call(request, seconds=WRITE_SECONDS)
+                # The hint of a body of unknown length is too small to be that of a shard with several writes.
+                size = self._size_hint if self._size_hint > 1 else UNLIMITED
+                self._call = await self._node.begin_call(request, seconds=WRITE_SECONDS, size=size)
             try:
                 # Writes are not acknowledged before the close, so only the failure detector can notice a dead peer
                 # here.

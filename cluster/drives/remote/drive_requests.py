@@ -4,11 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
-import trio
 
 from cluster.base.ids import DataId, DriveId
-from cluster.base.supervision import run_together
-from cluster.base.wire import CallRefused, Header, WireError
+from cluster.base.wire import CallRefused, Header
 from cluster.drives.drive import Drive, DriveError
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import fit_page, pack_reply, unpack_request
@@ -121,17 +119,12 @@ _SimpleRequest = (
 )
 
 
-async def serve_drive_request(
-    caller: Caller, drive: Drive, request: rpc.OpenStage | _SimpleRequest
-) -> None:
+async def serve_drive_request(caller: Caller, drive: Drive, request: _SimpleRequest) -> None:
     """Executes a request on one drive and sends the reply. Raises WireError, FramingError or TransportError."""
     try:
-        if isinstance(request, rpc.OpenStage):
-            await _write_shard(caller, drive, request)
-        else:
-            async with caller.call.while_wanted():
-                reply = await _answer_simple(drive, request)
-            await caller.reply(reply, last=True)
+        async with caller.call.while_wanted():
+            reply = await _answer_simple(drive, request)
+        await caller.reply(reply, last=True)
     except DriveError as error:
         await caller.reply(rpc.pack_error(error, drive.state), last=True)
 
@@ -152,90 +145,3 @@ async def _answer_simple(drive: Drive, request: _SimpleRequest) -> rpc.NodeReply
             return rpc.Stored(drive.state)
         case rpc.AskStatus():
             return rpc.pack_status(await drive.status())
-
-
-async def serve_transfers(
-    caller: Caller, drives: Mapping[DriveId, Drive], request: rpc.TransferShards
-) -> None:
-    """Executes the operations concurrently, and sends each result as soon as it is known.
-
-    Raises WireError or FramingError. It also raises TransportError when the stream ends, even after the last result.
-    """
-    operations, call = request.operations, caller.call
-    if not rpc.fit_one_transfer(operations):
-        raise WireError(f"{len(operations)} shard operations exceed the limits of one RPC")
-    bodies = [
-        await _receive_blocks(call, one.lengths) if isinstance(one, rpc.WriteShard) else []
-        for one in operations
-    ]
-    sending, left = trio.Lock(), len(operations)
-
-    async def serve(index: int) -> None:
-        nonlocal left
-        operation = operations[index]
-        result, blocks = await _transfer(
-            drives.get(DriveId(operation.drive)), operation, bodies[index]
-        )
-        try:
-            sending.acquire_nowait()
-        except trio.WouldBlock:
-            await sending.acquire()
-        try:
-            left -= 1
-            await caller.reply(rpc.Transferred(index, result), blocks, last=not left)
-        finally:
-            sending.release()
-
-    await run_together(call.wait_ended, *(partial(serve, index) for index in range(left)))
-
-
-async def _transfer(
-    drive: Drive | None, operation: rpc.ShardOperation, body: Sequence[memoryview]
-) -> tuple[rpc.ShardResult, Sequence[memoryview]]:
-    """Executes one operation, and returns its result and the blocks that were read."""
-    if drive is None:
-        return NO_SUCH_DRIVE, ()
-    header = operation.shard.header
-    try:
-        if isinstance(operation, rpc.ReadBlocks):
-            blocks = await drive.read_blocks(header, operation.first, operation.lengths)
-            crcs = rpc.block_crcs(header, operation.first, blocks)
-            return rpc.Blocks(drive.state, tuple(map(len, blocks)), crcs), blocks
-        rpc.check_block_crcs(header, 0, body, operation.crcs)
-        stage = drive.open_stage(header, operation.size_hint)
-        try:
-            await stage.close(operation.digests, body)
-        finally:
-            stage.abort()
-    except DriveError as error:
-        return rpc.pack_error(error, drive.state), ()
-    return rpc.Stored(drive.state), ()
-
-
-async def _write_shard(caller: Caller, drive: Drive, request: rpc.OpenStage) -> None:
-    """Writes a shard as it arrives. Nothing is received during a write, so a slow drive slows its sender down."""
-    header, written, call = request.shard.header, 0, caller.call
-    stage = drive.open_stage(header, request.size_hint)
-    try:
-        if request.confirm:
-            await caller.reply(rpc.Stored(drive.state))
-        while isinstance(run := rpc.STAGES.decode(await call.receive_message()), rpc.StageBlocks):
-            if sum(run.lengths) > rpc.MAX_RUN:
-                raise WireError(f"{len(run.lengths)} blocks of {sum(run.lengths)} bytes")
-            blocks = await _receive_blocks(call, run.lengths)
-            rpc.check_block_crcs(header, written, blocks, run.crcs)
-            await stage.write(blocks)
-            written += len(blocks)
-            del blocks  # a slow client may take a long time to send the next ones
-        async with call.while_wanted():
-            await stage.close(run.digests)
-        await caller.reply(rpc.Stored(drive.state), last=True)
-    finally:
-        stage.abort()
-
-
-async def _receive_blocks(call: Call, lengths: Sequence[int]) -> list[memoryview]:
-    # A single large buffer would be fresh memory, whose page faults cost more than receiving the bytes.
-    blocks = [memoryview(bytearray(length)) for length in lengths]
-    await call.receive_body(blocks)
-    return blocks

@@ -36,7 +36,7 @@ from cluster.drives.drive import (
     ShardMissingError,
 )
 from cluster.drives.remote.register_codec import MAX_ROW, ReplyTwin, RequestTwin
-from cluster.erasure.shard_format import ShardHeader, block_crc
+from cluster.erasure.shard_format import CRC_BYTES, ShardHeader, block_crcs
 from cluster.membership.gossip import Rumors
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import Traffic
@@ -57,10 +57,7 @@ _Lengths = Annotated[
     tuple[Annotated[int, msgspec.Meta(ge=0, le=MAX_BLOCK)], ...],
     msgspec.Meta(min_length=1, max_length=MAX_BLOCKS),
 ]
-_Crcs = Annotated[
-    tuple[Annotated[bytes, msgspec.Meta(min_length=4, max_length=4)], ...],
-    msgspec.Meta(max_length=MAX_BLOCKS),
-]
+_Crcs = Annotated[bytes, msgspec.Meta(max_length=CRC_BYTES * MAX_BLOCKS)]  # see block_crcs
 _Name = Annotated[bytes, msgspec.Meta(min_length=1, max_length=256)]
 _Bytes = Annotated[bytes, msgspec.Meta(max_length=1 << 20)]
 
@@ -88,17 +85,7 @@ class ShardName(Wire, frozen=True):
         )  # fmt: skip
 
 
-def block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob]) -> tuple[bytes, ...]:
-    """Returns the CRCs of consecutive blocks, starting at block number `first`."""
-    return tuple(
-        block_crc(header.data_id, header.position, number, block)
-        for number, block in enumerate(blocks, first)
-    )
-
-
-def check_block_crcs(
-    header: ShardHeader, first: int, blocks: Sequence[Blob], crcs: tuple[bytes, ...]
-) -> None:
+def check_block_crcs(header: ShardHeader, first: int, blocks: Sequence[Blob], crcs: bytes) -> None:
     """Verifies received blocks, starting at block number `first`. Raises DriveError on a mismatch."""
     if block_crcs(header, first, blocks) != crcs:
         raise DriveError("a block was corrupted in transit")
@@ -148,6 +135,9 @@ class ReadBlocks(Wire, frozen=True, tag=1):
     shard: ShardName
     first: Uint32
     lengths: _Lengths
+    verify: bool = (
+        False  # otherwise blocks from the page cache are sent unverified, with their stored CRCs
+    )
 
 
 class WriteShard(Wire, frozen=True, tag=2):

@@ -181,12 +181,12 @@ class RemoteNode:
         finally:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
 
-    async def begin_call(self, request: rpc.NodeRequest, *, seconds: float) -> Call:
-        """Sends a request and returns the open RPC, which the caller must end. Raises CALL_ERRORS."""
-        message = self.encode(request, seconds)
-        call = await self.open(rpc.traffic_of(request))
+    async def begin_call(self, request: rpc.NodeRequest, *, seconds: float, size: int = 0) -> Call:
+        """Sends a request and returns the open RPC, which the caller must end. See `open`. Raises CALL_ERRORS."""
+        call = await self.open(rpc.traffic_of(request), size)
         try:
-            await call.send(message)
+            # An RPC that was numbered before a slow dial could fall out of the peer's replay window.
+            await call.send(self.encode(request, seconds))
         except BaseException:
             await call.abandon()  # noqa: ASYNC102 - shielded in itself
             raise
@@ -199,10 +199,10 @@ class RemoteNode:
             raise TooLargeError(f"a request of {len(message)} bytes")
         return message
 
-    async def open(self, traffic: Traffic) -> Call:
-        """Opens the stream for an RPC, which the caller must end. Raises PeerDownError."""
+    async def open(self, traffic: Traffic, size: int = 0) -> Call:
+        """Opens the stream for an RPC with about `size` bytes of shards. The caller must end it. Raises PeerDownError."""
         try:
-            return Call(await self._transport.open_stream(self.peer, traffic))
+            return Call(await self._transport.open_stream(self.peer, traffic, size))
         except PeerDownError as error:
             is_refusal = isinstance(error, PeerRefusedError)
             if isinstance(error, PeerRefusedError) and error.wall_ms is not None:

@@ -31,8 +31,8 @@ from cluster.drives.remote.drive_requests import (
     Caller,
     RegisterAnswers,
     serve_drive_request,
-    serve_transfers,
 )
+from cluster.drives.remote.shard_requests import serve_stage, serve_transfers
 from cluster.layout.document import EXCLUDED, NOT_A_MEMBER
 from cluster.membership.gossip import Rumors
 from cluster.transport.base import CallStream, TransportError
@@ -235,6 +235,8 @@ class DriveServer:
             drive = self._drives().get(DriveId(request.drive))
             if drive is None:
                 await caller.reply(NO_SUCH_DRIVE, last=True)
+            elif isinstance(request, rpc.OpenStage):
+                await serve_stage(caller, drive, request)
             else:
                 await serve_drive_request(caller, drive, request)
 

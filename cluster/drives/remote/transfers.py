@@ -20,6 +20,8 @@ from cluster.transport.mux.stream import Waiter
 from cluster.transport.rpc.calls import Call
 
 WRITE_SECONDS = MAX_TIMEOUT_MS / 1000  # as long as a client may take to send its body
+# An unwanted read gets this long to end by itself, because cancelling it would close a dedicated connection.
+_DRAIN_SECONDS = 0.5
 
 
 @attrs.define(eq=False)
@@ -44,6 +46,7 @@ class _Batch:
     transfers: list[_Transfer] = attrs.field(factory=list)
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
     waiting: int = 0  # callers
+    is_sent: bool = False
 
     def admits(self, operation: rpc.ShardOperation) -> bool:
         operations = [transfer.operation for transfer in self.transfers]
@@ -78,8 +81,13 @@ async def transfer_shard(
         await transfer.done.sleep()
     finally:
         batch.waiting -= 1
-        if not batch.waiting:
-            batch.scope.cancel()
+        if not batch.waiting and any(one.result is None for one in batch.transfers):
+            if first is None or not batch.is_sent:
+                batch.scope.cancel()
+            else:
+                batch.scope.deadline = min(
+                    batch.scope.deadline, trio.current_time() + _DRAIN_SECONDS
+                )
     assert transfer.result is not None
     if isinstance(transfer.result, DriveError):
         raise transfer.result
@@ -94,6 +102,7 @@ async def _run(key: _Key, batch: _Batch) -> None:
     try:
         with batch.scope:
             await trio.lowlevel.checkpoint_if_cancelled()
+            batch.is_sent = True
             if first is None:
                 with node.while_up():
                     await _exchange(node, batch.transfers, WRITE_SECONDS)
@@ -112,13 +121,14 @@ async def _exchange(node: RemoteNode, transfers: Sequence[_Transfer], seconds: f
     request = rpc.TransferShards(tuple(transfer.operation for transfer in transfers))
     writes = (one for one in transfers if isinstance(one.operation, rpc.WriteShard))
     body = [block for transfer in writes for block in transfer.blocks]
-    message = node.encode(request, seconds)
-    call = await node.open(rpc.traffic_of(request))
+    size = sum(sum(operation.lengths) for operation in request.operations)
+    call = await node.open(rpc.traffic_of(request), size)
     try:
         with suppress(StreamBrokenError):  # if the peer has refused the RPC, its reply says why
-            await call.send(message, body)
+            await call.send(node.encode(request, seconds), body)
         for _ in transfers:
             await _receive_result(node, call, transfers)
+        call.note_all_received()
     finally:
         await call.abandon()  # noqa: ASYNC102 - shielded in itself
 

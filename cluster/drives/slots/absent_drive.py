@@ -61,7 +61,7 @@ class AbsentDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         raise DriveError(self._status.reason)

@@ -117,13 +117,15 @@ class GatewayTransport:
         self._me, self._channel = me, channel
         self.network: Transport | None = None  # None if the node has no peer port
 
-    async def open_stream(self, peer: NodeId, traffic: Traffic = Traffic.CALLS) -> CallStream:
+    async def open_stream(
+        self, peer: NodeId, traffic: Traffic = Traffic.CALLS, size: int = 0
+    ) -> CallStream:
         """See Transport."""
         if peer == self._me:
             return await self._channel.open_stream(traffic)
         if self.network is None:
             raise PeerDownError("this node has no peer port")
-        return await self.network.open_stream(peer, traffic)
+        return await self.network.open_stream(peer, traffic, size)
 
     def disconnect_silent(self, peer: NodeId, since: float) -> None:
         """See Transport. The channel is kept, because it cannot be reopened."""

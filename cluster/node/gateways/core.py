@@ -23,6 +23,7 @@ from cluster.base.supervision import keep_all_running
 from cluster.drives.drive import ANSWERING, LocalShard
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.shards.local_shard import LocalShardFile
+from cluster.drives.local.shards.page_cache import CachedFileOps
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import PeerSettings, RemoteNode
 from cluster.drives.running import RunningCalls
@@ -69,6 +70,7 @@ class GatewayCore(Coordinator):
         self.drive_paths: Mapping[DriveId, bytes] = {}  # drives that may be read directly
         self._state, self._ask_storage = first, ask_storage
         self._files, self._file_calls = FileOps(), RunningCalls()
+        self._cached: dict[tuple[DriveId, bytes], tuple[Path, CachedFileOps]] = {}
 
     async def run(self) -> None:
         """Runs the services of all components until cancelled."""
@@ -147,8 +149,11 @@ class GatewayCore(Coordinator):
         path = self.drive_paths.get(drive)
         if path is None:
             return None
+        if (drive, path) not in self._cached:
+            self._cached[drive, path] = Path(os.fsdecode(path)), CachedFileOps()
+        root, cached = self._cached[drive, path]
         return LocalShardFile(
-            Path(os.fsdecode(path)), self.layout.cluster, header, self._files, self._file_calls
+            root, self.layout.cluster, header, self._files, cached, self._file_calls
         )
 
 

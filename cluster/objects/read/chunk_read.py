@@ -1,7 +1,8 @@
 """Reads one chunk of a body from any k of its n shards, and verifies each block's CRC and each stripe's digest.
 
-The nearest drives are read first, and slow drives last. A late read is hedged if the budget allows it. A stalled read
-is hedged regardless of the budget.
+This is the only path for reading a body. A shard in the local page cache is read at once, and any other by a task. The
+nearest drives are read first, and slow drives last. A late read is hedged if the budget allows it. A stalled read is
+hedged regardless of the budget.
 """
 
 import math
@@ -17,13 +18,19 @@ from msgspec.structs import replace
 
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
-from cluster.drives.distance import order_by_distance
-from cluster.drives.drive import DriveError, ShardMissingError
+from cluster.drives.distance import order_by_distance, prefer_data_shards
+from cluster.drives.drive import ANSWERING, DriveError, ShardMissingError
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
-from cluster.erasure.shard_format import DIGEST_BYTES, ShardHeader, digest_root
+from cluster.erasure.shard_format import (
+    DIGEST_BYTES,
+    ShardHeader,
+    block_crcs,
+    digest_root,
+    stripe_digest,
+)
 from cluster.objects.context import StoreContext
-from cluster.objects.read.buffer_slices import BufferSlices
+from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.settings import SMALL_WORK
 from cluster.register.records import Part
 
@@ -31,7 +38,8 @@ MOST_COMBINATIONS = 500
 # Up to this many bytes are decoded on the Trio thread, since the decoder holds the GIL in a worker thread too. A chunk
 # that needs no decoding is always verified there, because hashing it costs about as much as a thread hop.
 _INLINE_BYTES = 1 << 20
-Plain = list[list[memoryview]]  # for each stripe, the buffers that make up its plaintext
+# For each stripe, the k blocks of its plaintext. A ChunkBuffer that needed no decoding is a single entry instead.
+Plain = list[list[memoryview]]
 
 
 class Piece(msgspec.Struct, frozen=True):
@@ -101,9 +109,12 @@ class ChunkRead:
         self._headers = [piece.shard(owner, position) for position in range(part.k + part.m)]
         self._lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
         self._got: dict[int, Sequence[memoryview]] = {}
-        self._times, self._slices = context.read_times, BufferSlices()
-        self._left = self._by_distance(lost)  # positions whose blocks have not been requested
-        self._left_digests = list(self._left)
+        self._times, self._buffer = context.read_times, ChunkBuffer()
+        nearest = order_by_distance(self._drives, range(len(self._drives)))
+        self._left_digests = self._rank(nearest, lost)
+        if piece.held_bytes > SMALL_WORK and not lost:
+            nearest = prefer_data_shards(self._drives, nearest, part.k)
+        self._left = self._rank(nearest, lost)  # positions whose blocks have not been requested
         self._open: set[int] = set()  # positions whose blocks are being read
         self._open_digests: set[int] = set()
         self._digests: bytes | None = None
@@ -112,9 +123,8 @@ class ChunkRead:
         self._changed = trio.Event()
         self._scopes: list[trio.CancelScope] = []
 
-    def _by_distance(self, lost: Collection[int]) -> list[int]:
+    def _rank(self, nearest: Sequence[int], lost: Collection[int]) -> list[int]:
         staged, drives, times = self._piece.part.staged, self._drives, self._times
-        nearest = order_by_distance(drives, range(len(drives)))
         if times.are_alike and staged == (1 << len(drives)) - 1 and not lost:
             return list(nearest)
         now = trio.current_time()
@@ -130,7 +140,7 @@ class ChunkRead:
         with trio.move_on_after(self._context.settings.stall_seconds):
             for _ in range(self._piece.part.k):
                 self._left.append(self._left.pop(0))  # if it stalls, `run` tries it last
-                await self._read(self._left[-1])
+                await self._read(self._left[-1], None)
                 self._left.pop()
 
     async def read_digests(self) -> bytes:
@@ -140,19 +150,19 @@ class ChunkRead:
         return self._digests
 
     async def run(
-        self, digests: bytes | None, slices: BufferSlices | None = None
+        self, digests: bytes | None, buffer: ChunkBuffer | None = None
     ) -> tuple[Plain, bytes]:
         """Returns the verified plaintext, and the digests of all stripes of the part.
 
         Args:
             digests: The part's stripe digests, if they are already known.
-            slices: Buffer slices for k shards. The returned plaintext may refer to them.
+            buffer: Memory for k shards. The returned plaintext may refer to it.
 
         Raises:
             UnavailableError: Fewer than k shards, or no copy of the digests, could be read.
             CorruptError: No combination of shards that was tried matches the digests.
         """
-        self._digests, self._slices = digests, slices or self._slices
+        self._digests, self._buffer = digests, buffer or self._buffer
         k = self._piece.part.k
         await self._gather(k)
         work = partial(self._assemble, sorted(self._got)[:k])
@@ -259,16 +269,32 @@ class ChunkRead:
 
     def _start_blocks(self, choice: int = 0) -> None:
         position = self._left.pop(choice)
-        self._open.add(position)
-        self._times.note_start()
-        self._spawn(partial(self._read, position))
+        into = self._buffer.take(position) if self._drives[position].state in ANSWERING else None
+        if into is not None and self._read_cached(position, into):
+            self._got[position] = into
+            self._buffer.settle(into)
+        else:
+            self._open.add(position)
+            self._times.note_start()
+            self._spawn(self._read, position, into)
+
+    def _read_cached(self, position: int, into: Sequence[memoryview]) -> bool:
+        header, first = self._headers[position], self._piece.run.start
+        shard = self._drives[position].find_local(header)
+        crcs = None if shard is None else shard.read_cached(first, into)
+        return crcs is not None and crcs == block_crcs(header, first, into)
 
     def _start_digests(self, choice: int = 0) -> None:
         position = self._left_digests.pop(choice)
-        self._open_digests.add(position)
-        self._spawn(partial(self._read_digests, position))
+        shard = self._drives[position].find_local(self._headers[position])
+        found = None if shard is None else shard.read_cached_digests(self._piece.shape.stripes)
+        if found is not None and digest_root(found) == self._piece.part.digest_root:
+            self._digests = found
+        else:
+            self._open_digests.add(position)
+            self._spawn(self._read_digests, position)
 
-    def _spawn(self, work: Callable[[], Awaitable[None]]) -> None:
+    def _spawn(self, work: Callable[..., Awaitable[None]], *arguments: object) -> None:
         # The read runs in the server's nursery, because a read that hangs in a worker thread cannot be cancelled, and
         # the request must not wait for it.
         scope = trio.CancelScope()
@@ -276,16 +302,17 @@ class ChunkRead:
 
         async def run() -> None:
             with scope:
-                await work()
+                await work(*arguments)
 
         self._context.nursery.start_soon(run)
 
-    async def _read(self, position: int) -> None:
+    async def _read(self, position: int, into: Sequence[memoryview] | None) -> None:
         drive, begun = self._drives[position], trio.current_time()
         try:
-            self._got[position] = await self._slices.read(
-                drive, self._headers[position], self._piece.run.start, self._lengths
+            self._got[position] = await drive.read_blocks(
+                self._headers[position], self._piece.run.start, self._lengths, into
             )
+            self._buffer.settle(into)
             now = trio.current_time()
             self._times.note(drive.drive_id, now - begun, now)
         except trio.Cancelled:
@@ -293,6 +320,7 @@ class ChunkRead:
             self._times.note_given_up(drive.drive_id, now - begun, now)
             raise
         except ShardMissingError:
+            self._buffer.give_back(into)
             self._missing.append(position)
             self._failures[position] = "the shard is missing"
         except DriveError as error:  # the drive has already recorded any corruption
@@ -314,7 +342,12 @@ class ChunkRead:
         self._changed.set()
 
     def _assemble(self, chosen: list[int]) -> Plain | None:
-        stripes, digests = assemble(self._piece, {p: self._got[p] for p in chosen})
+        shards = {position: self._got[position] for position in chosen}
+        plaintext = self._buffer.find_plaintext(shards)
+        if plaintext is None:
+            stripes, digests = assemble(self._piece, shards)
+        else:
+            stripes, digests = _digest_plaintext(self._piece, plaintext)
         if not self._piece.is_right(digests, self._digests):
             return None
         if self._piece.is_whole:
@@ -347,6 +380,14 @@ def assemble(piece: Piece, shards: Mapping[int, Sequence[memoryview]]) -> tuple[
         stripes.append(_cut(data, stop - start))
         found.append(_digest(stripes[-1]))
     return stripes, b"".join(found)
+
+
+def _digest_plaintext(piece: Piece, padded: memoryview) -> tuple[Plain, bytes]:
+    """Like `assemble`, for stripes that are already in order in one buffer."""
+    step = piece.shape.stripe_bytes
+    plain = padded[: piece.stop - piece.run.start * step]
+    found = [stripe_digest(plain[at : at + step]) for at in range(0, len(plain), step)]
+    return [[plain]], b"".join(found)
 
 
 def _cut(blocks: Sequence[memoryview], size: int) -> list[memoryview]:

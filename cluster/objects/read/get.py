@@ -21,8 +21,7 @@ from cluster.metadata.table import RegisterRef
 from cluster.objects.buffers import BufferPool, ClientWindow
 from cluster.objects.context import StoreContext
 from cluster.objects.model import Bucket, Reader
-from cluster.objects.read.buffer_slices import BufferSlices
-from cluster.objects.read.cached_chunk import read_cached_chunk
+from cluster.objects.read.chunk_buffer import ChunkBuffer
 from cluster.objects.read.chunk_read import ChunkRead, Piece
 from cluster.objects.settings import SMALL_WORK
 from cluster.objects.spill.registers import find_register, locate_version
@@ -329,15 +328,12 @@ class PartsReader:
     async def _read(self, piece: Piece) -> "_Loaded":
         data_id, base = piece.part.data_id, piece.run.start * piece.shape.stripe_bytes
         known = self._digests[1] if self._digests[0] == data_id else None
-        cached = await read_cached_chunk(self._context, self._owner, piece, known)
-        if cached is not None:
-            self._digests = (data_id, cached.digests)
-            stop = min(piece.high, piece.stop) - base
-            return _Loaded([cached.buffer[max(piece.low - base, 0) : stop]], cached.buffer)
-        slices = BufferSlices()
-        if piece.held_bytes > SMALL_WORK:
-            slices = BufferSlices(self._context.buffers.take_buffer(piece.held_bytes), piece.part.k)
-        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, slices)
+        memory = ChunkBuffer()
+        if piece.held_bytes > SMALL_WORK:  # smaller shards are stored in the index
+            lengths = piece.shape.block_lengths(piece.run.start, piece.run.stop)
+            pooled = self._context.buffers.take_buffer(piece.held_bytes)
+            memory = ChunkBuffer(pooled, piece.part.k, lengths)
+        stripes, digests = await ChunkRead(self._context, self._owner, piece).run(known, memory)
         self._digests = (data_id, digests)
         buffers: list[memoryview] = []
         at = base
@@ -347,7 +343,7 @@ class PartsReader:
                 if low < high:
                     buffers.append(block[low:high])
                 at += len(block)
-        return _Loaded(buffers, slices.reusable)
+        return _Loaded(buffers, memory.reusable)
 
 
 class _Loaded(msgspec.Struct, frozen=True):

@@ -5,6 +5,7 @@ from collections import deque
 from typing import Any, Protocol
 
 import trio
+from trio.abc import HalfCloseableStream
 
 from cluster.transport.base import CallStream, Take
 
@@ -63,7 +64,7 @@ class Waiter:
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-class PeerStream(CallStream):
+class PeerStream(CallStream, HalfCloseableStream):
     """A CallStream on a Carrier.
 
     Closing it in a cancelled task, as trio.aclose_forcefully does, resets the stream.

@@ -9,10 +9,6 @@ import trio
 from cluster.transport.base import Blob, CallStream, StreamBrokenError, Take, TransportError
 from cluster.transport.rpc.framing import FrameReader, FramingError, frame_message
 
-# Blocks are joined into writes of up to this size, because the copy costs less than a system call for each block.
-_WRITE_BYTES = 384 << 10
-_CLOSE_SECONDS = 1.0
-
 
 class Call:
     """One side of an RPC. Its methods raise TransportError and FramingError. One task may send while another receives."""
@@ -32,33 +28,24 @@ class Call:
 
         This waits only if the connection's queue or the peer's window is full, so it is not always a checkpoint.
         """
-        pieces: list[Blob] = [frame_message(message)]
-        size = len(message)
-        for blob in body:
-            if size + len(blob) > _WRITE_BYTES:
-                await self._write(b"".join(pieces), last=False)
-                pieces, size = [], 0
-            pieces.append(blob)
-            size += len(blob)
-        await self._write(b"".join(pieces), last=last)
-
-    async def _write(self, data: bytes, *, last: bool) -> None:
         try:
-            if self._stream.send_now(data, close=last):
-                self._is_closed |= last
-                return
-            await self._stream.send_all(data)
+            await self._stream.send_pieces([frame_message(message), *body], close=last)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise StreamBrokenError("the stream was broken") from error
-        if last:
-            self._is_closed = True
-            with trio.move_on_after(_CLOSE_SECONDS, shield=True):
-                await self._stream.aclose()
+        self._is_closed |= last
+
+    def note_all_received(self) -> None:
+        """Declares that the peer will send nothing more, so that the next RPC may use a dedicated connection.
+
+        The RPC must then be ended without waiting: by sending its last message, or by `abandon` if that was received.
+        """
+        if self._reader.is_empty:
+            self._stream.keep_connection()
 
     async def abandon(self) -> None:
         """Resets the stream at once, even in a cancelled task. It has no effect on a closed stream."""
-        if not self._is_closed:
-            self._is_closed = True
+        was_closed, self._is_closed = self._is_closed, True
+        if not was_closed and not self._stream.close_now():
             with trio.CancelScope(shield=True) as scope:
                 scope.cancel()  # turns the close into a reset, as in trio.aclose_forcefully
                 await self._stream.aclose()
@@ -82,13 +69,11 @@ class Call:
     async def receive_body(self, into: Sequence[memoryview]) -> None:
         """Fills the buffers with the body that the last message announced, without a task switch for each piece."""
         buffers = list(reversed(into))
-
-        def take(data_untrusted: Blob) -> bool:
-            self._reader.feed(data_untrusted)
-            return self._reader.take_body(buffers)
-
         if not self._reader.take_body(buffers):
-            await self._deliver(take)
+            try:
+                self._reader.feed(await self._stream.fill(buffers))
+            except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                raise StreamBrokenError("the stream was broken") from error
         if buffers:
             raise StreamBrokenError("the peer has closed the stream")
 

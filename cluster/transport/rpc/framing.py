@@ -9,7 +9,7 @@ stream, which gives its writer new credit only when its reader has taken the byt
 import struct
 from typing import Final
 
-from cluster.transport.base import Blob
+from cluster.transport.base import Blob, fill_buffers
 
 _VERSION: Final = 1
 MAX_MESSAGE: Final = 16 << 20
@@ -59,16 +59,14 @@ class FrameReader:
         return len(self._partial) >= size
 
     def take_body(self, buffers: list[memoryview]) -> bool:
-        """Copies body bytes into `buffers`, last one first, and removes what is filled. Returns whether all are full."""
-        unread = self._unread
-        while buffers and len(buffers[-1]) <= len(unread):
-            buffer = buffers.pop()
-            buffer[:], unread = unread[: len(buffer)], unread[len(buffer) :]
-        if buffers:
-            buffers[-1][: len(unread)] = unread
-            buffers[-1], unread = buffers[-1][len(unread) :], memoryview(b"")
-        self._unread = unread
+        """Moves fed bytes into `buffers` as `fill_buffers` does. Returns whether all are full."""
+        self._unread = fill_buffers(buffers, self._unread)
         return not buffers
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether all fed bytes have been taken."""
+        return not self._unread and not self._partial
 
 
 def _message_end(data: Blob) -> int:

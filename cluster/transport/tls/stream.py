@@ -8,7 +8,7 @@ import trio
 from trio.abc import Stream
 
 _RECEIVE_BYTES: Final = 256 << 10
-_RECORD_BYTES: Final = 16 << 10
+RECORD_BYTES: Final = 16 << 10
 
 
 class TlsStream(Stream):
@@ -22,25 +22,25 @@ class TlsStream(Stream):
         self, transport: Stream, context: ssl.SSLContext, *, server_side: bool = False
     ) -> None:
         self._transport = transport
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
+        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.session = context.wrap_bio(self.incoming, self.outgoing, server_side=server_side)
 
     @property
     def protocol(self) -> str | None:
         """The protocol negotiated by ALPN."""
-        return self._tls.selected_alpn_protocol()
+        return self.session.selected_alpn_protocol()
 
     @property
     def peer_certificate(self) -> bytes | None:
         """The peer's certificate, as DER."""
-        return self._tls.getpeercert(binary_form=True)
+        return self.session.getpeercert(binary_form=True)
 
     async def do_handshake(self) -> None:
         """Performs the handshake. Raises trio.BrokenResourceError or ssl.SSLError."""
         while True:
             failure, is_done = None, False
             try:
-                self._tls.do_handshake()
+                self.session.do_handshake()
                 is_done = True
             except ssl.SSLWantReadError:
                 pass
@@ -62,14 +62,14 @@ class TlsStream(Stream):
         """Encrypts data into TLS records, which must be sent in order. Raises trio.BrokenResourceError."""
         try:
             if data:
-                self._tls.write(data)
+                self.session.write(data)
         except ssl.SSLError as error:
             raise trio.BrokenResourceError(f"TLS failed: {error}") from error
-        return self._outgoing.read()
+        return self.outgoing.read()
 
     def decrypt(self, data_untrusted: bytes) -> bytes:
         """Decrypts received bytes, and returns the data of all complete records. Raises trio.BrokenResourceError."""
-        self._incoming.write(data_untrusted)
+        self.incoming.write(data_untrusted)
         return self._read(sys.maxsize)
 
     async def wait_send_all_might_not_block(self) -> None:
@@ -92,7 +92,7 @@ class TlsStream(Stream):
         pieces, size = [], 0
         try:
             while size < limit:
-                pieces.append(self._tls.read(min(_RECORD_BYTES, limit - size)))
+                pieces.append(self.session.read(min(RECORD_BYTES, limit - size)))
                 size += len(pieces[-1])
                 if not pieces[-1]:
                     break
@@ -105,11 +105,11 @@ class TlsStream(Stream):
     async def _receive_records(self) -> bool:
         """Waits for more bytes. Returns False at the end of the stream."""
         data = await self._transport.receive_some(_RECEIVE_BYTES)
-        self._incoming.write(data)
+        self.incoming.write(data)
         return bool(data)
 
     async def _flush(self) -> None:
-        await self._transport.send_all(self._outgoing.read())
+        await self._transport.send_all(self.outgoing.read())
 
     async def aclose(self) -> None:
         """See trio.abc.AsyncResource."""

@@ -337,7 +337,7 @@ class MemoryDrive:
         header: ShardHeader,
         first: int,
         lengths: Sequence[int],
-        buffer: memoryview | None = None,
+        into: Sequence[memoryview] | None = None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         shard = await self._find(header)

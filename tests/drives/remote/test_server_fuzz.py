@@ -12,6 +12,7 @@ from cluster.base.wire import Header
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.register_codec import pack_request
 from cluster.drives.remote.server import DriveServer
+from cluster.erasure.shard_format import block_crcs
 from cluster.register.remote_bodies import ReferenceCheck
 from cluster.transport.base import TransportError
 from cluster.transport.rpc.calls import Call
@@ -60,7 +61,7 @@ def requests(drive, rng):
     )
     yield rpc.OpenStage(drive, shard, 100)
     write = rpc.WriteShard(
-        drive, shard, 100, (10,), rpc.block_crcs(shard.header, 0, [bytes(10)]), bytes(16)
+        drive, shard, 100, (10,), block_crcs(shard.header, 0, [bytes(10)]), bytes(16)
     )
     yield rpc.TransferShards((write, rpc.ReadBlocks(drive, shard, 0, (10, 65536))))
     yield rpc.ReadDigests(drive, shard, 3)

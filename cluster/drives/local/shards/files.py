@@ -1,4 +1,4 @@
-"""Writes and reads shard files. All functions block and must run in a worker thread.
+"""Writes and reads shard files. All functions block, unless they are given CachedFileOps.
 
 A file is written once, under its final name. The exception is the replacement for a corrupt shard, which has a
 temporary name until it is complete, because the intact blocks of the old file may still be needed.
@@ -9,7 +9,6 @@ The subdirectory is chosen by the timestamp bits of the data id, so that concurr
 
 import os
 from collections.abc import Iterator, Sequence
-from itertools import accumulate, pairwise
 from pathlib import Path
 
 import msgspec
@@ -28,6 +27,7 @@ from cluster.erasure.shard_format import (
     ShardFormatError,
     ShardHeader,
     block_crc,
+    block_crcs,
     block_offset,
     check_header,
     footer_bytes,
@@ -154,30 +154,26 @@ def read_blocks(
     first: int,
     lengths: Sequence[int],
     files: FileOps,
-    buffer: memoryview | None = None,
-) -> list[memoryview]:
-    """Reads consecutive blocks from block `first` on, into `buffer` if it is given. See `fill_blocks` for errors."""
-    if buffer is None:
-        # A single large buffer would be fresh memory, and zeroing its pages takes the kernel longer than the read.
-        blocks = [memoryview(bytearray(length)) for length in lengths]
-    else:
-        blocks = [buffer[start:stop] for start, stop in pairwise(accumulate(lengths, initial=0))]
-    fill_blocks(root, header, first, blocks, files)
+    into: Sequence[memoryview] | None = None,
+) -> Sequence[memoryview]:
+    """Reads consecutive blocks from block `first` on, into `into` if it is given, and verifies their CRCs.
+
+    Raises ShardMissingError, ShardCorruptError or OSError.
+    """
+    # A single large buffer would be fresh memory, and zeroing its pages takes the kernel longer than the read.
+    blocks = into or [memoryview(bytearray(length)) for length in lengths]
+    path = shard_path(root, header.data_id, header.position)
+    _check_blocks(path, header, first, blocks, fill_blocks(path, header, first, blocks, files))
     return blocks
 
 
 def fill_blocks(
-    root: Path,
-    header: ShardHeader,
-    first: int,
-    blocks: Sequence[memoryview],
-    files: FileOps,
-) -> None:
-    """Reads consecutive blocks from block `first` on into the given buffers, and verifies their CRCs.
+    path: Path, header: ShardHeader, first: int, blocks: Sequence[memoryview], files: FileOps
+) -> bytes | None:
+    """Reads consecutive blocks into the given buffers without verifying them. Raises ShardMissingError or OSError.
 
-    Raises ShardMissingError, ShardCorruptError or OSError.
+    Returns their stored CRCs, or None if the read was short.
     """
-    path = shard_path(root, header.data_id, header.position)
     crcs = memoryview(bytearray(CRC_BYTES * len(blocks)))
     buffers: list[memoryview] = []
     for at, block in enumerate(blocks):
@@ -187,7 +183,7 @@ def fill_blocks(
         got = files.read(fd, buffers, block_offset(first, header.block))
     finally:
         files.close(fd)
-    _check_blocks(path, header, first, buffers, got)
+    return bytes(crcs) if got == sum(map(len, buffers)) else None
 
 
 def direct_io_buffer_size(lengths: Sequence[int]) -> int:
@@ -215,31 +211,32 @@ def read_direct(
     for length in lengths:
         buffers += (buffer[at : at + length], buffer[at + length : at + length + CRC_BYTES])
         at += length + CRC_BYTES
-    _check_blocks(path, header, first, buffers, got - before)
+    is_whole = got >= at
+    _check_blocks(path, header, first, buffers[::2], b"".join(buffers[1::2]) if is_whole else None)
     return buffers[::2]
 
 
 def _check_blocks(
-    path: Path, header: ShardHeader, first: int, buffers: Sequence[memoryview], got: int
+    path: Path, header: ShardHeader, first: int, blocks: Sequence[memoryview], crcs: bytes | None
 ) -> None:
-    """Verifies `buffers`, which alternate between blocks and CRCs. `got` is the number of bytes that were read."""
-    if got < sum(map(len, buffers)):
+    """Verifies blocks against their stored CRCs, which are None if the read was short."""
+    if crcs is None:
         raise ShardCorruptError(f"{path.name}: shorter than its record says")
-    for number, (block, crc) in enumerate(zip(buffers[::2], buffers[1::2], strict=True), first):
-        if block_crc(header.data_id, header.position, number, block) != crc:
-            raise ShardCorruptError(f"{path.name}: block {number} fails its checksum")
+    if (found := block_crcs(header, first, blocks)) != crcs:
+        at = next(at for at, byte in enumerate(found) if byte != crcs[at])
+        raise ShardCorruptError(f"{path.name}: block {first + at // CRC_BYTES} fails its checksum")
 
 
 def read_footer(
     root: Path, cluster: ClusterId, header: ShardHeader, stripes: int, files: FileOps
 ) -> Footer:
-    """Returns the footer of a shard file after verifying its header. See `fill_blocks` for errors."""
+    """Returns the footer of a shard file after verifying its header. See `read_blocks` for errors."""
     path = shard_path(root, header.data_id, header.position)
     fd = _open(path, files)
     try:
         head = memoryview(bytearray(SHARD_HEADER_BYTES))
         files.read(fd, [head], 0)
-        size = path.stat().st_size
+        size = os.fstat(fd).st_size
         tail = memoryview(bytearray(min(size, TRAILER_BYTES + stripes * DIGEST_BYTES)))
         files.read(fd, [tail], size - len(tail))
         check_header(bytes(head), header, cluster)

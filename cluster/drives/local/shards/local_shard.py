@@ -1,62 +1,59 @@
-"""Direct access to a shard file of a LocalDrive from the caller's own thread."""
+"""Direct access to a shard file of a LocalDrive, without the threads of the drive."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TypeVar
+
+import attrs
 
 from cluster.base.ids import ClusterId
 from cluster.drives.drive import DriveError
-from cluster.drives.local.file_ops import CachedFileOps, FileOps
-from cluster.drives.local.shards.files import fill_blocks, read_direct, read_footer
+from cluster.drives.local.file_ops import FileOps
+from cluster.drives.local.shards.files import fill_blocks, read_direct, read_footer, shard_path
+from cluster.drives.local.shards.page_cache import CachedFileOps
 from cluster.drives.running import RunningCalls
 from cluster.erasure.shard_format import ShardHeader
 
-_T = TypeVar("_T")
-_CACHED = CachedFileOps()
 
-
+@attrs.define
 class LocalShardFile:
-    """The implementation of LocalShard. Its reads are registered with `running`, so that a hang is detected."""
+    """The implementation of LocalShard.
 
-    def __init__(
-        self,
-        root: Path,
-        cluster: ClusterId,
-        header: ShardHeader,
-        files: FileOps,
-        running: RunningCalls,
-    ) -> None:
-        self._root, self._cluster, self._header = root, cluster, header
-        self._files, self._running = files, running
+    Errors are not reported, because the fallback to Drive.read_blocks records any corruption. Uncached reads are
+    registered with `running`, so that a hang is detected.
+    """
 
-    def read_cached(self, first: int, into: Sequence[memoryview]) -> bool:
+    _root: Path
+    _cluster: ClusterId
+    _header: ShardHeader
+    _files: FileOps
+    _cached: CachedFileOps
+    _running: RunningCalls
+
+    def read_cached(self, first: int, into: Sequence[memoryview]) -> bytes | None:
         """See LocalShard."""
-
-        def read() -> bool:
-            fill_blocks(self._root, self._header, first, into, _CACHED)
-            return True
-
-        return bool(self._try(read))
+        if self._running.brake.delays_calls:
+            return None
+        path = shard_path(self._root, self._header.data_id, self._header.position)
+        try:
+            return fill_blocks(path, self._header, first, into, self._cached)
+        except (DriveError, OSError):
+            return None
 
     def read_cached_digests(self, stripes: int) -> bytes | None:
         """See LocalShard."""
-        return self._try(
-            lambda: read_footer(self._root, self._cluster, self._header, stripes, _CACHED).digests
-        )
+        try:
+            footer = read_footer(self._root, self._cluster, self._header, stripes, self._cached)
+        except (DriveError, OSError):
+            return None
+        return footer.digests
 
     def read_uncached(
         self, first: int, lengths: Sequence[int], buffer: memoryview
     ) -> Sequence[memoryview] | None:
         """See LocalShard."""
-        return self._try(
-            lambda: read_direct(self._root, self._header, first, lengths, buffer, self._files)
-        )
-
-    def _try(self, read: Callable[[], _T]) -> _T | None:
-        """Runs a read, and returns None on error. The fallback to Drive.read_blocks then records any corruption."""
         number = self._running.begin("a read of a file")
         try:
-            return read()
+            return read_direct(self._root, self._header, first, lengths, buffer, self._files)
         except (DriveError, OSError):
             return None
         finally:

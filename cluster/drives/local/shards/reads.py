@@ -11,6 +11,7 @@ from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.file_threads import FileThreads, low_priority
 from cluster.drives.local.shards.check import check_shard
 from cluster.drives.local.shards.files import read_blocks, read_footer, shard_path
+from cluster.drives.local.shards.page_cache import CachedFileOps
 from cluster.drives.local.shards.stage import is_row_shard
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows.shards import ShardRows
@@ -37,10 +38,15 @@ class ShardReads:
         self._threads, self._rows = threads, rows
         self._bad_shards_allowed, self._on_broken = bad_shards_allowed, on_broken
         self._bad_shards: set[tuple[DataId, int]] = set()
+        self.cached = CachedFileOps()
         self.reads = 0  # counts reads by clients and repairs, including cache hits
 
     async def read_blocks(
-        self, header: ShardHeader, first: int, lengths: Sequence[int], buffer: memoryview | None
+        self,
+        header: ShardHeader,
+        first: int,
+        lengths: Sequence[int],
+        into: Sequence[memoryview] | None,
     ) -> Sequence[memoryview]:
         """See Drive."""
         self.reads += 1
@@ -53,7 +59,7 @@ class ShardReads:
                     )
                 return [memoryview(row[1])]
         return await self._read_file(
-            header, lambda: read_blocks(self._root, header, first, lengths, self._files, buffer)
+            header, lambda: read_blocks(self._root, header, first, lengths, self._files, into)
         )
 
     async def read_digests(self, header: ShardHeader, stripes: int) -> bytes:

@@ -1,0 +1,97 @@
+"""Keeps the dedicated connections of a process, and limits their number.
+
+They are an addition to the multiplexed connection for shards, which carries every RPC that finds no idle one. They end
+with that connection, so its keepalive, the failure detector and the removal of a node apply to them, too.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.transport.dedicated.stream import DedicatedStream
+
+MAX_PER_PEER: Final = 32  # that a process dials
+MAX_DIALLED: Final = 128
+MAX_ACCEPTED: Final = 256
+MAX_DIALS: Final = 4  # concurrent ones to a peer, which limits the handshakes from one address
+IDLE_SECONDS: Final = 30.0
+_RETRY_SECONDS: Final = 5.0  # after a dial has failed
+
+
+@attrs.define
+class _Peer:
+    streams: set[DedicatedStream] = attrs.field(factory=set)
+    idle: list[DedicatedStream] = attrs.field(factory=list)  # most recently used last
+    dials: int = 0
+    retry_at: float = 0.0
+
+
+class DedicatedPool:
+    """The dedicated connections that this process has dialled, and those that it has accepted."""
+
+    def __init__(self) -> None:
+        self._peers: dict[NodeId, _Peer] = {}
+        self.accepted: dict[DedicatedStream, tuple[NodeId, int]] = {}  # with node and Hello.gateway
+
+    def take(self, node: NodeId) -> DedicatedStream | None:
+        """Starts an RPC on an idle connection. The most recently used one has the largest congestion window."""
+        peer = self._peers.get(node)
+        while peer is not None and peer.idle:
+            stream = peer.idle.pop()
+            if stream.is_quiet():
+                stream.begin()
+                return stream
+            stream.disconnect("the peer has closed the connection")
+            peer.streams.remove(stream)
+        return None
+
+    def put(self, node: NodeId, stream: DedicatedStream) -> None:
+        """Adds a connection that is new or whose RPC has ended, or forgets it if it is closed."""
+        peer = self._peers[node]
+        if stream.broken:
+            peer.streams.discard(stream)
+        else:
+            peer.streams.add(stream)
+            peer.idle.append(stream)
+
+    def begin_dial(self, node: NodeId) -> bool:
+        """Returns whether the limits allow another connection to the peer. If so, `end_dial` must follow."""
+        peer = self._peers.setdefault(node, _Peer())
+        total = sum(len(one.streams) + one.dials for one in self._peers.values())
+        is_full = total >= MAX_DIALLED or len(peer.streams) + peer.dials >= MAX_PER_PEER
+        if is_full or peer.dials >= MAX_DIALS or trio.current_time() < peer.retry_at:
+            return False
+        peer.dials += 1
+        return True
+
+    def end_dial(self, node: NodeId, stream: DedicatedStream | None) -> None:
+        """Records the result of a dial, which is None if it has failed."""
+        peer = self._peers[node]
+        peer.dials -= 1
+        if stream is None:
+            peer.retry_at = trio.current_time() + _RETRY_SECONDS
+        else:
+            self.put(node, stream)
+
+    def sweep(self, why_unlinked: Callable[[NodeId, int], str]) -> None:
+        """Closes the connections that have been idle for long, and those whose multiplexed connection has ended.
+
+        `why_unlinked` takes a node and a Hello.gateway. It returns the reason in the latter case, and "" otherwise.
+        """
+        now = trio.current_time()
+        for node, peer in self._peers.items():
+            for stream in peer.streams:
+                _expire(stream, why_unlinked(node, 0), now - IDLE_SECONDS)
+            peer.streams = {stream for stream in peer.streams if not stream.broken}
+            peer.idle = [stream for stream in peer.idle if not stream.broken]
+        for stream, process in self.accepted.items():
+            # Normally the dialling side closes first, so that it never starts an RPC on a closing connection.
+            _expire(stream, why_unlinked(*process), now - 3 * IDLE_SECONDS)
+
+
+def _expire(stream: DedicatedStream, reason: str, used_since: float) -> None:
+    if reason or (not stream.is_in_use and stream.idle_since < used_since):
+        stream.disconnect(reason or "the connection is idle")

@@ -1,0 +1,215 @@
+"""A TLS connection that carries one RPC at a time, without a multiplexer. TCP is its only flow control.
+
+Blocks are encrypted from the buffers of the sender, and decrypted into those of the receiver, by the task of the RPC.
+Nothing marks the end of an RPC. If both sides have seen its last message, they keep the connection for the next one.
+Any other end closes the connection, which is also how an RPC is cancelled.
+"""
+
+import os
+import socket
+import ssl
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from cluster.transport.base import Blob, CallStream
+from cluster.transport.tls.stream import RECORD_BYTES, TlsStream
+
+# An ssl.MemoryBIO never shrinks, so this bounds the memory of each direction of a connection.
+_PIECE_BYTES: Final = 128 << 10
+_MOST_AWAITED_BYTES: Final = 512 << 10  # that the kernel collects before it wakes the receiver
+_ciphertext = memoryview(
+    bytearray(_PIECE_BYTES)
+)  # shared, because no task waits while it is in use
+
+
+class DedicatedStream(CallStream):
+    """The stream of the connection's current RPC. Its methods wait only if the socket is full or empty."""
+
+    def __init__(
+        self, tcp: trio.SocketStream, tls: TlsStream, on_end: "Callable[[DedicatedStream], None]"
+    ) -> None:
+        """`tls` must wrap `tcp`. `on_end` is called when the stream of an RPC is closed."""
+        self._socket, self._on_end = tcp.socket, on_end
+        self._tls, self._incoming, self._outgoing = tls.session, tls.incoming, tls.outgoing
+        self._is_kept = self._is_receiving = False
+        self.is_in_use = False
+        self.idle_since = trio.current_time()
+        self.broken = ""  # why the connection was closed; empty while it is open
+
+    # -- for the pool
+
+    def begin(self) -> None:
+        """Starts the stream of the next RPC."""
+        self.is_in_use, self._is_kept = True, False
+
+    def is_quiet(self) -> bool:
+        """Returns whether the idle connection is open, and the peer has neither closed it nor sent anything."""
+        try:
+            os.read(self._socket.fileno(), 1)
+        except OSError as error:
+            return isinstance(error, BlockingIOError) and not self._has_input()
+        return False
+
+    async def wait_for_rpc(self) -> bool:
+        """Waits for the first bytes of the next RPC. Returns False if the connection is closed instead."""
+        with suppress(trio.BrokenResourceError):
+            if self._has_input():
+                await trio.lowlevel.checkpoint()
+            else:
+                await self._receive_records(wait=True)
+            return not self.broken
+        return False
+
+    def disconnect(self, reason: str) -> None:
+        """Closes the connection, which breaks the stream of its RPC."""
+        self.broken = self.broken or reason
+        self._socket.close()
+
+    # -- sending
+
+    async def send_pieces(self, pieces: Sequence[Blob], *, close: bool = False) -> None:
+        """See CallStream. After an error, what the peer has sent can still be received."""
+        self._check_open()
+        is_kept, self._is_kept = self._is_kept, False  # an interrupted message ends the connection
+        try:
+            for number, piece in enumerate(pieces, 1):
+                self._tls.write(piece)
+                if self._outgoing.pending >= _PIECE_BYTES or number == len(pieces):
+                    unsent = memoryview(self._outgoing.read())
+                    while unsent := unsent[self._write(unsent) :]:
+                        await trio.lowlevel.wait_writable(self._socket)
+        except (OSError, trio.ClosedResourceError) as error:
+            raise self._lost(error) from error
+        self._is_kept = is_kept
+        if close:
+            self._end()
+
+    def _write(self, data: memoryview) -> int:
+        try:
+            return os.write(self._socket.fileno(), data)
+        except BlockingIOError:
+            return 0
+
+    async def send_all(self, data: Blob) -> None:
+        """See trio.abc.SendStream."""
+        await trio.lowlevel.checkpoint()
+        await self.send_pieces([data])
+
+    async def wait_send_all_might_not_block(self) -> None:
+        """See trio.abc.SendStream."""
+        await trio.lowlevel.checkpoint()
+
+    # -- receiving
+
+    async def receive_some(self, max_bytes: int | None = None) -> bytes:
+        """See trio.abc.ReceiveStream. It returns at most one TLS record, so a body after a message is not copied."""
+        self._check_open()
+        if not self._has_input():
+            await self._receive_records(wait=True)
+        while True:
+            try:
+                return self._tls.read(min(max_bytes or RECORD_BYTES, RECORD_BYTES))
+            except ssl.SSLWantReadError:
+                pass
+            except ssl.SSLError as error:
+                raise self._lost(error) from error
+            await self._receive_records(wait=True)
+
+    async def fill(self, buffers: list[memoryview]) -> Blob:
+        """See CallStream."""
+        self._check_open()
+        read, left = self._tls.read, sum(map(len, buffers))
+        while buffers:
+            buffer = buffers.pop()
+            while buffer:
+                try:
+                    # The type stubs do not know that read() returns a count when it is given a buffer.
+                    count: int = read(RECORD_BYTES, buffer)  # type: ignore[assignment]
+                except ssl.SSLWantReadError:
+                    count = -1
+                except ssl.SSLError as error:
+                    raise self._lost(error) from error
+                if count > 0:
+                    buffer, left = buffer[count:], left - count
+                elif count < 0:
+                    # OpenSSL may already hold most of one record.
+                    await self._receive_records(wait=False, expected=left - 2 * RECORD_BYTES)
+                else:
+                    raise self._lost("the peer has closed it")
+        return b""
+
+    def _has_input(self) -> bool:
+        return bool(self._incoming.pending or self._tls.pending())
+
+    async def _receive_records(self, *, wait: bool, expected: int = 0) -> None:
+        """Passes the next bytes from the socket to TLS. The peer is certain to send `expected` more bytes."""
+        try:
+            while True:
+                if wait:
+                    await self._wait_readable(expected)
+                try:
+                    count = os.readv(self._socket.fileno(), [_ciphertext])
+                    break
+                except BlockingIOError:
+                    wait = True
+        except (OSError, trio.ClosedResourceError) as error:
+            raise self._lost(error) from error
+        if not count:
+            raise self._lost("the peer has closed it")
+        self._incoming.write(_ciphertext[:count])
+
+    async def _wait_readable(self, expected: int) -> None:
+        """Waits for many bytes at once if they are expected, because each wake-up costs a turn of the event loop."""
+        is_bulk, is_for_rpc = expected > _PIECE_BYTES, self.is_in_use
+        if is_bulk:
+            self._set_low_water_mark(min(expected, _MOST_AWAITED_BYTES))
+        self._is_receiving = True
+        try:
+            await trio.lowlevel.wait_readable(self._socket)
+        finally:
+            self._is_receiving = False
+            if is_bulk and not self.broken:
+                self._set_low_water_mark(1)
+        if is_for_rpc:
+            self._check_open()  # the bytes may belong to the next RPC
+
+    def _set_low_water_mark(self, size: int) -> None:
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
+
+    # -- closing
+
+    def keep_connection(self) -> None:
+        """See CallStream."""
+        self._is_kept = True
+
+    async def aclose(self) -> None:
+        """See trio.abc.AsyncResource."""
+        self._end()
+        await trio.lowlevel.checkpoint()
+
+    def close_now(self) -> bool:
+        """See CallStream."""
+        self._end()
+        return True
+
+    def _end(self) -> None:
+        if not self.is_in_use:
+            return
+        self.is_in_use, self.idle_since = False, trio.current_time()
+        if not self._is_kept:
+            self.disconnect("the RPC was aborted")
+        elif self._is_receiving and not self.broken:
+            trio.lowlevel.notify_closing(self._socket)  # only wakes the receiving task
+        self._on_end(self)
+
+    def _check_open(self) -> None:
+        if not self.is_in_use:
+            raise trio.ClosedResourceError("the stream was closed")
+        if self.broken:
+            raise trio.BrokenResourceError(self.broken)
+
+    def _lost(self, cause: object) -> trio.BrokenResourceError:
+        return trio.BrokenResourceError(self.broken or f"the connection was lost: {cause}")
