@@ -186,6 +186,6 @@ async def test_a_corrupt_block_in_the_page_cache_is_not_served_and_is_queued_for
         content[1000] ^= 1
         path.write_bytes(content)
         assert await read_all(cached.local.store, cached.bucket, b"key") == data
-        assert cached.count() == 1
+        assert cached.drives[1].reads == 1
         while not (await drive.status()).missing_shards:  # noqa: ASYNC110
             await trio.sleep(0.01)

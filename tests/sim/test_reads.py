@@ -76,7 +76,7 @@ def test_a_reader_asks_its_own_drives_and_then_the_nearest():
     run(work)
 
 
-def test_among_equals_data_is_read_before_parity():
+def test_near_data_is_read_before_local_parity():
     async def work(world):
         await trio.sleep(10)
         counts = count_reads(world)
@@ -85,9 +85,26 @@ def test_among_equals_data_is_read_before_parity():
         await store.put(bucket, b"key", put_request((1, SIZE), Random(1)))
         await read(store, bucket)
         read_from = [position for position, count in enumerate(counts.values()) if count]
-        assert read_from == [0, 1, 2, 5]
+        assert read_from == [0, 1, 2, 3]
 
     run(work, Plan(nodes=6, links=LinkSettings(delay=0.0001, jitter=0.0002)))
+
+
+def test_a_stream_from_distant_nodes_gets_several_chunks_in_each_round_trip():
+    round_trip, chunks = 0.02, 9
+
+    async def work(world):
+        store = world.lives[world.nodes[0]].store
+        bucket = await store.create_bucket("sim", "me", b"")
+        size = chunks * store.context.layout().chunk
+        await store.put(bucket, b"key", put_request((1, size), Random(1)))
+        await trio.sleep(10)
+        begun = trio.current_time()
+        await read(store, bucket, size=size)
+        assert trio.current_time() - begun < 5 * round_trip  # the record, the first chunk, the rest
+
+    links = LinkSettings(delay=round_trip / 2, jitter=0.0, bandwidth=1e11, window=4 << 20)
+    run(work, Plan(links=links))
 
 
 def slow_disks(world, node, seconds):

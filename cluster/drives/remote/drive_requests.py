@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
+import trio
 
 from cluster.base.ids import DataId, DriveId
 from cluster.base.wire import CallRefused, Header

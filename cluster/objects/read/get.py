@@ -1,6 +1,7 @@
 """Finds a version and streams its bytes. No byte is returned before its CRC and stripe digest are verified (I13)."""
 
 import math
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 
@@ -30,6 +31,9 @@ from cluster.register.mutations import find_version
 from cluster.register.records import BodyId, KeyState, Part, Version, decode_parts
 
 _MAX_READS = 4
+# One more run is read ahead for each such part of the round-trip time. It is about the time that a chunk takes to send.
+_RUN_SECONDS = 0.005
+_MAX_RUNS_AHEAD = 4
 _Content = tuple[int, bytes, int, int, int]
 
 
@@ -172,10 +176,11 @@ class ReadyBytes:
 
 
 class PartsReader:
-    """A model.Reader over the erasure-coded pieces of a version. It reads one run ahead if memory is available.
+    """A model.Reader over the erasure-coded pieces of a version.
 
-    Bytes that the client cannot accept yet are kept until another request needs the memory, and are then read again. A
-    slow client is served one stripe at a time.
+    If memory is available, it reads one run ahead, or several from distant drives. Bytes that the client cannot accept
+    yet are kept until another request needs the memory, and are then read again. A slow client is served one stripe at
+    a time.
     """
 
     def __init__(
@@ -186,7 +191,7 @@ class PartsReader:
         self._copies: dict[_Content, Part] = {}  # parts that have moved to another set
         self._pieces = pieces[::-1]
         self._held: _Run | None = None  # its buffers are with the caller, or in `_unsent`
-        self._next: _Run | None = None  # being read
+        self._ahead: deque[_Run] = deque()  # being read, in order
         self._given: list[memoryview] = []  # the buffers that the caller has
         self._unsent: list[memoryview] = []
         self._window = ClientWindow(
@@ -203,9 +208,8 @@ class PartsReader:
         if self._context.buffers.is_short:
             self._window.start_small()
         try:
-            self._next = await self._begin()
-            await self._next.load()
-            await self._finish(self._next)
+            await (await self._begin()).load()
+            await self._finish()
             self._offer()
         except BaseException:
             await self.aclose()
@@ -219,12 +223,11 @@ class PartsReader:
         if not self._unsent:
             self._release()
             self._update_window()
-            if self._next is None:
+            if not self._ahead:
                 if not self._pieces:
                     return None
-                self._next = await self._begin()
-                self._context.nursery.start_soon(self._next.load)
-            await self._finish(self._next)
+                self._context.nursery.start_soon((await self._begin()).load)
+            await self._finish()
         self._given, self._unsent = self._unsent, []
         self._read_ahead()
         return self._given
@@ -235,7 +238,7 @@ class PartsReader:
         self._waits_since = trio.current_time()
         if not unsent:
             self._release()
-        if self._held is not None or self._next is not None:
+        if self._held is not None or self._ahead:
             self._offer()
 
     async def aclose(self) -> None:
@@ -243,7 +246,7 @@ class PartsReader:
         self._context.buffers.withdraw(self)
         self._unsent = []
         self._release()
-        self._drop_next()
+        self._drop_ahead()
         self._pieces = []
 
     def _release(self) -> None:
@@ -257,7 +260,7 @@ class PartsReader:
 
     def _free_memory(self) -> None:
         """Frees the memory for another request. Its bytes are read again when the client is ready."""
-        self._drop_next()
+        self._drop_ahead()
         left = sum(map(len, self._unsent))
         if left:
             assert self._held is not None
@@ -265,9 +268,9 @@ class PartsReader:
             self._unsent = []
             self._release()
 
-    def _drop_next(self) -> None:
-        run, self._next = self._next, None
-        if run is not None:
+    def _drop_ahead(self) -> None:
+        while self._ahead:
+            run = self._ahead.pop()
             run.scope.cancel()
             self._pieces.append(run.piece)
             run.free(self._context.buffers)
@@ -284,24 +287,36 @@ class PartsReader:
         self._pieces.pop()
         if rest is not None:
             self._pieces.append(rest)
-        return _Run(piece, self._load)
+        self._ahead.append(_Run(piece, self._load))
+        return self._ahead[-1]
 
-    async def _finish(self, run: "_Run") -> None:
-        self._unsent = await run.result()
-        self._held, self._next = run, None
+    async def _finish(self) -> None:
+        """Waits for the next run, and holds it."""
+        self._unsent = await self._ahead[0].result()
+        run = self._held = self._ahead.popleft()
         # A single stripe is cheap to read again, so it is offered at once. Longer runs are read only for clients that
         # have kept up so far, which get the same time for this run.
         self._offered_from = trio.current_time() + self._window.seconds * (len(run.piece.run) > 1)
 
     def _read_ahead(self) -> None:
-        if self._next is None and self._pieces and self._window.is_full:
-            piece = self._pieces[-1]
-            if self._context.buffers.try_reserve(piece.held_bytes):
-                self._pieces.pop()
-                self._next = _Run(piece, self._load)
-                self._context.nursery.start_soon(self._next.load)
-        if self._next is not None:
+        pool = self._context.buffers
+        while self._pieces and self._window.is_full and self._wants_more(self._pieces[-1].part):
+            if not pool.try_reserve(self._pieces[-1].held_bytes):
+                break
+            self._ahead.append(_Run(self._pieces.pop(), self._load))
+            self._context.nursery.start_soon(self._ahead[-1].load)
+        if self._ahead:
             self._offer()
+
+    def _wants_more(self, part: Part) -> bool:
+        """Returns whether to read another run ahead, so that the stream does not wait for round trips."""
+        runs, context = len(self._ahead), self._context
+        if not runs:
+            return True
+        if runs >= _MAX_RUNS_AHEAD or context.buffers.used > context.settings.buffer_budget // 2:
+            return False
+        round_trip = sorted(drive.cost for drive in context.drives_of(part.set_id))[part.k - 1]
+        return round_trip > runs * _RUN_SECONDS
 
     async def _load(self, piece: Piece) -> "_Loaded":
         content = _content_of(piece.part)

@@ -163,6 +163,8 @@ class DedicatedStream(CallStream):
 
     async def _wait_readable(self, expected: int) -> None:
         """Waits for many bytes at once if they are expected, because each wake-up costs a turn of the event loop."""
+        if self.broken:
+            raise trio.BrokenResourceError(self.broken)
         is_bulk, is_for_rpc = expected > _PIECE_BYTES, self.is_in_use
         if is_bulk:
             self._set_low_water_mark(min(expected, _MOST_AWAITED_BYTES))
