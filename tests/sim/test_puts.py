@@ -208,6 +208,31 @@ def test_a_node_known_to_be_dead_costs_a_put_nothing_but_space(size):
     run(work, THREE)
 
 
+def test_a_put_waits_for_late_drives_if_it_cannot_do_without_them():
+    """As on an overloaded cluster, whose nodes all answer, but only after seconds."""
+
+    async def work(world):
+        def delay(open_stage, *arguments, **options):
+            stage = open_stage(*arguments, **options)
+            close = stage.close
+
+            async def close_late(*arguments):
+                await trio.sleep_until(until)
+                await close(*arguments)
+
+            stage.close = close_late
+            return stage
+
+        await timed_put(world, SMALL)
+        until = trio.current_time() + 2.5 * SETTINGS.retry_seconds
+        for drive in (*world.drives_on(world.nodes[0]), *world.drives_on(world.nodes[1])):
+            drive.open_stage = partial(delay, drive.open_stage)
+        _, part = await timed_put(world, SMALL)
+        assert (part.k, part.staged) == (4, 0b111111)
+
+    run(work, THREE)
+
+
 @pytest.mark.parametrize("size", [200_000, 4 * MI])
 def test_a_node_that_is_silent_from_the_start_is_coded_around(size):
     """Nobody knows yet; when it shows, the body, still at hand, is coded anew for fewer drives."""

@@ -5,7 +5,7 @@ out to be full than the body's code allows for (see `data_shards`).
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 import trio
@@ -15,7 +15,7 @@ from cluster.base.errors import QuorumError, StorageFullError
 from cluster.drives.drive import ANSWERING, Blob, DriveError, DriveFullError, Stage
 from cluster.erasure.shard_format import ShardHeader
 from cluster.layout.document import Layout
-from cluster.layout.quorum import needed_shards
+from cluster.layout.quorum import data_shards, needed_shards
 from cluster.objects.buffers import Lease
 from cluster.objects.context import StoreContext
 from cluster.objects.write.set_choice import Target
@@ -198,9 +198,7 @@ class Staging:
         The remaining drives get a little longer, so that the body can be re-encoded if one of them is full.
         """
         settings = self._context.settings
-        with trio.move_on_after(settings.retry_seconds):
-            while self._written.bit_count() < self._needed and self._can_succeed:
-                await self._changed.wait()
+        await self._wait_for_enough(lambda: self._written, settings.retry_seconds)
         with trio.move_on_after(settings.admission_seconds):
             while self._active_positions() & ~self._written and self._can_succeed:
                 await self._changed.wait()
@@ -216,9 +214,7 @@ class Staging:
         self._digests = digests
         for shard in self._active:
             shard.complete()
-        with trio.move_on_after(limit_seconds):
-            while self._durable.bit_count() < self._needed and self._can_succeed:
-                await self._changed.wait()
+        await self._wait_for_enough(lambda: self._durable, limit_seconds)
         self._require_done(self._durable)
         if self._durable.bit_count() < len(self._active):
             spent = trio.current_time() - self._first_at
@@ -240,6 +236,23 @@ class Staging:
                 since = now + settings.straggler_max_seconds if shard.is_whole else now
                 self._context.buffers.offer(shard, shard.free_memory, since=since, is_costly=True)
         return self._durable
+
+    async def _wait_for_enough(self, done: Callable[[], int], seconds: float) -> None:
+        """Waits `seconds` until the bitmap `done` has D positions, or until that has become impossible.
+
+        If no other attempt could do without the late drives, they get up to `stage_seconds`. Under a heavy load all
+        drives are late, and giving up would only make the client send the body again.
+        """
+        code, lost = self._target.code, self._target.lost
+        give_up = trio.current_time() + self._context.settings.stage_seconds
+        while True:
+            with trio.move_on_after(seconds):
+                while done().bit_count() < self._needed and self._can_succeed:
+                    await self._changed.wait()
+                return
+            k = data_shards(code.k, code.m, live=done().bit_count(), full=0, lost=lost)
+            if k is not None or len(self._layout.sets) > 1 or trio.current_time() >= give_up:
+                return
 
     def abort(self) -> None:
         """Drops all shards."""
