@@ -87,7 +87,7 @@ class OfflineShards:
                 if small is not None and len(small) == lengths[0]:
                     return [memoryview(small)]
             with suppress(DriveError, OSError):
-                return read_blocks(drive.path, header, first, lengths, self._files)
+                return list(read_blocks(drive.path, header, first, lengths, self._files))
         return None
 
     def _read_digests(self, owner: RowKey, whole: Piece) -> bytes | None:

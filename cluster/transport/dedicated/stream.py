@@ -147,19 +147,21 @@ class DedicatedStream(CallStream):
     async def _receive_records(self, *, wait: bool, expected: int = 0) -> None:
         """Passes the next bytes from the socket to TLS. The peer is certain to send `expected` more bytes."""
         try:
-            while True:
-                if wait:
-                    await self._wait_readable(expected)
-                try:
-                    count = os.readv(self._socket.fileno(), [_ciphertext])
-                    break
-                except BlockingIOError:
-                    wait = True
+            count = None if wait else self._read()
+            while count is None:
+                await self._wait_readable(expected)
+                count = self._read()
         except (OSError, trio.ClosedResourceError) as error:
             raise self._lost(error) from error
         if not count:
             raise self._lost("the peer has closed it")
         self._incoming.write(_ciphertext[:count])
+
+    def _read(self) -> int | None:
+        try:
+            return os.readv(self._socket.fileno(), [_ciphertext])
+        except BlockingIOError:
+            return None
 
     async def _wait_readable(self, expected: int) -> None:
         """Waits for many bytes at once if they are expected, because each wake-up costs a turn of the event loop."""
