@@ -38,14 +38,14 @@ env: $(STAMP)
 
 $(STAMP): requirements-dev.txt .venv/.runtime
 	@echo "installing the tools for checks and tests"
-	@$(BIN)/python $(PIP) install --require-hashes -r requirements-dev.txt
+	@$(BIN)/python $(PIP) install --no-compile --require-hashes -r requirements-dev.txt
 	@touch $@
 
-.cache/clients/%/.installed: tests/e2e/clients/%.txt
+.cache/clients/%/.installed: tests/e2e/clients/%.txt | .venv/bin/python
 	@echo "installing the S3 client $*"
 	@mkdir -p $(@D)
-	@$(PYTHON) -m venv --clear $(@D)
-	@$(@D)/bin/python $(PIP) install --require-hashes -r $<
+	@$(PYTHON) -m venv --clear --without-pip $(@D)
+	@$(BIN)/python $(PIP) --python $(@D)/bin/python install --no-compile --require-hashes -r $<
 	@touch $@
 
 clients: $(CLIENT_STAMPS)
@@ -63,7 +63,7 @@ debian-packages:
 
 # Many containers disable Python's bytecode cache. The tests start hundreds of processes, and without the cache each
 # would recompile all its modules.
-test quick sim e2e: export PYTHONDONTWRITEBYTECODE =
+test quick sim e2e interop bench: export PYTHONDONTWRITEBYTECODE =
 
 # Run more tests at once than there are cores, because tests with real nodes are idle more than half of the time.
 test: $(STAMP)

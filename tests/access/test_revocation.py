@@ -125,7 +125,7 @@ def test_seeds(request, batch):
     sweep(revocations, range(WATCHED + batch, WATCHED + seeds, BATCHES), "access")
 
 
-@pytest.mark.slow
+@pytest.mark.long  # a search through random runs
 def test_the_runs_meet_every_answer():
     said, outcomes = Counter(), set()
 

@@ -20,6 +20,7 @@ def test_seeds(request, batch):
     sweep(scenario, range(batch, seeds, BATCHES), "away")
 
 
+@pytest.mark.long  # a search through random runs
 def test_one_seed_is_one_run_and_the_runs_do_what_they_are_for():
     away_bodies, outcomes = 0, []
 

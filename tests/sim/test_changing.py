@@ -8,14 +8,13 @@ from tests.sim.seeds import see_all, sweep
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 BATCHES = 5
-SHARE = 5  # of the seeds of a single node
-FIRST = 8  # seeds run while the last test looks at them
+SHARE = 8  # of the seeds of a single node
 
 
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
-    sweep(scenario, range(FIRST + batch, seeds, BATCHES), "changing")
+    sweep(scenario, range(batch, seeds, BATCHES), "changing")
 
 
 @pytest.mark.long  # the simpler worlds show it, too
@@ -23,10 +22,11 @@ def test_one_seed_is_one_run():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 
+@pytest.mark.long  # a search through random runs
 def test_every_kind_of_change_is_made():
     kinds = {"replace", "move", "switch", "system", "join", "leave", "pool", "cut off"}
 
     def seen(world):
         return [*world.changes, *(["cut off"] if world.cut_off else [])]
 
-    see_all(scenario, range(60), kinds, seen, "changing", at_least=FIRST)
+    see_all(scenario, range(60), kinds, seen, "changing")

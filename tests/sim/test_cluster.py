@@ -28,6 +28,7 @@ def test_one_seed_is_one_run():
     assert simulate(scenario, seed=2).digest == simulate(scenario, seed=2).digest
 
 
+@pytest.mark.long  # a search through random runs
 def test_the_runs_meet_every_fault_and_most_operations_succeed():
     verdicts = {"peer up", "peer down"}
     kinds = {"put", "create", "replace", "get", "delete", "remove"}

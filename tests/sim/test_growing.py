@@ -20,7 +20,7 @@ TRIES = 60
 @pytest.mark.parametrize("batch", range(BATCHES))
 def test_seeds(request, batch):
     seeds = request.config.getoption("--seeds") // SHARE
-    sweep(scenario, range(1 + batch, seeds, BATCHES), "growing")  # another test runs the first
+    sweep(scenario, range(batch, seeds, BATCHES), "growing")
 
 
 def test_free_drives_become_sets_under_load_and_faults(request):
@@ -33,6 +33,7 @@ def test_one_seed_is_one_run():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 
+@pytest.mark.long  # a search through random runs
 def test_every_step_is_taken():
     steps = {"join", "pool", "move", "switch", "system"}
     see_all(scenario, range(12), steps, lambda world: world.changes, "growing")

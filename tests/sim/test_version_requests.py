@@ -60,6 +60,7 @@ def test_one_seed_is_one_run():
     assert simulate(scenario, seed=3).digest == simulate(scenario, seed=3).digest
 
 
+@pytest.mark.long  # a search through random runs
 def test_every_kind_of_operation_succeeds():
     def seen(world):
         operations = [op for key in world.clients.workload.keys for op in key.operations]
