@@ -6,7 +6,7 @@ import re
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
 from xml.sax.saxutils import unescape
@@ -111,8 +111,7 @@ class ChaosClient(threading.Thread):
         keys: KeyPair,
         seed: int,
         stats: Sequence[ClientStats],
-        drained: Container[str],
-        is_paused: Callable[[], bool],
+        drained: Container[str] = (),
     ) -> None:
         """Each operation is recorded in every element of `stats`. Addresses in `drained` get no requests."""
         super().__init__(name=f"chaos-client-{number}", daemon=True)
@@ -120,15 +119,13 @@ class ChaosClient(threading.Thread):
         self._rng = random.Random(f"{seed}-{number}")  # noqa: S311 - no secret
         self._nodes = [ClientConnection(endpoint, keys) for endpoint in endpoints]
         self._names = [0] * _KEYS  # the current suffix of each key
-        self._writes, self._is_paused = 0, is_paused
+        self._writes = 0
         self.records = Records()
         self._ending = threading.Event()
 
     def run(self) -> None:
         """Sends random requests, with short pauses, until `end` is called."""
         while not self._ending.wait(self._rng.random() * 0.05):
-            if self._is_paused():
-                continue
             kind = self._rng.choice(_WORK)
             if kind == "list":
                 self._list()

@@ -1,6 +1,5 @@
 """A chaos run: starts a cluster, injects faults while clients use it, and waits for recovery after each fault."""
 
-import math
 import random
 import time
 from collections import Counter
@@ -65,7 +64,6 @@ class ChaosRun:
         self._root, self._say = root, say
         self._rng = random.Random(seed)  # noqa: S311 - no secret
         self._cluster = ChaosCluster(root, self._rng)
-        self._pause_at = math.inf
         self._fault_stats = ClientStats()  # during the current fault
         self.verdict = Verdict(seed, wrong=self._cluster.wrong)
 
@@ -77,13 +75,12 @@ class ChaosRun:
             start_cluster(self._cluster.nodes)
             with self._clients() as clients, self._version_clients() as version_clients:
                 time.sleep(_QUIET_SECONDS)
-                with self._pausing_clients():
-                    self._cluster.record_baseline()
+                self._cluster.record_baseline()
                 begun = time.monotonic()
                 order: list[str] = []
                 while time.monotonic() < begun + seconds and verdict.is_good:
                     order = order or self._rng.sample(kinds, len(kinds))
-                    verdict.faults.append(self._run_fault(order.pop()))
+                    verdict.faults.append(self._run_fault(order.pop(), version_clients))
                     time.sleep(_QUIET_SECONDS)
                 verdict.seconds = time.monotonic() - begun
             self._say("reading everything once more")
@@ -107,15 +104,7 @@ class ChaosRun:
             first.ask("PUT", f"/{BUCKET}")
         stats = [self.verdict.stats, self._fault_stats]
         clients = [
-            ChaosClient(
-                number,
-                endpoints,
-                keys,
-                self.verdict.seed,
-                stats,
-                self._cluster.drained,
-                self._is_paused,
-            )
+            ChaosClient(number, endpoints, keys, self.verdict.seed, stats, self._cluster.drained)
             for number in range(CLIENTS)
         ]
         for client in clients:
@@ -130,32 +119,14 @@ class ChaosRun:
     def _version_clients(self) -> Iterator[VersionClients]:
         """Runs the clients of the versioning workload for the duration of the block."""
         endpoints = [f"http://{node.s3}" for node in self._cluster.nodes]
-        clients = VersionClients(
-            endpoints, self._cluster.keys(), self.verdict.seed, self._is_paused
-        )
+        clients = VersionClients(endpoints, self._cluster.keys(), self.verdict.seed)
         clients.start()
         try:
             yield clients
         finally:
             clients.end()
 
-    @contextmanager
-    def _pausing_clients(self) -> Iterator[None]:
-        """Pauses all clients once the block, which waits for a healthy store, has run for ten seconds.
-
-        A write does not wait for the slowest drive. Under constant load on a busy machine, some drive therefore nearly
-        always lacks one of the latest writes, and the status hardly ever shows that nothing is missing.
-        """
-        self._pause_at = time.monotonic() + _LOADED_SECONDS
-        try:
-            yield
-        finally:
-            self._pause_at = math.inf
-
-    def _is_paused(self) -> bool:
-        return time.monotonic() >= self._pause_at
-
-    def _run_fault(self, kind: str) -> Fault:
+    def _run_fault(self, kind: str, version_clients: VersionClients) -> Fault:
         """Injects one fault, clears it, and waits until the store has recovered."""
         self._fault_stats.reset()
         scenario, drive = SCENARIOS[kind], self._cluster.choose_drive()
@@ -164,7 +135,8 @@ class ChaosRun:
         begun = time.monotonic()
         scenario.inject(self._cluster, drive)
         ended = time.monotonic()
-        with self._pausing_clients():
+        # Scrubbing and repair yield to clients. On a small machine, both kinds of clients together starve them.
+        with version_clients.pausing_after(_LOADED_SECONDS):
             whole = self._cluster.wait_recovered()
         self._say(f"  recovered after {whole - ended:.0f} s" if whole else "  did not recover")
         return Fault(

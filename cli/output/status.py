@@ -35,6 +35,11 @@ def print_cluster_status(status: ClusterStatus) -> None:
         print_nodes(status.nodes)
         print()
     paragraph(f"repair queue: {_describe_repairs(status.missing_shards)}")
+    if status.catching_up:
+        paragraph(
+            f"catching up: about {plural(status.catching_up, 'recent write')} on the way to a slow drive, with less "
+            "redundancy until then"
+        )
     paragraph(describe_scrub_age(status.scrub))
     for warning in status.warnings:
         print_warning(warning)

@@ -78,6 +78,19 @@ class ScrubStatus(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     corruptions: int  # corrupt or missing shards and rows found
 
 
+class Backlog(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The hybrid times in milliseconds of the oldest writes that a drive's hints and its repair queue concern.
+
+    A time is 0 if there is no such write, or if there are too many to examine.
+    """
+
+    hints: Uint63 = 0  # how many were examined
+    oldest_hint_ms: Uint63 = 0
+    oldest_repair_ms: Uint63 = (
+        0  # also 0 if a shard was found corrupt or missing, and is not just late
+    )
+
+
 class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     """What `cluster status` shows about a drive."""
 
@@ -90,6 +103,7 @@ class DriveStatus(msgspec.Struct, frozen=True, kw_only=True):
     usage: DriveUsage | None
     missing_shards: int | None  # length of the repair queue, or None if unavailable
     holds_hints: bool = False  # other drives missed rows and may lack shards without knowing it
+    backlog: Backlog = Backlog()
     scrub: ScrubStatus | None = None  # None if unknown
     is_quarantined: bool = False  # rolled back; a forced recovery can readmit it
 

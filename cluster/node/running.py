@@ -45,6 +45,7 @@ from cluster.node.join.member import ClusterMember, open_peer_port
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.token_uses import add_uses
 from cluster.node.preparation import open_state_directory, prepare_drives, write_node_record
+from cluster.node.recent_writes import RecentWrites
 from cluster.node.recovery_advice import TwoNodeCluster, warn_of_two_machines
 from cluster.node.space_warnings import log_unequal_drives
 from cluster.objects.settings import AckPolicy, ObjectSettings
@@ -95,6 +96,7 @@ class Node:
         self.keyring = keyring
         self.member = member  # None if the node has no peer port
         self.table, self.store = core.table, core.store
+        self.recent_writes = RecentWrites(core)
         self.waits: NodeWaits | None = None
         self._emit = emit
         slots.is_needed = lambda one: is_needed(core.layout, core.layout_drives.find_down(), one)
@@ -296,6 +298,7 @@ async def open_node(
             "key shares": node.keep_key_shares,
             "exclusion": node.stop_when_excluded,
             "drives that left": node_drives.follow_layout,
+            "outages of drives": node.recent_writes.watch,
             "unequal drives": partial(log_unequal_drives, core, runtime),
         }
         if member is not None:

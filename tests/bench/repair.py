@@ -129,7 +129,8 @@ def _take_away(loaded, meanwhile):
     node, away = loaded.node, loaded.directory / "away"
 
     def is_whole():
-        return send_request(node.state, GetClusterStatus()).missing_shards == 0
+        status = send_request(node.state, GetClusterStatus())
+        return status.missing_shards == 0 and not status.catching_up
 
     node.drive(1).rename(away)
     _time_until(lambda: not is_whole())

@@ -114,7 +114,8 @@ class NodeProcess:
         deadline, named = time.monotonic() + READY_SECONDS, path.split("/", 2)[1:]
         while (
             '"missing"' in self.storectl("object", "inspect", *named, "--json").stdout
-            or self.status()["missing_shards"] != 0
+            or (status := self.status())["missing_shards"] != 0
+            or status["catching_up"]
         ):
             assert time.monotonic() < deadline
             time.sleep(0.1)

@@ -2,6 +2,7 @@
 
 import contextlib
 import time
+from operator import itemgetter
 
 import pytest
 
@@ -48,7 +49,8 @@ def test_what_was_acknowledged_outlives_every_fault_of_the_network(lan, tmp_path
             load.go_on(20)
             assert not load.errors
             # What was written meanwhile lies on two nodes, and survives the loss of one only after its repair.
-            wait_for(lambda: cluster.nodes[0].status()["missing_shards"] == 0)
+            backlog = itemgetter("missing_shards", "catching_up")
+            wait_for(lambda: backlog(cluster.nodes[0].status()) == (0, 0))
 
             lan.cut_off(2)
             for method in ("PUT", "GET", "PUT"):

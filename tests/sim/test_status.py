@@ -1,16 +1,21 @@
 """What a node says of all drives of the cluster, its own and the others'."""
 
+import itertools
 from functools import partial
 
 import pytest
 import trio
+from msgspec.structs import replace
 
-from cluster.drives.drive import DriveState
+from cluster.drives.drive import Backlog, DriveState
 from cluster.layout.document import SYSTEM
+from cluster.node.recent_writes import RecentWrites, discount_recent_writes
 from cluster.topology.changes.system_set import begin_system_change
+from tests.objects.local_store import put_request
 from tests.sim.cluster import NODES
 from tests.sim.quiet import quiet_world
 from tests.sim.run import simulate
+from tests.topology.test_remaining import status
 
 
 def in_quiet_world(test):
@@ -76,3 +81,65 @@ async def test_a_drive_that_does_not_answer_holds_up_no_other(world, core):
     statuses = await core.drive_statuses()
     assert trio.current_time() - begun < 6
     assert [status.state for status in statuses].count(DriveState.MISSING) == 1
+
+
+async def write_and_watch(world, core, seconds):
+    """Writes for some time. Returns whether the drives had a backlog, and what the status made of it, twice a second."""
+    recent, seen = RecentWrites(core), []
+    bucket = await core.store.get_bucket("sim")
+
+    async def write():
+        for number in itertools.count():
+            await core.store.put(bucket, b"%d" % number, put_request(bytes(5000)))
+            await trio.sleep(0.5)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(recent.watch)
+        await trio.sleep(5)
+        nursery.start_soon(write)
+        for _ in range(2 * seconds):
+            await trio.sleep(0.5)
+            raw = await core.drive_statuses()
+            shown, catching_up = recent.discount(raw)
+            seen.append((has_backlog(raw), has_backlog(shown), catching_up > 0))
+        nursery.cancel_scope.cancel()
+    return seen
+
+
+def has_backlog(drives):
+    return any(drive.holds_hints or drive.missing_shards for drive in drives)
+
+
+@in_quiet_world
+async def test_a_slow_drive_under_constant_writes_is_only_catching_up(world, core):
+    world.drives[3].faults.commit_seconds = 1.5
+    seen = await write_and_watch(world, core, 8)
+    assert seen.count((True, False, True)) > len(seen) / 2
+    assert set(seen) <= {(True, False, True), (False, False, False)}
+
+
+@in_quiet_world
+async def test_what_a_drive_has_missed_in_an_outage_counts_at_once(world, core):
+    async def interrupt():
+        await trio.sleep(7)
+        world.processes[NODES[1]].die()
+        await trio.sleep(5)
+        world.start(NODES[1])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(interrupt)
+        seen = await write_and_watch(world, core, 14)
+    after_return = seen[14:]
+    assert after_return[0][1]
+    assert all(has_backlog == is_shown for has_backlog, is_shown, _ in after_return)
+    assert not after_return[-1][1]
+
+
+@pytest.mark.parametrize(
+    ("backlog", "is_discounted"),
+    [(Backlog(1, 101, 101), True), (Backlog(1, 100, 100), False), (Backlog(1, 0, 0), False)],
+)
+def test_a_backlog_with_an_old_write_or_a_corrupt_shard_counts_in_full(backlog, is_discounted):
+    drive = replace(status(0, repair=7, hints=True), backlog=backlog)
+    shown, catching_up = discount_recent_writes([drive], [[drive.drive]], lambda _: 100)
+    assert (has_backlog(shown), catching_up) == ((False, 8) if is_discounted else (True, 0))

@@ -1,10 +1,12 @@
 """Runs the versioning workload against real nodes, in a background thread."""
 
 import http.client
+import math
 import random
 import threading
-from collections.abc import Callable, Sequence
-from contextlib import closing
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import trio
@@ -27,14 +29,12 @@ _TRIES = 20  # of a request that may be repeated
 class VersionClients:
     """Concurrent clients that send each request to a random node. Call `start`, `end` and `verify`, in this order."""
 
-    def __init__(
-        self, endpoints: Sequence[str], keys: KeyPair, seed: int, is_paused: Callable[[], bool]
-    ) -> None:
+    def __init__(self, endpoints: Sequence[str], keys: KeyPair, seed: int) -> None:
         self._endpoints, self._keys = endpoints, keys
         self._rng = random.Random(f"{seed}-versions")  # noqa: S311 - no secret
         self.workload = Workload(self._rng, depth=3 * MOST_VERSIONS)
         self._ending = threading.Event()
-        self._is_paused = is_paused
+        self._pause_at = math.inf
         self._thread = threading.Thread(target=self._run, name="chaos-versions", daemon=True)
         self._error: BaseException | None = None
 
@@ -44,6 +44,15 @@ class VersionClients:
         if reply.status != 200 and b"BucketAlreadyOwnedByYou" not in reply.body:
             raise StartError(f"cannot create a bucket with object lock: status {reply.status}")
         self._thread.start()
+
+    @contextmanager
+    def pausing_after(self, seconds: float) -> Iterator[None]:
+        """Pauses the clients for the rest of the block once it has run for `seconds`."""
+        self._pause_at = time.monotonic() + seconds
+        try:
+            yield
+        finally:
+            self._pause_at = math.inf
 
     def end(self) -> None:
         """Stops the clients and waits for their last requests. Raises the error that stopped them early, if any."""
@@ -65,7 +74,7 @@ class VersionClients:
     def _run(self) -> None:
         async def client() -> None:
             while not self._ending.is_set():
-                if not self._is_paused():
+                if time.monotonic() < self._pause_at:
                     await self.workload.step(self._send)
                 await trio.sleep(self._rng.random() * _LONGEST_PAUSE)
 

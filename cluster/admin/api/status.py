@@ -54,6 +54,9 @@ class ClusterStatus(AdminResponse, frozen=True):
     sets: list[SetHealth]
     drives: list[DriveInfo]  # those in erasure sets, and the other drives of this node
     missing_shards: int | None  # the total length of all repair queues; null if it is unknown
+    # About how many writes of the last 30 seconds are still on their way to a slow drive. That is normal under load,
+    # and the other fields do not reflect it.
+    catching_up: int
     scrub: ScrubSummary
     background: BackgroundState
     warnings: list[str]

@@ -27,7 +27,7 @@ _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
 
 async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.ClusterStatus:
     node, layout = context.node, context.node.layout
-    statuses = await node.core.drive_statuses()
+    statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)
     missing = [None if status.holds_hints else status.missing_shards for status in statuses]
@@ -49,6 +49,7 @@ async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.Clu
         sets=sets,
         drives=drives,
         missing_shards=None if None in missing else sum(count or 0 for count in missing),
+        catching_up=catching_up,
         scrub=summarize_scrubs(drives, node.core.runtime.wall_ms()),
         background=describe_background(node.core.background.switch.settings),
         warnings=list_warnings(node, statuses, sets),

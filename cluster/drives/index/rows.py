@@ -12,6 +12,7 @@ import msgspec
 
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.drives.drive import Backlog
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import NO_COUNTS, Counts
@@ -20,6 +21,7 @@ from cluster.register.messages import ScanRow, Skip
 from cluster.register.records import BodyId
 
 _BODY = struct.Struct(">16sQ")  # body id and rowid
+NOT_STAGED = "not staged at commit"  # why a shard is in the repair queue if its write was late
 ROWS_PASSED = 16_384  # rows that one read may skip; bounds the delay for other reads
 
 
@@ -248,6 +250,10 @@ class IndexReads(Protocol):
 
     def count_missing_shards(self, without: Collection[DataId]) -> int:
         """Returns the length of the repair queue, not counting the bodies in `without`."""
+        ...
+
+    def backlog(self, without: Collection[DataId]) -> Backlog:
+        """Returns the age of the hints and of the repair queue, ignoring system rows and the bodies in `without`."""
         ...
 
     def spare_bytes(self) -> int:

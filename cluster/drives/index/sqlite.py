@@ -17,6 +17,8 @@ import apsw.sqlite_extra
 
 from cluster.base.clock import Ballot
 from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.drives.drive import Backlog
+from cluster.drives.index.backlog import read_backlog
 from cluster.drives.index.rows import (
     ROWS_PASSED,
     Batch,
@@ -416,6 +418,10 @@ class Index:
         """See IndexReads."""
         sql = "SELECT count(*) FROM heal WHERE data_id=?"
         return self.count("heal") - sum(int(self._one(sql, (one,))[0]) for one in without)
+
+    def backlog(self, without: Collection[DataId]) -> Backlog:
+        """See IndexReads."""
+        return read_backlog(self._db, without)
 
     def spare_bytes(self) -> int:
         """See IndexReads."""

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 import apsw
 
 from cluster.base.ids import RowKey
-from cluster.drives.index.rows import Batch, CheckKind, HeadRow, body_crc
+from cluster.drives.index.rows import NOT_STAGED, Batch, CheckKind, HeadRow, body_crc
 from cluster.drives.index.totals import pack_counts
 from cluster.register.messages import CHOSEN
 
@@ -38,7 +38,7 @@ _TRIGGERS = {
     _PUT_SHARD: "INSERT OR REPLACE INTO shard VALUES (new.a, new.b, new.c, new.d, new.e, new.f)",
     _DROP_SHARD: "DELETE FROM shard WHERE data_id=new.a AND position=new.b",
     _PUT_MISSING: (
-        "INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, 'not staged at commit' "
+        f"INSERT OR IGNORE INTO heal SELECT new.a, new.b, new.c, '{NOT_STAGED}' "
         "WHERE NOT EXISTS (SELECT 1 FROM shard WHERE data_id=new.a AND position=new.b)"
     ),
     _PUT_HEAL: "INSERT OR REPLACE INTO heal VALUES (new.a, new.b, new.c, new.d)",

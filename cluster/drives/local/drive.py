@@ -17,6 +17,7 @@ from cluster.drives.drive import (
     ANSWERING,
     FULL,
     STAGING,
+    Backlog,
     CommitWatermark,
     DriveError,
     DriveFullError,
@@ -341,11 +342,11 @@ class LocalDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
-        repair, has_hints = None, False
+        repair, backlog = None, Backlog()
         if self.state in ANSWERING:
             with suppress(DriveError):  # the state then says what is wrong
                 await self.tasks.guard_directory()
-                repair, has_hints = await self._rows.count_missing_shards(self._unreferenced)
+                repair, backlog = await self._rows.count_missing_shards(self._unreferenced)
                 await self.tasks.measure()
         return DriveStatus(
             drive=self.drive_id,
@@ -356,7 +357,8 @@ class LocalDrive:
             reason=self.reason,
             usage=self._space.usage,
             missing_shards=repair,
-            holds_hints=has_hints,
+            holds_hints=backlog.hints > 0,
+            backlog=backlog,
             scrub=self._scrubber.status() if self._scrubber else None,
         )
 

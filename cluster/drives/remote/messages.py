@@ -24,6 +24,7 @@ from cluster.base.wire import (
     WireError,
 )
 from cluster.drives.drive import (
+    Backlog,
     Blob,
     CommitWatermark,
     DriveError,
@@ -317,6 +318,7 @@ class Status(Wire, frozen=True, tag=6):
     holds_hints: bool
     scrub: ScrubStatus | None
     is_quarantined: bool
+    backlog: Backlog
 
 
 def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
@@ -328,7 +330,7 @@ def unpack_status(status: Status, drive: DriveId) -> DriveStatus:
     return DriveStatus(
         drive=drive, path=status.path, set_id=status.set_id, position=status.position, state=status.state,
         reason=status.reason, usage=usage, missing_shards=status.missing_shards, holds_hints=status.holds_hints,
-        scrub=status.scrub, is_quarantined=status.is_quarantined,
+        scrub=status.scrub, is_quarantined=status.is_quarantined, backlog=status.backlog,
     )  # fmt: skip
 
 
@@ -338,7 +340,7 @@ def pack_status(status: DriveStatus) -> Status:
     return Status(
         status.state, status.path[:1024], status.set_id, status.position, status.reason[:1024],
         None if usage is None else (usage.total, usage.free, usage.available), status.missing_shards,
-        status.holds_hints, status.scrub, status.is_quarantined,
+        status.holds_hints, status.scrub, status.is_quarantined, status.backlog,
     )  # fmt: skip
 
 

@@ -12,13 +12,12 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DataId, RowKey
 from cluster.base.meters import CounterMeter
-from cluster.drives.drive import DriveError
+from cluster.drives.drive import Backlog, DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
-from cluster.drives.index.rows import IndexReads, ShardRow
+from cluster.drives.index.rows import NOT_STAGED, IndexReads, ShardRow
 from cluster.drives.rows.registers import Registers
 from cluster.erasure.shard_format import ShardHeader
-from cluster.register.keys import AFTER_SYSTEM
 
 _T = TypeVar("_T")
 ShardKey: TypeAlias = tuple[DataId, int]  # data id and position
@@ -79,7 +78,7 @@ class ShardRows:
         try:
             is_durable = await commits.committed(seq)
         except trio.Cancelled:
-            self.withdraw(row, "it was withdrawn")
+            self.withdraw(row, NOT_STAGED)
             commits.when_durable(commits.seq, lambda ok: on_withdrawn() if ok else None)
             raise
         if not is_durable:
@@ -122,17 +121,14 @@ class ShardRows:
             self._commits.batch.repair[data_id, position] = owner
         self._commits.schedule()
 
-    async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, bool]:
-        """Returns the length of the repair queue, and whether the drive holds hints for other drives.
+    async def count_missing_shards(self, without: Collection[DataId]) -> tuple[int, Backlog]:
+        """Returns the length of the repair queue, and the age of that queue and of the hints for other drives.
 
         The bodies in `without` are not counted. Hints on system registers are ignored too, because these registers have
         no shards, and the hints of a former system set are never requested. Raises DriveError.
         """
         return await self.read(
-            lambda index: (
-                index.count_missing_shards(without),
-                bool(index.hints_after(AFTER_SYSTEM, None, 1)),
-            )
+            lambda index: (index.count_missing_shards(without), index.backlog(without))
         )
 
     async def collect(

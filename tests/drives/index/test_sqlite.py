@@ -210,6 +210,7 @@ def everything_in(index):
         "uploads": index.uploads(first, last, 99),
         "shards": [index.shards_of(d) for d in data],
         "totals": index.totals([BucketId(b"x" * 16), BUCKET]),
+        "backlog": [index.backlog(data[:count]) for count in (0, 2)],
         "heal": index.count("heal"),
         "hints": index.hints_after(first, None, 99),
         "garbage": sorted(index.due_garbage(99, 99)),

@@ -7,8 +7,10 @@ import attrs
 from msgspec.structs import replace
 
 from cluster.base.clock import Ballot
-from cluster.base.ids import BucketId, DataId, RowKey
+from cluster.base.ids import BucketId, DataId, RowKey, data_id_hlc
+from cluster.drives.drive import Backlog
 from cluster.drives.index.rows import (
+    NOT_STAGED,
     ROWS_PASSED,
     Batch,
     CheckKind,
@@ -20,7 +22,7 @@ from cluster.drives.index.rows import (
 from cluster.register.acceptor import Control
 from cluster.register.anti_entropy import RowAt
 from cluster.register.counts import NO_COUNTS, Counts, add_counts
-from cluster.register.keys import bucket_of
+from cluster.register.keys import AFTER_SYSTEM, bucket_of
 from cluster.register.messages import CHOSEN, ScanRow, Skip
 from cluster.register.records import INLINE_LIMIT
 
@@ -96,7 +98,7 @@ class MemoryIndex:
             self.shards.pop(key, None)
         for key, owner in batch.repair.items():
             if key not in self.shards:
-                self.heal.setdefault(key, (owner, "not staged at commit"))
+                self.heal.setdefault(key, (owner, NOT_STAGED))
         for key, why in batch.heal.items():
             if why is None:
                 self.heal.pop(key, None)
@@ -292,6 +294,15 @@ class MemoryIndex:
     def count_missing_shards(self, without: Collection[DataId]) -> int:
         """See IndexReads."""
         return sum(data_id not in without for data_id, _ in self.heal)
+
+    def backlog(self, without: Collection[DataId]) -> Backlog:
+        """See IndexReads."""
+        hinted = [row for row in self.hints if row > AFTER_SYSTEM]
+        written = [self.rows[row].ballot.hlc for row in hinted if row in self.rows]
+        queued = [data_id_hlc(data_id) for data_id, _ in self.heal if data_id not in without]
+        is_damaged = any(reason != NOT_STAGED for _, reason in self.heal.values())
+        repair_ms = 0 if is_damaged else min(queued, default=0)
+        return Backlog(len(hinted), min(written, default=0), repair_ms)
 
     def spare_bytes(self) -> int:
         """See IndexReads. Dictionaries keep no space of deleted rows."""

@@ -1,0 +1,80 @@
+"""Tells the lag of a busy drive from missing data, so that the status of a healthy store is steady under load.
+
+A write does not wait for the slowest drive. Under constant load, some drive therefore nearly always lacks one of the
+latest writes, and gets it seconds later. Such a write is reported separately, as catching up. It counts as missing if
+it is older than RECENT_MS, or if it is from before a drive's return to service.
+"""
+
+from collections.abc import Callable, Sequence
+
+import trio
+from msgspec.structs import replace
+
+from cluster.base.ids import DriveId
+from cluster.drives.drive import DriveState, DriveStatus
+from cluster.node.core import Core
+
+RECENT_MS = 30_000  # as long as a PUT keeps sending a shard to a slow drive
+_WATCH_SECONDS = 0.5
+_NOTICE_MS = 2000  # how much later than this node another one may use a drive that has returned
+
+
+class RecentWrites:
+    """Remembers when this node last saw each drive out of service, in hybrid time."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._out_at: dict[DriveId, int] = {}
+
+    async def watch(self) -> None:
+        """Samples the states of the drives, without any I/O. Runs until cancelled."""
+        while True:
+            self._sample()
+            await trio.sleep(_WATCH_SECONDS)
+
+    def discount(self, drives: Sequence[DriveStatus]) -> tuple[list[DriveStatus], int]:
+        """See discount_recent_writes."""
+        now_ms = self._sample()
+
+        def recent_after(drive: DriveId) -> int:
+            return max(now_ms - RECENT_MS, self._out_at.get(drive, now_ms) + _NOTICE_MS)
+
+        sets = [[one.drive for one in some.positions] for some in self._core.layout.sets]
+        return discount_recent_writes(drives, sets, recent_after)
+
+    def _sample(self) -> int:
+        core, before = self._core, self._out_at
+        now_ms, self._out_at = core.clock.tick().hlc, {}
+        for erasure_set in core.layout.sets:
+            for drive in core.layout_drives.drives_of(erasure_set.set_id):
+                is_out = drive.state is not DriveState.ACTIVE
+                self._out_at[drive.drive_id] = (
+                    now_ms if is_out else before.get(drive.drive_id, now_ms)
+                )
+        return now_ms
+
+
+def discount_recent_writes(
+    drives: Sequence[DriveStatus],
+    sets: Sequence[Sequence[DriveId]],
+    recent_after: Callable[[DriveId], int],
+) -> tuple[list[DriveStatus], int]:
+    """Returns the statuses without the backlogs that consist only of recent writes, and about how many those are. Pure.
+
+    `recent_after` returns the hybrid time after which a write that a drive lacks is merely on its way.
+    """
+    by_id, catching_up = {drive.drive: drive for drive in drives}, 0
+    for members in sets:
+        hints_after = max(map(recent_after, members))  # a hint may be for any drive of the set
+        repairs = hints = 0
+        for drive in [by_id[one] for one in members if one in by_id]:
+            backlog, discounted = drive.backlog, drive
+            if drive.missing_shards and backlog.oldest_repair_ms > recent_after(drive.drive):
+                repairs += drive.missing_shards
+                discounted = replace(discounted, missing_shards=0)
+            if drive.holds_hints and backlog.oldest_hint_ms > hints_after:
+                hints = max(hints, backlog.hints)  # all drives that have the row hold the same hint
+                discounted = replace(discounted, holds_hints=False)
+            by_id[drive.drive] = discounted
+        catching_up += repairs + hints
+    return [by_id[drive.drive] for drive in drives], catching_up
