@@ -94,7 +94,7 @@ class WriteRow(_Decision, frozen=True):
     missed: bool  # this drive missed states between the replaced one and this one
     ceiling_ms: int | None
     drop_bodies: frozenset[BodyId]  # body rows of the replaced state that the new one does not use
-    repair: tuple[Part, ...]  # parts whose shards must enter this drive's repair queue
+    repair: tuple[Part, ...]  # their shards enter the repair queue, unless the drive has them
     # Versions with shards that the new state drops. Empty unless the replaced state was known to be chosen.
     superseded: tuple[Version, ...]
     names_data: bool  # whether the new or the replaced state refers to shards
@@ -255,9 +255,7 @@ class Acceptor:
             # Versions that return from a spill register may also be new to this drive.
             is_new = missed or _adds_older_versions(held.state, message.state, ballot)
             parts = all_parts(message.state) if is_new else introduced_parts(message.state, ballot)
-            repair = self._missing_parts(
-                (*parts, *_parts_in_new_lists(message, bodies_held)), missed=is_new
-            )
+            repair = self._own_parts((*parts, *_parts_in_new_lists(message, bodies_held)))
         held_data = bool(held.state.versions) and held.state.names_data
         return WriteRow(
             message=message,
@@ -322,9 +320,7 @@ class Acceptor:
             missed=True,
             ceiling_ms=self._raise_ceiling(ballot),
             drop_bodies=frozenset(bodies_held) - needed,
-            repair=self._missing_parts(
-                (*all_parts(state), *_parts_in_new_lists(message, bodies_held)), missed=True
-            ),
+            repair=self._own_parts((*all_parts(state), *_parts_in_new_lists(message, bodies_held))),
             superseded=_superseded(held, state),
             names_data=state.names_data or held.state.names_data,
         )
@@ -372,16 +368,13 @@ class Acceptor:
                         return True
         return False
 
-    def _missing_parts(self, parts: Iterable[Part], *, missed: bool) -> tuple[Part, ...]:
-        """Returns the parts whose shard belongs on this drive, but may be missing.
+    def _own_parts(self, parts: Iterable[Part]) -> tuple[Part, ...]:
+        """Returns the parts whose shard belongs on this drive.
 
-        If the drive `missed` states, `Part.staged` is ignored: it may describe the previous drive at this position.
+        `Part.staged` does not prove that the drive has a shard. It may describe the previous drive at this position, or
+        a file whose index row was lost in a crash.
         """
-        return tuple(
-            part
-            for part in parts
-            if part.set_id == self.set_id and (missed or not part.staged >> self.position & 1)
-        )
+        return tuple(part for part in parts if part.set_id == self.set_id)
 
     def learn(self, message: Learn, held: Register | object) -> MarkChosen | None:
         """Decides a LEARN. Returns None if the row is already marked as chosen, or is not at that ballot."""

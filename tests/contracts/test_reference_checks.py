@@ -208,6 +208,7 @@ async def test_a_new_drive_waits_for_undecided_bodies_but_not_for_those_of_faile
         await drive.check_references([check(header(1), at(bench, 2))])  # a record has come
         assert await checks.has_undecided()
         await stage(drive, header(1), SMALL)  # on a busy store some check is always due
+        await drive.stat_shard(header(1).data_id, 0)  # waits for the shard's row
         assert not await checks.has_undecided()
 
 

@@ -15,10 +15,11 @@ import trio
 from cluster.base.clock import BALLOT_ZERO, Ballot
 from cluster.base.ids import BucketId, new_data_id
 from cluster.drives.drive import DriveError
-from cluster.drives.local import format as drive_format
+from cluster.drives.local import format as drive_format, reconciler
 from cluster.drives.local.drive import open_local_drive
 from cluster.drives.local.file_ops import FileOps
 from cluster.drives.local.settings import DriveSettings
+from cluster.drives.local.shards.files import FANOUT
 from cluster.drives.rows import register_rows
 from cluster.drives.slots.start_plan import format_drives, mark_formed, plan_drives
 from cluster.erasure.codec import CODEC
@@ -30,7 +31,13 @@ from tests.powercut.recorder import Log, RecordingFiles, RecordingVFS, materiali
 from tests.sim.run import SimRuntime
 
 BUCKET = BucketId(b"b" * 16)
-MUTANTS = ("no-file-sync", "no-directory-sync", "early-acknowledgement", "no-log-sync")
+MUTANTS = (
+    "no-file-sync",
+    "no-directory-sync",
+    "early-acknowledgement",
+    "no-log-sync",
+    "no-reconciler",
+)
 SETTINGS = DriveSettings(
     checkpoint_bytes=64 << 10,
     free_seconds=0.02,
@@ -104,14 +111,22 @@ async def workload(drive, log, numbers=range(1, 13)):
         log.add("ack", data=b"row:%d:%d" % (number % 5, number))
         size = (4000, 150_000)[number % 2]
         payload = body_of(number, size)
-        for _ in range(1 + (number % 3 == 0)):  # some are written again, as a repair does
-            stage = drive.open_stage(header_of(number), size)
+        for is_repair in (False, True)[: 1 + (number % 3 == 0)]:
+            stage = drive.open_stage(header_of(number), size, for_repair=is_repair)
             blocks = [payload[at : at + 65536] for at in range(0, size, 65536)]
             before = len(blocks) if number % 4 < 2 else 0  # the others come with the close
             if before:
                 await stage.write(blocks)
             await stage.close(bytes(16), blocks[before:])
             log.add("ack", data=b"shard:%d:%d" % (number, size))
+
+
+async def reconciled(drive):
+    """Waits until the files that were acknowledged before their rows were committed have their rows again."""
+    with trio.fail_after(60):
+        while drive._reconciler._directory < FANOUT:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+    await drive._commits.drain()
 
 
 async def verify(root, form, acks):
@@ -149,6 +164,8 @@ async def verify(root, form, acks):
                 except DriveError as error:
                     raise AssertionError(f"shard {number}: {error!r}") from error
                 assert b"".join(blocks) == body_of(number, size)
+                if await drive.stat_shard(header_of(number).data_id, 0) is None:
+                    await reconciled(drive)
                 assert await drive.stat_shard(header_of(number).data_id, 0) == size, (
                     f"shard {number} has lost its row"
                 )
@@ -163,6 +180,8 @@ def mutate(mutant):
         register_rows.RegisterRows.reply_when_durable = lambda self, seq, reply, answer: reply(
             answer
         )
+    elif mutant == "no-reconciler":
+        reconciler.list_directory = lambda root, number: iter(())
     elif mutant == "no-log-sync":
         from tests.powercut.recorder import RecordingFile
 

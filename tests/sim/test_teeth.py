@@ -35,8 +35,8 @@ def test_a_body_that_is_named_before_enough_shards_are_durable(monkeypatch):
 def test_a_shard_that_changes_under_its_name(monkeypatch):
     keep_shard = MemoryDrive.keep_shard
 
-    async def rewrite(self, header, shard):
-        await keep_shard(self, header, shard)
+    async def rewrite(self, header, shard, **how):
+        await keep_shard(self, header, shard, **how)
         key = (header.data_id, header.position)
         for other in self.disk.shards.keys() - {key}:
             self.disk.shards[other] = shard
@@ -89,7 +89,7 @@ def test_a_drive_that_answers_though_it_has_failed(monkeypatch):
 
 
 def test_a_shard_that_nobody_owes(monkeypatch):
-    monkeypatch.setattr(Acceptor, "_missing_parts", lambda self, parts, missed: ())
+    monkeypatch.setattr(Acceptor, "_own_parts", lambda self, parts: ())
     find_violation(cluster.scenario, range(20), "I17")
 
 

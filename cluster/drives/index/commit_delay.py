@@ -77,13 +77,13 @@ class SharedAlarm:
                 call()
 
 
-_alarm: trio.lowlevel.RunVar[SharedAlarm] = trio.lowlevel.RunVar("alarm")
+_alarms: trio.lowlevel.RunVar[tuple[SharedAlarm, SharedAlarm]] = trio.lowlevel.RunVar("alarms")
 
 
-def shared_alarm() -> SharedAlarm:
-    """Returns the alarm of the running event loop."""
+def shared_alarms() -> tuple[SharedAlarm, SharedAlarm]:
+    """Returns the alarms of the running event loop: one for delayed commits, and one for deferred changes."""
     try:
-        return _alarm.get()
+        return _alarms.get()
     except LookupError:
-        _alarm.set(SharedAlarm())
-        return _alarm.get()
+        _alarms.set((SharedAlarm(), SharedAlarm()))
+        return _alarms.get()

@@ -12,7 +12,7 @@ from typing import TypeAlias
 import trio
 
 from cluster.drives.drive import CommitWatermark
-from cluster.drives.index.commit_delay import CommitDelay, shared_alarm
+from cluster.drives.index.commit_delay import CommitDelay, shared_alarms
 from cluster.drives.index.rows import Batch
 
 MAX_BATCH_OPERATIONS = 4096  # beyond this, the drive rejects requests as overloaded
@@ -20,6 +20,7 @@ COMMIT_SEQ = "commit_seq"  # control value: the number of the last durable batch
 ROLLBACK = "forgot"  # control value that records the loss of durable batches
 _EARLY_COMMIT_OPERATIONS = 16  # operations; larger batches barely reduce the cost of each
 _SECOND_COMMIT_OPERATIONS = 64  # operations that justify a second commit within one tick
+_DEFER_SECONDS = 0.1  # the longest that a deferred change waits for another one
 _LATENCY_WEIGHT = 1 / 8  # weight of the latest commit in the moving average
 
 OnCommitted: TypeAlias = Callable[[Batch, str], None]  # arguments: batch, error or ""
@@ -75,7 +76,8 @@ class GroupCommit:
         self._begin, self._soon = begin, soon
         self._on_failure = on_failure
         self._is_scheduled = False
-        self._delay, self._alarm = CommitDelay(), shared_alarm()
+        self._delay = CommitDelay()
+        self._alarm, self._deferral_alarm = shared_alarms()
         self.in_flight: Batch | None = None
         self._unannounced: list[Batch] = []  # durable batches whose waiters are not yet notified
         self.seconds = 0.0  # exponential moving average of the commit latency
@@ -107,13 +109,18 @@ class GroupCommit:
     @property
     def newest(self) -> int:
         """The number of the last non-empty batch. Once it is durable, so are all changes made so far."""
-        return self.seq if self.batch.operations else self.seq - 1
+        return self.seq if self.batch.operations or self.batch.has_deferred else self.seq - 1
 
     def schedule(self) -> None:
         """Counts a change to `batch`, and schedules its commit for after this tick and any commit in flight."""
         self.batch.operations += 1
         if self.in_flight is None and not self._is_scheduled and not self._waits_for_writers():
             self._launch_soon()
+
+    def defer(self) -> None:
+        """Notes a change to `batch` that nobody waits for. It starts a commit only if no other change does so soon."""
+        self.batch.has_deferred = True
+        self._deferral_alarm.add(self.schedule, _DEFER_SECONDS)
 
     def _launch_soon(self) -> None:
         self._is_scheduled = True
@@ -168,6 +175,7 @@ class GroupCommit:
             and (self.batch.operations or self.batch.done)
         ):
             self.in_flight, self.batch = self.batch, Batch()
+            self._deferral_alarm.discard(self.schedule)
             self.in_flight.ctl[COMMIT_SEQ] = b"%d" % self.seq
             if self.in_flight.brings_work:
                 self.last_with_work = self.seq
@@ -201,6 +209,7 @@ class GroupCommit:
             return
         self.failed = reason
         self._alarm.discard(self._launch_soon)
+        self._deferral_alarm.discard(self.schedule)
         lost = [call for batch in self._unannounced for call in batch.done]
         lost += [] if self.in_flight is None else self.in_flight.done  # it may never return
         lost += self.batch.done
@@ -210,7 +219,7 @@ class GroupCommit:
 
     async def drain(self) -> None:
         """Waits until all changes are either durable or lost."""
-        while not self.failed and (self.in_flight is not None or self.batch.operations):
+        while not self.failed and self.newest > self.durable:
             await self.committed(self.newest)
 
     async def wait_beyond(self, seq: int) -> None:

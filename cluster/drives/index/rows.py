@@ -101,6 +101,7 @@ class Batch:
     done: list[Callable[[bool], None]] = attrs.field(
         factory=list
     )  # called with whether the batch is durable
+    has_deferred: bool = False  # see GroupCommit.defer
     operations: int = 0
     begun: float = 0.0  # when its commit began, in Trio's time
     is_written: bool = False  # set by the writer thread once the batch is durable

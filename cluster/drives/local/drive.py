@@ -57,6 +57,7 @@ from cluster.drives.running import DiskFaultInjector, InjectedDiskFault, inject_
 from cluster.drives.throttle import DriveLoad
 from cluster.erasure.shard_format import ShardHeader
 from cluster.register.acceptor import Acceptor
+from cluster.register.anti_entropy import FindLacking
 from cluster.register.messages import Failed, NotVoting, ReplyTo, Request
 from cluster.register.remote_bodies import ReferenceCheck
 
@@ -264,6 +265,8 @@ class LocalDrive:
     def submit(self, request: Request, reply: ReplyTo) -> None:
         """See Drive."""
         if self.health.state in ANSWERING:
+            if isinstance(request, FindLacking):
+                self._reconciler.advance(request.data, self._acceptor.position)
             self._registers.handle(request, reply)
         elif self._commits.failed:
             reply(Failed(self.reason))
@@ -286,6 +289,7 @@ class LocalDrive:
         return LocalStage(
             self.root, self._cluster, header, health=self.health, rows=self._rows, threads=self._threads,
             files=self._files, discard_later=self.tasks.discard_later, writing=self._writing, states=states,
+            awaits_record=header.home is None and not for_repair,
         )  # fmt: skip
 
     async def read_blocks(

@@ -1,8 +1,7 @@
 """Finds, in the background, the shard files that a crash left without a row in the index.
 
-An incomplete file is removed, since no object can reference it. A complete file gets a row, because the absence of a
-row does not prove that the shard is unreferenced. The scrubber later checks its references like those of any other
-shard.
+An incomplete file is removed, since it was never reported as durable. A complete file gets a row, because it may have
+been (ADR 34). The scrubber later checks its references like those of any other shard.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,12 +22,14 @@ from cluster.drives.local.shards.files import (
     FANOUT,
     REPAIR_SUFFIX,
     list_directory,
+    shard_path,
     verify_unknown_shard,
 )
 from cluster.drives.rows.shards import ShardKey, ShardRows
 from cluster.drives.throttle import Priority, Throttle
 
 _FILES_AT_A_TIME = 256
+_MAX_WANTED = 4096  # shards that wait to be reconciled ahead of the scan
 _SAVE_SECONDS = 10.0  # interval at which progress is saved
 
 File: TypeAlias = tuple[DataId, int, Path]
@@ -59,6 +60,12 @@ class Reconciler:
         self._find_stages = find_stages
         self._directory, self._saved_at = begin_at, trio.current_time()
         self._throttle = throttle
+        self._wanted: set[ShardKey] = set()
+
+    def advance(self, data: Sequence[DataId], position: int) -> None:
+        """Reconciles these shards ahead of the scan. Without their rows, their bodies would seem to be lost."""
+        if self._directory < FANOUT and len(self._wanted) < _MAX_WANTED:
+            self._wanted.update((data_id, position) for data_id in data)
 
     async def run(self) -> None:
         """Reconciles the remaining directories and then sleeps forever.
@@ -69,6 +76,9 @@ class Reconciler:
             files = list_directory(self._root, self._directory)
             while some := await self._threads.run(partial(_next_files, files)):
                 begun = trio.current_time()
+                wanted, self._wanted = self._wanted, set()
+                ahead = [(*shard, shard_path(self._root, *shard)) for shard in wanted]
+                await self._reconcile(ahead)
                 await self._reconcile(some)
                 await self._throttle.pause(Priority.CLEANUP, begun)
             self._directory += 1
@@ -83,6 +93,9 @@ class Reconciler:
         # read.
         stages = self._find_stages()
         files = [file for file in files if file[:2] not in stages]
+        if not files:
+            return
+        await self._rows.commit_deferred()
         known = await self._rows.read(
             lambda index: {(d, p) for d, p, _ in files if index.shard(d, p) is not None}
         )

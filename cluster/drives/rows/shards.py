@@ -1,6 +1,6 @@
 """The index rows that track a drive's shards as present, queued for repair, or garbage.
 
-A shard counts as stored once its row is durable.
+A small shard is stored once its row is durable. A file is durable by itself, and its row may follow (ADR 34).
 """
 
 import sys
@@ -49,6 +49,7 @@ class ShardRows:
         self._no_garbage = KnownEmpty(commits)
         self._removing: set[ShardKey] = set()
         self.on_damage: Callable[[str], None] = lambda _: None  # gets why a shard was unreadable
+        self._deferred_seq = 0  # the last batch with a deferred row
 
     async def read(self, work: Callable[[IndexReads], _T]) -> _T:
         """Runs a read on the index. Raises DriveError."""
@@ -56,6 +57,7 @@ class ShardRows:
 
     async def find(self, data_id: DataId, position: int) -> ShardRow | None:
         """Returns the row of a durable shard, or None. Raises DriveError."""
+        await self.commit_deferred()
         return await self.read(lambda index: index.shard(data_id, position))
 
     async def add(
@@ -84,15 +86,34 @@ class ShardRows:
         if not is_durable:
             raise DriveError(commits.failed)
 
+    def add_deferred(self, row: ShardRow) -> None:
+        """Adds the row of a durable file to the next commit, usually that of the shard's record. Raises DriveError.
+
+        If a crash loses the row, the reconciler restores it from the file.
+        """
+        if self._commits.failed:
+            raise DriveError(self._commits.failed)
+        self._put(row, "")
+        self._deferred_seq = self._commits.seq
+        self._commits.defer()
+
+    async def commit_deferred(self) -> None:
+        """Waits until reads of the index see all shards that were reported as durable."""
+        if self._deferred_seq > self._commits.durable:
+            await self._commits.committed(self._deferred_seq)
+
     def restore(self, row: ShardRow, corruption: str) -> None:
         """Adds a shard's row to the open batch, and queues the shard for repair if `corruption` is not empty."""
+        self._put(row, corruption)
+        self._commits.schedule()
+
+    def _put(self, row: ShardRow, corruption: str) -> None:
         batch = self._commits.batch
         batch.shards.append(row)
         _WRITTEN.add(row.payload_bytes)
         if row.home is not None:
             self._registers.reference_checks.on_staged(row, row.home)
         batch.heal[row.data_id, row.position] = (row.owner, corruption) if corruption else None
-        self._commits.schedule()
 
     def withdraw(self, row: ShardRow, reason: str) -> None:
         """Deletes a shard's row in the open batch, and queues the shard for repair."""
@@ -127,6 +148,7 @@ class ShardRows:
         The bodies in `without` are not counted. Hints on system registers are ignored too, because these registers have
         no shards, and the hints of a former system set are never requested. Raises DriveError.
         """
+        await self.commit_deferred()
         return await self.read(
             lambda index: (index.count_missing_shards(without), index.backlog(without))
         )

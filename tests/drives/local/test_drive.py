@@ -19,13 +19,15 @@ from cluster.drives.drive import (
     ShardCorruptError,
     ShardMissingError,
 )
+from cluster.drives.index import group_commit
 from cluster.drives.index.group_commit import MAX_BATCH_OPERATIONS
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
+from cluster.drives.local import reconciler
 from cluster.drives.local.directory import RECONCILED
 from cluster.drives.local.shards.files import list_shards, shard_path
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows import chosen_flags, superseded
-from cluster.register.anti_entropy import CheckPage, ListChecks
+from cluster.register.anti_entropy import CheckPage, FindLacking, ListChecks
 from cluster.register.keys import object_row, part_row
 from cluster.register.messages import CHOSEN, Accepted, Done, Failed, Page, Promise, Scan, Value
 from cluster.register.records import BodyId, KeyState
@@ -389,7 +391,7 @@ async def test_too_many_waiting_operations_are_refused_at_once(bench):
 async def test_a_stage_that_comes_to_nothing_leaves_no_file_and_no_row(bench, how):
     shard = header()
     async with bench.open() as drive:
-        writing = drive.open_stage(shard, 0)
+        writing = drive.open_stage(shard, 0, for_repair=how == "cancel")  # which waits for its row
         await writing.write(LARGE)
         assert files_of(bench) == {shard_path(bench.root, shard.data_id, 0).name}
         match how:
@@ -698,3 +700,53 @@ async def test_a_copy_of_the_directory_is_a_drive_like_the_first(bench, tmp_path
     async with bench.open() as drive:
         assert drive.directory.was_clean
         assert (await expect(drive, query(), Value)).register.ballot == ballot
+
+
+@pytest.fixture
+def rows_wait_for_their_record(monkeypatch):
+    monkeypatch.setattr(group_commit, "_DEFER_SECONDS", 600.0)
+
+
+@pytest.mark.usefixtures("rows_wait_for_their_record")
+async def test_the_row_of_a_file_shares_the_commit_of_its_record(bench):
+    async with bench.open() as drive:
+        batches, apply = [], drive.directory.writer.apply
+        drive.directory.writer.apply = lambda batch: (batches.append(batch), apply(batch))
+        ballot = at(bench, 1)
+        await stage(drive, header(1, ballot), LARGE)
+        await expect(drive, accept(ballot, stored(ballot, header(1, ballot))), Accepted)
+        assert [(len(b.shards), len(b.heads)) for b in batches if b.shards or b.heads] == [(1, 1)]
+        assert (await drive.status()).missing_shards == 0
+
+
+async def test_the_row_of_a_file_is_committed_without_a_record_too(bench):
+    async with bench.open() as drive:
+        await stage(drive, header(), LARGE)
+        await until(lambda: not drive._commits.batch.shards)
+
+
+@pytest.mark.usefixtures("rows_wait_for_their_record")
+@pytest.mark.parametrize("is_intact", [True, False])
+async def test_a_file_that_lost_its_row_is_queued_for_repair_until_it_is_found(
+    bench, monkeypatch, is_intact
+):
+    """The scan of the reconciler never ends here, and never reaches the file."""
+    ballot = at(bench, 1)
+    shard = header(1, ballot)
+    async with bench.open() as drive:
+        await stage(drive, shard, LARGE)
+        bench.crash()
+    if not is_intact:
+        shard_path(bench.root, shard.data_id, 0).write_bytes(b"")
+    other = header(2).data_id, 0, bench.root / "gone"
+    monkeypatch.setattr(reconciler, "_next_files", lambda _: [other])
+    async with bench.open() as drive:
+        await expect(drive, accept(at(bench, 2), stored(at(bench, 2), shard, staged=1)), Accepted)
+        assert (await drive.status()).missing_shards == 1
+
+        async def is_reconciled():
+            found = await ask(drive, FindLacking(data=[shard.data_id], epoch=1))
+            return not found.data if is_intact else not files_of(bench)
+
+        await until(is_reconciled)
+        assert (await drive.status()).missing_shards == (0 if is_intact else 1)

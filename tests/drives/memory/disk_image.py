@@ -5,6 +5,7 @@ from random import Random
 import attrs
 
 from cluster.base.ids import DataId
+from cluster.drives.index.rows import ShardRow
 from tests.drives.memory.index import MemoryIndex
 
 
@@ -14,11 +15,12 @@ class StoredShard:
 
     blocks: list[tuple[bytes, bytes]]
     digests: bytes
+    row: ShardRow  # what the file says about itself
 
 
 @attrs.define
 class DiskImage:
-    """The index and the shard files. As on a real drive, a shard exists once its row is in the index."""
+    """The index and the shard files. As on a real drive, a file may lack its row until it is reconciled."""
 
     index: MemoryIndex = attrs.field(factory=MemoryIndex)
     shards: dict[tuple[DataId, int], StoredShard] = attrs.field(factory=dict)
@@ -26,14 +28,13 @@ class DiskImage:
 
     def holds(self, data_id: DataId, position: int) -> bool:
         """Whether the drive holds a durable shard, intact or not."""
-        key = (data_id, position)
-        return key in self.index.shards and key in self.shards
+        return (data_id, position) in self.shards
 
     def _readable(self) -> list[StoredShard]:
         return [
             shard
-            for key, shard in sorted(self.shards.items(), key=lambda item: item[0])
-            if shard.blocks and key in self.index.shards
+            for _, shard in sorted(self.shards.items(), key=lambda item: item[0])
+            if shard.blocks
         ]
 
     def tear(self, rng: Random) -> None:

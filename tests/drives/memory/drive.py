@@ -50,6 +50,7 @@ from tests.drives.memory.disk_image import DiskImage, StoredShard
 
 _COLLECT_BATCH = 256
 _NOTICE_SECONDS = 0.0  # until the event loop hears of a commit; the simulator lengthens it
+_RECONCILE_SECONDS = 2.0
 _ALL_BODIES = DataId(bytes(16)), DataId(b"\xff" * 16)
 
 
@@ -213,6 +214,17 @@ class MemoryDrive:
         # This ends the waiting stages. Replies to requests from before the restart are dropped.
         commits.fail("the drive restarted")
         reads.fail("the drive restarted")
+        if self.disk.shards.keys() - self.disk.index.shards.keys():
+            self._nursery.start_soon(self._reconcile, self._starts)
+
+    async def _reconcile(self, start: int) -> None:
+        """Restores the rows that files have lost, late enough for records to arrive first. See Reconciler."""
+        await self._wait(_RECONCILE_SECONDS)
+        await self._rows.commit_deferred()
+        if start == self._starts and not self._commits.failed:
+            for key, shard in sorted(self.disk.shards.items(), key=lambda item: item[0]):
+                if key not in self.disk.index.shards and key not in self.writing:
+                    self._rows.restore(shard.row, "")
 
     def fail(self, reason: str) -> None:
         """Take the drive out of service, until `reopen`."""
@@ -301,7 +313,7 @@ class MemoryDrive:
         self.check_writable()
         if (header.data_id, header.position) in self.writing:
             raise DriveError(BEING_WRITTEN)
-        return _MemoryStage(self, header)
+        return _MemoryStage(self, header, for_repair=for_repair)
 
     def check_writable(self) -> None:
         """Raise DriveFullError or DriveError if the drive takes no shards now."""
@@ -315,18 +327,36 @@ class MemoryDrive:
         if self.faults.hung or self._state not in STAGING:
             await _hang()
 
-    async def keep_shard(self, header: ShardHeader, shard: StoredShard) -> None:
-        """Store a shard durably. Raises DriveError."""
-        key = (header.data_id, header.position)
+    async def keep_shard(
+        self, header: ShardHeader, shard: StoredShard, *, for_repair: bool
+    ) -> None:
+        """Store a shard durably, as a file of a real drive. Raises DriveError."""
+        key, writing = (header.data_id, header.position), self.writing
+        awaits_record = header.home is None and not for_repair
+        if awaits_record:
+            await self._sync_file(key)
         self.disk.shards[key] = shard
         if self.faults.fsync_lies:
             self.disk.unsynced.add(key)
-        row = ShardRow(
-            data_id=header.data_id, position=header.position, owner=header.owner,
-            payload_bytes=sum(len(payload) for payload, _ in shard.blocks), home=header.home,
-        )  # fmt: skip
-        await self._rows.add(row, None, partial(self._take_back, key, self.writing))
-        self.writing.discard(key)
+        if awaits_record:
+            self._rows.add_deferred(shard.row)
+        else:
+            await self._rows.add(shard.row, None, partial(self._take_back, key, writing))
+        writing.discard(key)
+
+    async def _sync_file(self, key: ShardKey) -> None:
+        start, writing = self._starts, self.writing
+        try:
+            await self._wait(self.faults.commit_seconds)
+        except trio.Cancelled:
+            writing.discard(key)
+            raise
+        if start != self._starts:
+            raise DriveError("the drive restarted")
+        if self.faults.fsync_fails or self.hits_eio():
+            self.fail("fsync failed")
+        if self._commits.failed:
+            raise DriveError(self._commits.failed)
 
     def _take_back(self, key: ShardKey, writing: set[ShardKey]) -> None:
         self.disk.shards.pop(key, None)
@@ -361,11 +391,12 @@ class MemoryDrive:
         await self._wait(self.faults.read_seconds)
         if self._state not in ANSWERING:
             raise DriveError(self.reason)
-        if self.disk.index.shard(header.data_id, header.position) is None:
+        key = (header.data_id, header.position)
+        if key not in self.disk.shards and key not in self.disk.index.shards:
             raise ShardMissingError("missing")
         if self.faults.reads_fail:
             raise self._report_corrupt(header, "input/output error")
-        shard = self.disk.shards.get((header.data_id, header.position))
+        shard = self.disk.shards.get(key)
         if shard is None:
             self.report_bad_shard(header, "lost")
             raise ShardMissingError("lost")
@@ -380,6 +411,7 @@ class MemoryDrive:
 
     async def stat_shard(self, data_id: DataId, position: int) -> int | None:
         """See Drive."""
+        await self._rows.commit_deferred()
         row = self.disk.index.shard(data_id, position)
         is_here = row is not None and self.disk.holds(data_id, position)
         return row.payload_bytes if row is not None and is_here else None
@@ -408,6 +440,7 @@ class MemoryDrive:
 
     async def status(self) -> DriveStatus:
         """See Drive."""
+        await self._rows.commit_deferred()
         return DriveStatus(
             drive=self.drive_id, path="memory", set_id=self._set_id, position=self._position, state=self.state,
             reason=self.reason, usage=DriveUsage(total=1 << 40, free=1 << 39, available=1 << 39),
@@ -420,8 +453,8 @@ class MemoryDrive:
 class _MemoryStage:
     """See cluster.drives.drive.Stage."""
 
-    def __init__(self, drive: MemoryDrive, header: ShardHeader) -> None:
-        self._drive, self._header = drive, header
+    def __init__(self, drive: MemoryDrive, header: ShardHeader, *, for_repair: bool) -> None:
+        self._drive, self._header, self._for_repair = drive, header, for_repair
         self._blocks: list[tuple[bytes, bytes]] = []
         self._writing = drive.writing  # of this start of the drive
         self._writing.add((header.data_id, header.position))
@@ -445,7 +478,13 @@ class _MemoryStage:
             await self.write(last)
         await self._drive.hang_if_out()
         self._is_kept = True
-        await self._drive.keep_shard(self._header, StoredShard(self._blocks, digests))
+        header = self._header
+        row = ShardRow(
+            data_id=header.data_id, position=header.position, owner=header.owner,
+            payload_bytes=sum(len(payload) for payload, _ in self._blocks), home=header.home,
+        )  # fmt: skip
+        shard = StoredShard(self._blocks, digests, row)
+        await self._drive.keep_shard(header, shard, for_repair=self._for_repair)
 
     def abort(self) -> None:
         """See Stage."""

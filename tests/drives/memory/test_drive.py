@@ -196,7 +196,7 @@ def test_a_shard_that_is_taken_back_is_never_called_present_and_is_owed(moment):
         async with bench.open() as drive:
             drive.faults.commit_seconds = 1.0
             shard = header()
-            writing = drive.open_stage(shard, 0)
+            writing = drive.open_stage(shard, 0, for_repair=True)
             await writing.write(BLOCKS)
             with trio.move_on_after(moment):
                 await writing.close(b"")
@@ -217,7 +217,7 @@ async def test_what_a_shard_owed_is_owed_again_when_it_is_taken_back(autojump_cl
         drive.report_bad_shard(shard, "missing")
         await trio.sleep(1)
         drive.faults.commit_seconds = 1.0
-        writing = drive.open_stage(shard, 0)
+        writing = drive.open_stage(shard, 0, for_repair=True)
         await writing.write(BLOCKS)
         with trio.move_on_after(0.3):
             await writing.close(b"")

@@ -3,7 +3,7 @@
 A file is written once, under its final name. The exception is the replacement for a corrupt shard, which has a
 temporary name until it is complete, because the intact blocks of the old file may still be needed.
 
-A shard exists only once its index row does. The row is committed after the file and its directory entry are durable.
+A shard is stored once its file and directory entry are durable. Its index row is committed only after that.
 The subdirectory is chosen by the timestamp bits of the data id, so that concurrent PUTs sync the same directory.
 """
 

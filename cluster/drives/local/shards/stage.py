@@ -1,4 +1,4 @@
-"""Writes one shard to a LocalDrive. The shard counts as stored once its index row is committed."""
+"""Writes one shard to a LocalDrive, either into its index or into a file."""
 
 import threading
 from collections.abc import Callable, Collection, Sequence
@@ -43,16 +43,18 @@ class LocalStage:
         discard_later: Callable[[Callable[[], None]], None],
         writing: set[ShardKey],
         states: Collection[DriveState] = STAGING,
+        awaits_record: bool = False,
     ) -> None:
-        """Registers the shard in `writing`, where it stays until it is committed or its row and file are removed.
+        """Registers the shard in `writing`, where it stays until it is stored or its row and file are removed.
 
         `discard_later` must arrange for its argument, which removes an aborted file, to run in a worker thread.
+        `awaits_record` says that this drive will soon commit the shard's record, so the row of a file can wait for that.
         """
         self._root, self._cluster, self._header = root, cluster, header
         self._health, self._rows, self._threads, self._files = health, rows, threads, files
         # The drive states in which this stage may continue. Once admitted, a shard may use half of the reserve.
         self._states = {*states, DriveState.READONLY}
-        self._discard_later = discard_later
+        self._discard_later, self._awaits_record = discard_later, awaits_record
         self._buffered: list[bytes] = []
         self._bytes = 0
         self._writer: ShardWriter | None = None
@@ -148,7 +150,12 @@ class LocalStage:
             data_id=header.data_id, position=header.position, owner=header.owner,
             payload_bytes=self._writer.payload_bytes, home=header.home,
         )  # fmt: skip
-        await self._commit(row, None)
+        if self._awaits_record:
+            self._is_over = True
+            self._rows.add_deferred(row)
+            self._release()
+        else:
+            await self._commit(row, None)
 
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
         try:
