@@ -748,5 +748,7 @@ async def test_a_file_that_lost_its_row_is_queued_for_repair_until_it_is_found(
             found = await ask(drive, FindLacking(data=[shard.data_id], epoch=1))
             return not found.data if is_intact else not files_of(bench)
 
-        await until(is_reconciled)
+        with trio.fail_after(60):
+            while not await is_reconciled():  # noqa: ASYNC110
+                await trio.sleep(0.01)
         assert (await drive.status()).missing_shards == (0 if is_intact else 1)
