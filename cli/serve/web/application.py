@@ -1,6 +1,7 @@
 """What all routes of the admin listener share: the client behind a proxy, errors in JSON, and security headers."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import aclosing
 from functools import partial
 
 from starlette.applications import Starlette
@@ -48,10 +49,11 @@ def head_of(request: Request) -> RequestHead:
 async def read_limited_body(request: Request) -> bytes:
     """Returns the whole body of a request. Raises AdminError (413) if it is too large for an admin request."""
     body = bytearray()
-    async for data in request.stream():
-        body += data
-        if len(body) > MAX_REQUEST_BYTES:
-            raise AdminError(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
+    async with aclosing(request.stream()) as stream:
+        async for data in stream:
+            body += data
+            if len(body) > MAX_REQUEST_BYTES:
+                raise AdminError(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
     return bytes(body)
 
 
@@ -65,6 +67,7 @@ def json_response(
 async def _answer(app: ASGIApp, scope: Scope, receive: Receive, send: Send) -> None:
     async def send_with_headers(message: Message) -> None:
         if message["type"] == "http.response.start":
+            message.setdefault("headers", [])
             headers = MutableHeaders(scope=message)
             for name, value in _DEFAULT_HEADERS.items():
                 headers.setdefault(name, value)

@@ -11,6 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
+import h11
 import hypercorn
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
@@ -65,7 +66,12 @@ class WebConnection:
         with self._scope, self._stream.socket:
             if tls is not None:
                 self.tls = await self._stream.start_tls(tls)
-            await TCPServer(wrapped, config, self._context, ConnectionState({}), stream).run()
+            try:
+                await TCPServer(wrapped, config, self._context, ConnectionState({}), stream).run()
+            except* h11.LocalProtocolError:
+                # Hypercorn answers a cancelled request with 500, even if its response has begun.
+                if not self._scope.cancel_called:
+                    raise
             if self._has_unread_body:
                 await linger(self._stream.socket)
 
@@ -182,6 +188,7 @@ class _LimitedStream:
                 data = bytes(await self._stream.receive_some(max_bytes))
         if not data:
             await self._connection.close_when_idle()
+            raise trio.ClosedResourceError
         return data
 
     async def send_eof(self) -> None:

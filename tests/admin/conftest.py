@@ -1,0 +1,27 @@
+import pytest
+
+from tests.admin.callers import LISTENING
+from tests.e2e.node import running_node
+from tests.s3.http.test_tls import make_files
+
+
+@pytest.fixture(scope="module")
+def certificates(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("certificates")
+    make_files(directory)
+    return directory
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory, certificates):
+    """A node that serves HTTPS with the files of `certificates`, and trusts loopback as a proxy."""
+    config = certificates / "storectl.toml"
+    config.write_text(
+        f'[s3]\ntls_certificate = "{certificates}/cert.pem"\ntls_key = "{certificates}/key.pem"\n'
+        'trusted_proxies = ["127.0.0.1"]\n'
+    )
+    arguments = (*LISTENING, "--config", str(config))
+    with running_node(tmp_path_factory.mktemp("node"), drives=3, arguments=arguments) as running:
+        yield running
+        assert running.stop() == 0
+        assert " bug " not in running.log.read_text()

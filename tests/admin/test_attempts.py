@@ -1,0 +1,33 @@
+"""The limits on failed attempts to sign in."""
+
+from cli.serve.web.attempts import ADDRESS_BURST, NAME_BURST, SECONDS_PER_ATTEMPT, SignInAttempts
+
+
+def test_an_address_gets_a_burst_and_then_a_steady_rate():
+    attempts = SignInAttempts()
+    for number in range(ADDRESS_BURST):
+        assert attempts.begin(f"name{number}", "2001:db8::1", 100) == 0
+    assert attempts.begin("other", "2001:db8::2", 100) == SECONDS_PER_ATTEMPT  # the same /64
+    assert attempts.begin("other", "10.0.0.1", 100) == 0
+    assert attempts.begin("other", "2001:db8::1", 100 + SECONDS_PER_ATTEMPT) == 0
+    assert attempts.begin("other", "2001:db8::1", 100 + SECONDS_PER_ATTEMPT) > 0
+
+
+def test_successes_are_not_counted_and_do_not_excuse_failures():
+    attempts = SignInAttempts()
+    for _ in range(ADDRESS_BURST - 1):
+        assert attempts.begin("victim", "10.0.0.1", 100) == 0
+        for _ in range(5):
+            assert attempts.begin("own", "10.0.0.1", 100) == 0
+            attempts.succeed("own", "10.0.0.1")
+    assert attempts.begin("victim", "10.0.0.1", 100) == 0
+    assert attempts.begin("victim", "10.0.0.1", 100) > 0
+
+
+def test_guessing_from_many_addresses_is_limited_and_does_not_lock_the_user_out():
+    attempts = SignInAttempts()
+    attempts.begin("ann", "192.168.0.1", 100)
+    attempts.succeed("ann", "192.168.0.1")
+    allowed = [attempts.begin("ann", f"10.0.0.{number}", 100) == 0 for number in range(100)]
+    assert sum(allowed) == NAME_BURST
+    assert attempts.begin("ann", "192.168.0.1", 100) == 0

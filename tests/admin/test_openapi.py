@@ -1,0 +1,46 @@
+"""The generated OpenAPI description is true: schemathesis sends valid and invalid requests to a real node."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.admin.callers import LISTENING, connect, signed_in
+from tests.e2e.forking import ROOT
+from tests.e2e.node import running_node
+
+pytestmark = pytest.mark.e2e
+
+
+def run_schemathesis(directory: Path, *options: str) -> None:
+    with running_node(directory / "node", drives=3, arguments=LISTENING) as node:
+        paths = connect(node).get("/openapi.json").json()["paths"]
+        assert {"get", "post"} == paths["/api/v1/drive/replace"].keys()
+        assert not [path for path in paths if "chaos" in path]
+        (token,) = signed_in(node).cookies.values()
+        command = [
+            Path(sys.executable).with_name("schemathesis"),
+            f"--config-file={Path(__file__).with_name('schemathesis.toml')}",
+            "run",
+            f"{node.admin_url}/api/v1/openapi.json",
+            "--checks=all",
+            f"--header=Authorization: Bearer {token}",
+            *options,
+        ]
+        environment = os.environ | {"FUZZED_DRIVES": str(directory), "PYTHONPATH": str(ROOT)}
+        run = subprocess.run(
+            command, cwd=directory, env=environment, capture_output=True, text=True, check=False
+        )
+        assert run.returncode == 0, run.stdout + run.stderr
+        assert " bug " not in node.log.read_text()
+
+
+def test_every_operation_answers_as_described(tmp_path):
+    run_schemathesis(tmp_path, "--phases=fuzzing", "--max-examples=2", "--generation-deterministic")
+
+
+@pytest.mark.long
+def test_a_long_search_finds_no_difference_from_the_description(tmp_path):
+    run_schemathesis(tmp_path, "--max-examples=50")
