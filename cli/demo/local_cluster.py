@@ -34,6 +34,7 @@ class LocalNode:
     s3: str
     peers: str
     settings: Mapping[str, str] = attrs.field(factory=dict)  # extra environment variables
+    admin: str = ""  # the address of its admin listener, if it has one
     process: "subprocess.Popen[bytes] | None" = None
 
     @property
@@ -58,7 +59,7 @@ class LocalNode:
         return (
             f".venv/bin/storectl node start --name node{self.number} --state {self.state} "
             f"--drives {drives} --listen {self.s3} --peer-listen {self.peers}"
-        )
+        ) + (f" --admin-listen {self.admin}" if self.admin else "")
 
     def start(self, *arguments: str) -> None:
         """Starts the process."""

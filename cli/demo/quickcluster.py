@@ -6,8 +6,9 @@ import sys
 import time
 from pathlib import Path
 
+from cli.demo.administrator import ensure_administrator, loopback_address
 from cli.demo.local_cluster import CODE, DRIVES, LocalNode, StartError, start_cluster, stop_cluster
-from cli.demo.quickstart import write_environment
+from cli.demo.quickstart import ADMIN_PORT, read_admin_url, write_environment
 from cluster.state.directory import CREDENTIALS_FILE
 
 _DIRECTORY = Path("storectl-cluster")
@@ -19,8 +20,15 @@ def main() -> int:
     """Starts the nodes, prints what to try, and waits until they exit. Returns the exit status."""
     s3 = int(os.environ.get("STORECTL_FIRST_PORT", "9001"))
     peers = int(os.environ.get("STORECTL_FIRST_PEER_PORT", "4001"))
+    admin = int(os.environ.get("STORECTL_FIRST_ADMIN_PORT", ADMIN_PORT + 1))
     nodes = [
-        LocalNode(_DIRECTORY, number + 1, f"127.0.0.1:{s3 + number}", f"127.0.0.1:{peers + number}")
+        LocalNode(
+            _DIRECTORY,
+            number + 1,
+            f"127.0.0.1:{s3 + number}",
+            f"127.0.0.1:{peers + number}",
+            admin=loopback_address(admin + number),
+        )
         for number in range(_NODES)
     ]
     _DIRECTORY.mkdir(mode=0o700, exist_ok=True)
@@ -44,7 +52,10 @@ def main() -> int:
 
 def _print_instructions(nodes: list[LocalNode]) -> None:
     environment = write_environment(_DIRECTORY, nodes[0].state, f"http://{nodes[0].s3}")
-    endpoints = "\n".join(f"  node {node.number}       http://{node.s3}" for node in nodes)
+    endpoints = "\n".join(
+        f"  node {node.number}       http://{node.s3}   console {read_admin_url(node.state)}"
+        for node in nodes
+    )
     print(
         f"""
 storectl is running: a cluster of {_NODES} nodes with {DRIVES} directories each as drives under {_DIRECTORY}/, erasure code {CODE}.
@@ -52,6 +63,7 @@ Every node serves every object, and any one of them may die.
 
 {endpoints}
   keys         in {nodes[0].state}/{CREDENTIALS_FILE} (mode 0600)
+  console      {ensure_administrator(_DIRECTORY, nodes[0].state)}
 
 Things to try, in another terminal:
 
@@ -61,6 +73,7 @@ Things to try, in another terminal:
   kill -9 $(cat {nodes[1].directory}/pid)
   aws --endpoint-url http://{nodes[2].s3} s3 cp s3://my-bucket/README.md -
   .venv/bin/storectl cluster status --state {nodes[0].state}
+  .venv/bin/storectl --endpoint {read_admin_url(nodes[2].state)} drive list   # over HTTP, as from another machine
 
 Ctrl-C stops the cluster; `make cluster` restarts it with the same data.
 """,

@@ -9,12 +9,14 @@ import sys
 import time
 from pathlib import Path
 
+from cli.demo.administrator import ensure_administrator, loopback_address
 from cluster.state.directory import CREDENTIALS_FILE, ENDPOINT_FILE
 from cluster.state.secrets import write_private
 from storectl.__main__ import STORECTL_COMMAND
 
 _DIRECTORY = Path("storectl-data")
 _START_SECONDS = 60.0
+ADMIN_PORT = 9900
 
 
 def main() -> int:
@@ -22,8 +24,9 @@ def main() -> int:
     root = _DIRECTORY.absolute()
     state = root / "storectl-state"
     listen = os.environ.get("STORECTL_NODE_LISTEN", "127.0.0.1:9000")
+    admin = os.environ.get("STORECTL_ADMIN_LISTEN") or loopback_address(ADMIN_PORT)
     root.mkdir(mode=0o700, exist_ok=True)
-    command = [*STORECTL_COMMAND, "node", "start", "--listen", listen]
+    command = [*STORECTL_COMMAND, "node", "start", "--listen", listen, "--admin-listen", admin]
     node = subprocess.Popen([*command, "--drives", f"{root}/drive{{1...6}}", "--state", str(state)])  # noqa: S603
     # A node treats SIGHUP as a reload, and would outlive the terminal.
     for number in (signal.SIGTERM, signal.SIGHUP):
@@ -49,6 +52,11 @@ def _find_endpoint(state: Path, pid: int) -> str:
     return str(found["s3"]) if found["pid"] == pid else ""
 
 
+def read_admin_url(state: Path) -> str:
+    """Returns the URL of the admin listener of a node that is listening."""
+    return str(json.loads((state / ENDPOINT_FILE).read_text())["admin_url"])
+
+
 def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
     """Writes a shell script that exports the endpoint and the root credentials for S3 clients."""
     keys = json.loads((state / CREDENTIALS_FILE).read_text())
@@ -65,12 +73,15 @@ def write_environment(directory: Path, state: Path, endpoint: str) -> Path:
 
 def _print_instructions(endpoint: str, state: Path) -> None:
     shown, environment = os.path.relpath(state), write_environment(_DIRECTORY, state, endpoint)
+    admin = read_admin_url(state)
     print(
         f"""
 storectl is running: one node, six directories as drives under {_DIRECTORY}/, erasure code 4+2.
 
   endpoint     {endpoint}
   keys         in {shown}/{CREDENTIALS_FILE} (mode 0600)
+  console      {admin}  (also the admin API and /metrics)
+               {ensure_administrator(_DIRECTORY, state)}
 
 Things to try, in another terminal:
 
@@ -82,6 +93,7 @@ Things to try, in another terminal:
        -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' {endpoint}/my-bucket/README.md
 
   .venv/bin/storectl cluster status --state {shown}
+  .venv/bin/storectl --endpoint {admin} drive list   # over HTTP, as from another machine
 
 Back up the secrets, without which no access key works: .venv/bin/storectl cluster backup FILE --state {shown}
 Ctrl-C stops it; `make start` restarts it with the same data.

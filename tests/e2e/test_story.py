@@ -10,8 +10,10 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import httpx
 import pytest
 
+from tests.admin.callers import CONSOLE
 from tests.e2e.cluster import free_port
 from tests.e2e.node import NO_RESERVE
 
@@ -86,6 +88,8 @@ def settings(**ports: str) -> dict[str, str]:
     """The environment of a reader who has installed aws-cli."""
     path = f"{AWS}:{os.environ['PATH']}"
     return os.environ | NO_RESERVE | ports | {
+        "STORECTL_ADMIN_LISTEN": "127.0.0.1:0",
+        "STORECTL_FIRST_ADMIN_PORT": str(free_port(3)),
         "PATH": path,
         "AWS_EC2_METADATA_DISABLED": "true",
         "AWS_RETRY_MODE": "standard",  # the machine of the tests may be busy
@@ -93,10 +97,21 @@ def settings(**ports: str) -> dict[str, str]:
     }  # fmt: skip
 
 
+def sign_in_as_printed(said: str) -> None:
+    url = re.findall(r"console +(http://\S+)", said)[-1]
+    user, password = re.search(r"sign in as (\S+) with the password (\S+)", said).groups()
+    form = {"user": user, "password": password}
+    response = httpx.post(
+        f"{url}/api/v1/session", json=form, headers=CONSOLE, timeout=SECONDS, trust_env=False
+    )
+    assert "admin:ReplaceDrive" in response.json()["actions"]
+
+
 def test_the_story_of_one_node_is_true(clone):
     start, *others = commands_of("Two minutes")
     environment = settings(STORECTL_NODE_LISTEN="127.0.0.1:0")
-    with started(start, clone, environment):
+    with started(start, clone, environment) as said:
+        sign_in_as_printed(said.read_text())
         told = shell("\n".join(others), clone, environment)
         assert "writes: yes; can tolerate the loss of 2 more drives" in told
 
@@ -119,6 +134,7 @@ def test_the_story_of_a_cluster_is_true(clone):
     environment = settings(STORECTL_FIRST_PORT=str(s3), STORECTL_FIRST_PEER_PORT=str(peers))
     script = move(move("\n".join(others), "900", s3), "400", peers)
     with started(start, clone, environment) as said:
+        sign_in_as_printed(said.read_text())
         told = shell(script, clone, environment)
         assert "every byte is there" in told
         assert told.endswith("node 2 has not seen this\n")

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+import msgspec
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute
@@ -21,6 +22,15 @@ from ext.api import Extension
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate
 from s3.http.server import ServerSettings
+
+
+class AdminListenerUnencrypted(msgspec.Struct, frozen=True):
+    """Event: other machines can reach the admin listener over plain HTTP."""
+
+    address: str
+    advice: str = (
+        "passwords and tokens can be read on the network: set s3.tls_certificate and s3.tls_key"
+    )
 
 
 class AdminListener:
@@ -49,6 +59,9 @@ class AdminListener:
         routes += [route for one in extensions if one.routes for route in one.routes(self)]
         self._server = WebServer(build_application(routes), _limits(config), certificate, self.emit)
         self.serve, self.stop = self._server.serve, self._server.stop
+        is_loopback = config.admin_listen.startswith(("127.", "[::1]:", "localhost:"))
+        if certificate is None and not (is_loopback or config.trusted_proxies):
+            self.emit(AdminListenerUnencrypted(config.admin_listen))
 
     def configure(self, config: Config) -> None:
         """Applies the reloadable settings."""
