@@ -48,6 +48,11 @@ async def serving(**settings):
         request.scope[CONNECTION].is_protected = True
         return answer
 
+    async def impatient(request):
+        while True:
+            with trio.move_on_after(0.01):
+                await request.receive()
+
     async def bug(request):
         raise RuntimeError("a secret")
 
@@ -57,7 +62,7 @@ async def serving(**settings):
         await stream.send_all(sent)
         return stream
 
-    handlers = (echo, client, held, endless, bug)
+    handlers = (echo, client, held, endless, impatient, bug)
     routes = [Route(f"/{one.__name__}", one, methods=["GET", "POST"]) for one in handlers]
     listeners = await open_listeners("127.0.0.1", 0)
     bound, world.connect = bound_port(listeners), connect
@@ -89,7 +94,15 @@ async def ask(world, sent):
     return await read_to_end(await world.connect(sent))
 
 
-@pytest.mark.parametrize("sent", [b"", b"GET /echo HTT", head("/echo", "Content-Length: 9") + b"x"])
+@pytest.mark.parametrize(
+    "sent",
+    [
+        b"",
+        b"GET /echo HTT",
+        head("/echo", "Content-Length: 9") + b"x",
+        head("/impatient", "Content-Length: 9"),
+    ],
+)
 async def test_a_client_that_stalls_in_its_request_is_dropped(sent):
     async with serving(idle_seconds=0.1, upload_pause_seconds=0.1) as world:
         assert await ask(world, sent) == b""

@@ -117,8 +117,10 @@ class _Exchange:
         settings, began = self._connection.settings, trio.current_time()
         left = math.inf if self.has_whole_body else settings.upload_pause_seconds - self._waited
         with trio.move_on_after(max(0, left)):
-            message = await self._take()
-            self._waited += trio.current_time() - began
+            try:
+                message = await self._take()
+            finally:  # the store cancels and repeats its reads of a slow upload
+                self._waited += trio.current_time() - began
             self._received += len(message.get("body", b""))
             if self._received >= settings.rate_bytes:
                 self._waited, self._received = 0.0, 0
