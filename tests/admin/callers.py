@@ -32,12 +32,14 @@ class Signature(httpx.Auth):
         yield request
 
 
-def connect(node: NodeProcess, verify: ssl.SSLContext | None = None, **options) -> httpx.Client:
-    """Returns a client for paths below /api/v1. It keeps no connection open, so it need not be closed."""
+def connect(
+    node: NodeProcess, verify: ssl.SSLContext | None = None, *, keep_alive: bool = False, **options
+) -> httpx.Client:
+    """Returns a client for paths below /api/v1. It needs to be closed only with `keep_alive`."""
     return httpx.Client(
         base_url=f"{node.admin_url}/api/v1",
         verify=verify or trusting_context(),
-        limits=httpx.Limits(max_keepalive_connections=0),
+        limits=httpx.Limits(max_keepalive_connections=int(keep_alive)),
         timeout=120,
         trust_env=False,
         **options,

@@ -38,19 +38,20 @@ def add_user(node, name, *statements, account=""):
 
 
 def test_every_operation_refuses_strangers_and_callers_without_its_action(node):
-    stranger, user = connect(node), add_user(node, "s3-only", {"Action": "*"})
+    user = add_user(node, "s3-only", {"Action": "*"})
     assert user.get("/caller").json()["name"] == "s3-only"
     described = [
         (method, node.admin_url + path, operation["x-audience"])
-        for path, methods in stranger.get("/openapi.json").json()["paths"].items()
+        for path, methods in user.get("/openapi.json").json()["paths"].items()
         for method, operation in methods.items()
     ]
     assert len(described) > 70
-    for method, url, audience in described:
-        if audience != "public":
-            assert stranger.request(method, url).status_code == 401, url
-        if audience in {"permitted", "root"}:
-            assert user.request(method, url).status_code == 403, url
+    with connect(node, keep_alive=True) as client:
+        for method, url, audience in described:
+            if audience != "public":
+                assert client.request(method, url).status_code == 401, url
+            if audience in {"permitted", "root"}:
+                assert client.request(method, url, auth=user.auth).status_code == 403, url
 
 
 def test_a_policy_allows_actions_under_its_conditions(node):

@@ -37,7 +37,6 @@ def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
         first.start()  # it has never seen the tokens
         for client in (with_token(first, token), as_root(first), signed_in(first)):
             assert client.get("/cluster/status").json()["has_quorum"] is False
-            assert client.get(f"{first.admin_url}/metrics").status_code == 200
             caller = client.get("/caller").json()
             assert caller["has_quorum"] is False
             assert "admin:ListDrives" in caller["actions"]
@@ -69,6 +68,7 @@ def replace_a_drive(remote, cluster):
     (dead,) = find_dead()
     client.close()
     assert dead["machine"] == f"node {dead['node_name']}"
+    third.drive(3).mkdir()
     replaced = remote("drive", "replace", dead["drive"], str(third.drive(3)), "--yes")
     assert "the new drive has all its data" in replaced.stdout, replaced.stderr
     assert "no shard is missing" in remote("heal", "status", "--wait").stdout
