@@ -7,7 +7,7 @@ BIN := .venv/bin
 STAMP := .venv/.installed
 CLIENTS := boto3 awscli s3cmd minio s3fs
 CLIENT_STAMPS := $(CLIENTS:%=.cache/clients/%/.installed)
-DEBIAN_PACKAGES := rclone restic curl nginx-light chromium
+DEBIAN_PACKAGES := rclone restic curl nginx-light chromium prometheus
 WORKERS ?= $(shell nproc)
 PIP := -m pip --quiet --disable-pip-version-check --no-input
 
@@ -131,7 +131,7 @@ fuzz: .venv/.fuzzer
 UV_COMPILE := uv pip compile --quiet --generate-hashes --universal --python-version 3.11 --no-header --no-emit-index-url --no-annotate
 lock:
 	@$(UV_COMPILE) pyproject.toml requirements.in -o requirements.txt
-	@$(UV_COMPILE) pyproject.toml requirements.in --group dev -o requirements-dev.txt
+	@$(UV_COMPILE) pyproject.toml requirements.in --group dev --all-extras -o requirements-dev.txt
 	@$(UV_COMPILE) --group fuzz -o tests/fuzz/requirements.txt
 
 clean:

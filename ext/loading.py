@@ -14,6 +14,7 @@ _ENTRY_POINT_GROUP = "storectl.extensions"
 # The setup functions of the extensions that every node loads, as "module:function" by name.
 BUILT_IN_EXTENSIONS: Mapping[str, str] = {
     "console": "ext.console.extension:setup_console",
+    "metrics": "ext.metrics.extension:setup_metrics",
     "oidc": "ext.identity.oidc.extension:setup",
 }
 

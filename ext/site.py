@@ -18,14 +18,13 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
 
-METRICS_ACTION = "admin:GetMetrics"
-ROUTE_ACTIONS = (METRICS_ACTION, ACT_AS_ACCOUNT)  # the admin actions that belong to no operation
+ROUTE_ACTIONS = (ACT_AS_ACCOUNT,)  # the admin actions that belong to no operation
 
 
 def outage_actions(operations: OperationTable) -> list[str]:
     """Returns the actions for which a node without a quorum accepts a credential that it can verify by itself."""
     kinds = (operation.request for operation in operations)
-    return [METRICS_ACTION, *(kind.action() for kind in kinds if kind.works_without_quorum)]
+    return [kind.action() for kind in kinds if kind.works_without_quorum]
 
 
 @attrs.frozen(kw_only=True)

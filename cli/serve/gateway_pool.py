@@ -14,6 +14,7 @@ from cli.serve.machine import Machine
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
 from cluster.base.errors import UnavailableError
+from cluster.base.meters import CounterMeter
 from cluster.base.supervision import keep_running
 from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
@@ -36,6 +37,7 @@ _EXIT_SECONDS = 3.0  # time for a gateway to exit after its grace period for req
 _REQUESTS = msgspec.msgpack.Decoder(GatewayRequest)
 _REPORTS = msgspec.msgpack.Decoder(GatewayReport)
 _ANSWERS = msgspec.msgpack.Decoder(bytes)
+_RESTARTS = CounterMeter("gateway_restarts_total", "Gateways that have exited and were replaced.")
 
 
 class GatewayReplaced(msgspec.Struct, frozen=True):
@@ -149,6 +151,7 @@ class GatewayPool:
         while True:
             number, reason = await self._supervisor.wait_for_exit()
             if not self._is_stopping:
+                _RESTARTS.add()
                 self._machine.emit(GatewayReplaced(number, reason))
 
     async def _keep_gateway(self, number: int, started: trio.Event) -> None:

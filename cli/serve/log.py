@@ -41,8 +41,8 @@ _ERRORS = frozenset({
 _WARNINGS = frozenset({
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
-    "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "SecretExposed", "ShardDamaged",
-    "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted",
+    "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
+    "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

@@ -28,7 +28,7 @@ class Meter:
     """A family of time series.
 
     Attributes:
-        name: The name by Prometheus' conventions, without the prefix "storectl_".
+        name: The name by Prometheus' conventions, without a prefix.
         help: One sentence for operators.
         labels: The names of the labels.
         limit: How many series it may have. All further label values share one series, labelled OVERFLOW_LABEL.
@@ -42,6 +42,16 @@ class Meter:
         self.name, self.help, self.labels, self.limit = name, help_text, labels, limit
         self.series: dict[LabelValues, Numbers] = {}
         METERS[name] = self
+
+    @property
+    def exported_name(self) -> str:
+        """The name that operators see."""
+        return f"storectl_{self.name}"
+
+    def name_labels(self, node_name: str, values: LabelValues) -> dict[str, str]:
+        """Returns the labels of an exported series. Bytes of a path that are not UTF-8 would spoil the whole export."""
+        valid = (value.encode(errors="replace").decode() for value in values)
+        return {"node": node_name, **dict(zip(self.labels, valid, strict=True))}
 
     def find(self, series: dict[LabelValues, Numbers], labels: LabelValues) -> Numbers:
         """Returns the numbers for these label values in a table of this family, and adds them if they are new."""
@@ -59,7 +69,11 @@ class CounterMeter(Meter):
 
 
 class GaugeMeter(Meter):
-    """A current value. The value of a node is the sum over its running processes."""
+    """A current value. That of a node is the sum over its processes if `is_summed`, and else the storage process's."""
+
+    def __init__(self, name: str, help_text: str, *labels: str, is_summed: bool = True) -> None:
+        super().__init__(name, help_text, *labels)
+        self.is_summed = is_summed
 
     def add(self, amount: float, labels: LabelValues = ()) -> None:
         """Changes the value."""

@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.base.errors import ConfigError, PreconditionError, UnavailableError
 from cluster.metadata.table import Table
-from cluster.register.mutations import HeadIs
+from cluster.register.mutations import DeleteVersion, HeadIs
 
 _MAX_TRIES = 8
 _T = TypeVar("_T")
@@ -53,6 +53,10 @@ class Document(Generic[_T]):
                     await self.table.write_document(self.name, data, expect=(unchanged,))
                 return new
         raise UnavailableError(f"other nodes keep changing {self.name.decode()}: try again")
+
+    async def remove(self) -> None:
+        """Removes the document, if it exists. Raises the errors of Table.commit."""
+        await self.table.commit(self.table.system_ref(self.name), DeleteVersion())
 
     async def _read(self) -> tuple[_T, HeadIs]:
         found = await self.table.read_document(self.name)

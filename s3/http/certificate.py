@@ -12,12 +12,18 @@ import trio
 from cryptography import x509
 
 from cluster.base.errors import ConfigError
+from cluster.base.meters import GaugeMeter
 from cluster.transport.tls.contexts import memory_file
 
 _POLL_SECONDS = 10.0  # between checks of the certificate files
 _WARN_DAYS = 14
 
 PemFiles: TypeAlias = tuple[bytes, bytes]  # the contents of the certificate file and the key file
+_EXPIRY = GaugeMeter(
+    "tls_certificate_expiry_timestamp_seconds",
+    "When the TLS certificate for clients expires.",
+    is_summed=False,
+)
 
 
 class CertificateRead(msgspec.Struct, frozen=True):
@@ -137,6 +143,7 @@ class Certificate:
             ) from error
         except ValueError as error:
             raise ConfigError(f"s3.tls_certificate: {self._certificate}: {error}") from error
+        _EXPIRY.set(certificate.not_valid_after_utc.timestamp())
         return _Loaded(context, certificate.not_valid_after_utc, (chain, key))
 
 

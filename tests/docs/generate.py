@@ -1,4 +1,4 @@
-"""Generates the reference pages for commands and settings from the code. `make docs` runs it."""
+"""Generates the reference pages for commands, settings and metrics from the code. `make docs` runs it."""
 
 import inspect
 import json
@@ -8,7 +8,10 @@ from pathlib import Path
 import attrs
 import click
 
+import cli.serve.start  # noqa: F401 - registers the meters of the node
+import ext.metrics.extension  # noqa: F401 - and those of the extension
 from cli.main import main
+from cluster.base.meters import METERS
 from cluster.state.config import Config, accepted_values
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference"
@@ -26,11 +29,33 @@ The setting `node.listen` is `listen` in the table `[node]` of the file, and `ST
 In the environment, the items of a list are separated by commas. A running node applies changes to *reloadable* settings
 [when it receives SIGHUP](../how-to/start-a-node.md#change-settings). All others need a restart."""
 
+_METRICS_INTRODUCTION = """\
+A node serves these metrics at `/metrics` of its admin listener; see [the guide](../how-to/prometheus.md). Every series
+has the label `node`, the name of the node that reports it. The label `drive` holds the first eight digits of an id.
+
+- Counters and histograms are summed over the node's processes, and begin at zero when the node starts. When a gateway
+  dies, the counts of its last two seconds may be lost, but no counter decreases.
+- Metrics of the cluster, of erasure sets and of the contents of buckets are reported by every node, as it sees them.
+  They may be 5 seconds old, and those of buckets 60 seconds. A value that is unknown, such as the size of a bucket
+  without a quorum, is left out.
+- Sizes are reported for the 100 largest buckets, and requests for the first 100 buckets that a node serves. No counter
+  has more than 1,000 series. Further label values are counted under `(other)`."""
+# The first words of the names in each section. All other metrics are in the last one.
+_METRIC_SECTIONS = {
+    "S3 requests": ("s3", "health", "tls"),
+    "Buckets": ("bucket", "lifecycle"),
+    "The cluster and its erasure sets": ("cluster", "set", "peer"),
+    "Drives": ("drive",),
+    "Data and background work": ("background", "erasure", "metadata", "repair", "scrub", "shard"),
+    "The node and its processes": (),
+}
+
 
 def render_pages() -> dict[Path, str]:
     """Returns the text of each generated page."""
     return {
         REFERENCE / "commands.md": "\n\n".join(_render_commands()) + "\n",
+        REFERENCE / "metrics.md": "\n\n".join(_render_metrics()) + "\n",
         REFERENCE / "settings.md": "\n\n".join(_render_settings()) + "\n",
     }
 
@@ -91,6 +116,23 @@ def _render_settings() -> Iterator[str]:
     for section, rows in sections.items():
         yield f"## `[{section}]`"
         yield _table(("setting", "default", "values", "reloadable", "meaning"), rows)
+
+
+def _render_metrics() -> Iterator[str]:
+    yield from ("# Metrics", _NOTICE.format("the meters in the code"), _METRICS_INTRODUCTION)
+    left = dict(sorted(METERS.items()))
+    for section, words in _METRIC_SECTIONS.items():
+        meters = [left.pop(name) for name in list(left) if not words or name.split("_")[0] in words]
+        rows = [
+            (
+                f"`{meter.exported_name}`",
+                type(meter).__name__.removesuffix("Meter").lower(),
+                ", ".join(f"`{label}`" for label in meter.labels),
+                meter.help,
+            )
+            for meter in meters
+        ]
+        yield from (f"## {section}", _table(("metric", "type", "labels", "meaning"), rows))
 
 
 def _table(header: tuple[str, ...], rows: list[tuple[str, ...]]) -> str:

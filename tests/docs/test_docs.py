@@ -61,7 +61,7 @@ def test_every_documented_log_event_exists():
     documented = set(re.findall(r"\w+", " ".join(rows)))
     source = "".join(
         path.read_text()
-        for name in ("cli", "cluster", "s3")
+        for name in ("cli", "cluster", "ext", "s3")
         for path in (ROOT / name).rglob("*.py")
     )
     classes = re.findall(r"^class (\w+)\(msgspec\.Struct", source, re.MULTILINE)

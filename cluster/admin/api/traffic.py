@@ -1,10 +1,20 @@
-"""Messages about the rate of S3 requests and the growth of the stored data. The extension `metrics` answers them."""
+"""Messages about metrics, the rate of S3 requests, and the growth of the stored data. ext.metrics answers them."""
 
 from typing import Annotated
 
 import msgspec
 
 from cluster.admin.api.base import AdminRequest, AdminResponse
+
+MAX_TRAFFIC_STEPS = 180
+MAX_GROWTH_DAYS = 730
+
+
+class GetMetrics(AdminRequest[str], frozen=True):
+    """Returns the metrics of this node in Prometheus' text format. Prometheus itself reads them from /metrics."""
+
+    route = "GET /metrics"
+    works_without_quorum = True
 
 
 class TrafficRates(AdminResponse, frozen=True, kw_only=True):
@@ -64,7 +74,33 @@ class GetTraffic(AdminRequest[TrafficReport], frozen=True):
     """
 
     route = "GET /traffic"
+    works_without_quorum = True
     seconds: Annotated[int, msgspec.Meta(ge=0, le=86_400)] = 300
+
+
+class RequestCounts(AdminResponse, frozen=True, kw_only=True):
+    """The share of one node in a TrafficReport.
+
+    Each list of numbers holds the requests, the client errors, the server errors, the received and the sent bytes, and
+    then the requests in each bucket of storectl_s3_time_to_first_byte_seconds.
+    """
+
+    operations: dict[str, list[float]]  # of the last ten seconds
+    steps: list[list[float]]  # the newest first
+    requests_in_flight: int
+    connections: int
+    cpu_cores: float
+    memory_bytes: int
+
+
+class GetRequestCounts(AdminRequest[RequestCounts], frozen=True):
+    """Returns this node's counts for GetTraffic, in `steps` periods of which the last ended `age_ms` ago."""
+
+    route = "GET /traffic/counts"
+    is_forwardable = True
+    step_seconds: Annotated[int, msgspec.Meta(ge=1, le=86_400)] = 2
+    steps: Annotated[int, msgspec.Meta(ge=0, le=MAX_TRAFFIC_STEPS)] = 0
+    age_ms: Annotated[int, msgspec.Meta(ge=0, le=86_400_000)] = 0
 
 
 class GrowthPoint(AdminResponse, frozen=True, kw_only=True):
@@ -85,4 +121,4 @@ class GetGrowth(AdminRequest[list[GrowthPoint]], frozen=True):
 
     route = "GET /growth"
     bucket: str = ""
-    days: Annotated[int, msgspec.Meta(ge=1, le=730)] = 90
+    days: Annotated[int, msgspec.Meta(ge=1, le=MAX_GROWTH_DAYS)] = 90

@@ -26,7 +26,12 @@ _SEARCH_SECONDS = 3.0  # for unreadable objects; GetRepairStatus searches longer
 
 
 async def _get_status(context: AdminContext, _: api.GetClusterStatus) -> api.ClusterStatus:
-    node, layout = context.node, context.node.layout
+    return await describe_cluster(context.node)
+
+
+async def describe_cluster(node: Node) -> api.ClusterStatus:
+    """Returns the health of the cluster as this node sees it. It needs no quorum, and takes at most eight seconds."""
+    layout = node.layout
     statuses, catching_up = node.recent_writes.discount(await node.core.drive_statuses())
     is_ready, reason = await node.ready()
     drives = describe_drives(node, layout, statuses)

@@ -1,0 +1,236 @@
+# Alert rules for Prometheus. Each has a section in docs/how-to/alerts.md. To make the links clickable, replace "docs/"
+# in runbook_url by the address at which your operators read the documentation.
+
+groups:
+  - name: storectl
+    rules:
+      - alert: StorectlDriveDown
+        expr: storectl_drive_up == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} is out of service.
+          description: >-
+            `storectl drive info {{ $labels.drive }}` gives the reason. If the disk has failed, mount an empty one at
+            {{ $labels.path }}, and run `storectl drive replace {{ $labels.drive }}`.
+          runbook_url: docs/how-to/alerts.md#storectldrivedown
+
+      - alert: StorectlNodeDown
+        expr: max by (job, node) (label_replace(storectl_peer_up, "node", "$1", "peer", "(.*)")) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Node {{ $labels.node }} answers none of the other nodes.
+          description: >-
+            Start it, or check its network. Its drives then catch up automatically. Only if it is permanently lost, run
+            `storectl node retire {{ $labels.node }}`.
+          runbook_url: docs/how-to/alerts.md#storectlnodedown
+
+      - alert: StorectlScrapeFailing
+        expr: up{job=~"storectl.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Prometheus cannot read the metrics of {{ $labels.instance }}.
+          description: >-
+            The node is down, its admin listener is unreachable, or the token has expired. No alert fires for the drives
+            of this node meanwhile.
+          runbook_url: docs/how-to/alerts.md#storectlscrapefailing
+
+      - alert: StorectlQuorumLost
+        expr: storectl_cluster_has_quorum == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Node {{ $labels.node }} has no write quorum, so requests fail.
+          description: >-
+            `storectl cluster status` shows the drives and nodes that are missing. Bring them back.
+          runbook_url: docs/how-to/alerts.md#storectlquorumlost
+
+      - alert: StorectlObjectsUnreadable
+        expr: max by (job) (storectl_cluster_unreadable_objects) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $value }} objects of {{ $labels.job }} have too few reachable shards.
+          description: >-
+            `storectl heal status` lists them. Bring drives back, and do not replace them before that.
+          runbook_url: docs/how-to/alerts.md#storectlobjectsunreadable
+
+      - alert: StorectlNoRedundancy
+        expr: max by (job, set) (storectl_set_tolerated_drive_failures) == 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Erasure set {{ $labels.set }} of {{ $labels.job }} cannot lose another drive.
+          description: >-
+            Bring back or replace the drives that `storectl cluster status` shows as out of service.
+          runbook_url: docs/how-to/alerts.md#storectlnoredundancy
+
+      - alert: StorectlDriveUnstable
+        expr: increase(storectl_drive_faults_total[1h]) > 1.5
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} has left service repeatedly.
+          description: >-
+            Check the disk and its cable. `storectl drive retire {{ $labels.drive }}` moves its data to a spare drive.
+          runbook_url: docs/how-to/alerts.md#storectldriveunstable
+
+      - alert: StorectlDriveCorruption
+        expr: storectl_drive_scrub_corruptions > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The scrub has found {{ $value }} damaged items on drive {{ $labels.drive }} ({{ $labels.path }}) of node
+            {{ $labels.node }}.
+          description: >-
+            They are repaired automatically. Check the disk, and then verify it again with `storectl scrub start
+            {{ $labels.drive }}`.
+          runbook_url: docs/how-to/alerts.md#storectldrivecorruption
+
+      - alert: StorectlRepairStalled
+        expr: |
+          storectl_drive_missing_shards > 0
+          and storectl_drive_missing_shards >= storectl_drive_missing_shards offset 30m
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The repair queue of drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} does not
+            shrink.
+          description: >-
+            `storectl heal status` shows whether repair is paused or limited, or whether objects are unreadable.
+          runbook_url: docs/how-to/alerts.md#storectlrepairstalled
+
+      - alert: StorectlBackgroundWorkPaused
+        expr: max by (job) (storectl_background_work_paused) == 1
+        for: 6h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Repair and scrubbing of {{ $labels.job }} are paused.
+          description: >-
+            Run `storectl heal resume`.
+          runbook_url: docs/how-to/alerts.md#storectlbackgroundworkpaused
+
+      - alert: StorectlScrubOverdue
+        expr: time() - storectl_drive_verified_timestamp_seconds > 21 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Some data of drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} has not been verified
+            for three weeks.
+          description: >-
+            `storectl scrub status` shows the progress, and whether the scrub is paused or limited.
+          runbook_url: docs/how-to/alerts.md#storectlscruboverdue
+
+      - alert: StorectlSetFull
+        expr: min by (job, set) (storectl_set_full) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            Erasure set {{ $labels.set }} of {{ $labels.job }} is out of space, so PUTs get 507.
+          description: >-
+            Delete objects, or add drives with `storectl drive add`.
+          runbook_url: docs/how-to/alerts.md#storectlsetfull
+
+      - alert: StorectlDriveFillingUp
+        expr: |
+          storectl_drive_free_bytes / storectl_drive_capacity_bytes < 0.1
+          or (storectl_drive_free_bytes / storectl_drive_capacity_bytes < 0.4
+            and predict_linear(storectl_drive_free_bytes[1d], 7 * 86400) < 0)
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Drive {{ $labels.drive }} ({{ $labels.path }}) of node {{ $labels.node }} has
+            {{ $value | humanizePercentage }} of its space left.
+          description: >-
+            It is nearly full, or will be full within a week. Delete objects, or add drives with `storectl drive add`.
+          runbook_url: docs/how-to/alerts.md#storectldrivefillingup
+
+      - alert: StorectlServerErrors
+        expr: |
+          sum by (job, node) (rate(storectl_s3_requests_total{status=~"5..", status!="501"}[5m]))
+          / sum by (job, node) (rate(storectl_s3_requests_total[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Node {{ $labels.node }} fails {{ $value | humanizePercentage }} of its requests.
+          description: >-
+            Its log gives the `reason` of each, and storectl_s3_errors_total counts the error codes.
+          runbook_url: docs/how-to/alerts.md#storectlservererrors
+
+      - alert: StorectlInternalErrors
+        expr: increase(storectl_internal_errors_total[1h]) > 0 or increase(storectl_gateway_restarts_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Node {{ $labels.node }} had an unexpected exception, or has lost a gateway.
+          description: >-
+            Search its log for `bug` and `GatewayReplaced`.
+          runbook_url: docs/how-to/alerts.md#storectlinternalerrors
+
+      - alert: StorectlAuditRecordsLost
+        expr: |
+          increase(storectl_audit_records_total{result="lost"}[1h]) > 0
+          or (storectl_audit_records_total{result="lost"} > 0 unless storectl_audit_records_total offset 1h)
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Node {{ $labels.node }} could not deliver audit records to the {{ $labels.target }}, and has dropped them.
+          description: >-
+            Its log gives the reason. Repair the target.
+          runbook_url: docs/how-to/alerts.md#storectlauditrecordslost
+
+      - alert: StorectlClockWrong
+        expr: storectl_node_clock_trusted == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The clock of node {{ $labels.node }} has jumped, or disagrees with the other nodes.
+          description: >-
+            Nothing expires while that lasts. Correct the clock, and run NTP.
+          runbook_url: docs/how-to/alerts.md#storectlclockwrong
+
+      - alert: StorectlCertificateExpiring
+        expr: |
+          storectl_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or storectl_peer_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            A certificate of node {{ $labels.node }} expires within two weeks.
+          description: >-
+            Replace the files of s3.tls_certificate and s3.tls_key. The node reads them without a restart.
+          runbook_url: docs/how-to/alerts.md#storectlcertificateexpiring

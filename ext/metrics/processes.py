@@ -1,0 +1,103 @@
+"""Reads the meters of one process, and sums those of all processes of a node."""
+
+import mmap
+import os
+import threading
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeAlias
+
+import msgspec
+
+from cluster.base.meters import METERS, CounterMeter, GaugeMeter, LabelValues, Numbers
+from cluster.node.coordinator import Coordinator
+from cluster.node.queries import ProcessQuery
+
+Readings: TypeAlias = dict[str, dict[LabelValues, Numbers]]  # by the name of the meter
+
+CPU_SECONDS = CounterMeter(
+    "process_cpu_seconds_total", "The user and system CPU time of the node's processes."
+)
+RESIDENT_BYTES = GaugeMeter(
+    "process_resident_memory_bytes",
+    "The resident memory of the node's processes. Pages that they share are counted for each of them.",
+)
+_PROCESSES = GaugeMeter("processes", "The storage process and the gateways that answer it.")
+_THREADS = GaugeMeter("process_threads", "The threads of the node's processes.")
+_BUFFERS = GaugeMeter(
+    "buffer_used_bytes",
+    "The memory for object data that requests hold, out of `memory.buffer_mib`.",
+)
+
+
+class ProcessReadings(msgspec.Struct, frozen=True):
+    """The meters of one process."""
+
+    process: int  # a random number that tells a gateway from the one that it replaces
+    readings: Readings
+
+
+class ReadMeters(ProcessQuery[ProcessReadings], frozen=True):
+    """Asks a process for its meters."""
+
+
+def read_meters(core: Coordinator, _: ReadMeters) -> ProcessReadings:
+    """Returns a copy of the meters of this process."""
+    times = os.times()
+    CPU_SECONDS.series[()] = [times.user + times.system]
+    with suppress(OSError):  # out of file descriptors
+        RESIDENT_BYTES.set(int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE)
+    _PROCESSES.set(1)
+    _THREADS.set(threading.active_count())
+    _BUFFERS.set(core.store.context.buffers.used)
+    readings = {
+        # Threads may add series, so the dictionary is copied in one step.
+        name: {labels: numbers.copy() for labels, numbers in meter.series.copy().items()}
+        for name, meter in METERS.items()
+        if meter.series
+    }
+    return ProcessReadings(core.clock.proposer, readings)
+
+
+class NodeTotals:
+    """The meters of a node. Pure.
+
+    Counters and histograms grow by what each process has added since its previous answer. They therefore never
+    decrease, and a gateway that dies takes only the counts since its last answer with it.
+    """
+
+    def __init__(self) -> None:
+        self._previous: dict[int, ProcessReadings] = {}  # by process number
+        self._totals: Readings = {}
+
+    def update(self, answers: Mapping[int, ProcessReadings]) -> Readings:
+        """Adds the answers of the processes, by number. The result is valid until the next call."""
+        gauges: Readings = {}
+        for number, answer in answers.items():
+            previous = self._previous.get(number)
+            is_same = previous is not None and previous.process == answer.process
+            before = previous.readings if previous is not None and is_same else {}
+            self._previous[number] = answer
+            for name, series in answer.readings.items():
+                meter = METERS[name]
+                if not isinstance(meter, GaugeMeter):
+                    _add_increase(self._totals, name, series, before.get(name, {}))
+                elif meter.is_summed or number == 0:
+                    _add_increase(gauges, name, series, {})
+        return self._totals | gauges
+
+
+def _add_increase(
+    totals: Readings,
+    name: str,
+    now: Mapping[LabelValues, Numbers],
+    before: Mapping[LabelValues, Numbers],
+) -> None:
+    meter, series = METERS[name], totals.setdefault(name, {})
+    for labels, numbers in now.items():
+        earlier = before.get(labels)
+        if numbers != earlier:
+            total = meter.find(series, labels)
+            for index, number in enumerate(numbers):
+                total[index] += number - (earlier[index] if earlier else 0)

@@ -1,0 +1,226 @@
+"""Derives gauges from the status of the cluster, so that Prometheus and `storectl cluster status` always agree.
+
+Every node reports its own view of the cluster and its sets, but only its own drives.
+"""
+
+import importlib.metadata
+import platform
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cache
+from typing import TypeAlias, TypeVar
+
+from cryptography import x509
+
+from cluster.admin.api.drives import DriveInfo
+from cluster.admin.api.nodes import NodeInfo
+from cluster.admin.api.status import ClusterStatus, SetHealth
+from cluster.base.meters import CounterMeter, GaugeMeter, LabelValues, Meter
+from cluster.drives.drive import ANSWERING, DriveState
+from cluster.node.running import Node
+
+_T = TypeVar("_T")
+
+Sample: TypeAlias = tuple[Meter, LabelValues, float]
+# A measure returns None if its value is unknown, and then has no sample.
+Measures: TypeAlias = Mapping[Meter, Callable[[_T], float | None]]
+
+_OUT_OF_SERVICE = {"lost", *(state.value for state in DriveState if state not in ANSWERING)}
+_DRIVE = ("drive", "path")
+
+
+def _seconds(milliseconds: int | None) -> float | None:
+    return None if milliseconds is None else milliseconds / 1000
+
+
+def _placed(status: ClusterStatus) -> list[DriveInfo]:
+    return [drive for drive in status.drives if drive.set is not None]
+
+
+def _peer_certificate_expiry(node: Node) -> float | None:
+    if node.member is None:
+        return None
+    certificate = x509.load_pem_x509_certificate(node.member.transport.credentials.certificate)
+    return certificate.not_valid_after_utc.timestamp()
+
+
+def _is_paused(node: Node) -> bool | None:
+    settings = node.core.background.switch.settings
+    return None if settings is None else settings.is_paused
+
+
+_OF_CLUSTER: Measures[ClusterStatus] = {
+    GaugeMeter("node_ready", "Whether this node answers `/-/ready` with 200."): lambda status: (
+        status.ready
+    ),
+    GaugeMeter(
+        "cluster_has_quorum",
+        "Whether every erasure set and the system set have their write quorum.",
+    ): lambda status: status.has_quorum,
+    GaugeMeter(
+        "cluster_layout_epoch",
+        "The version of the layout, which rises with each change of drives or nodes.",
+    ): lambda status: status.epoch,
+    GaugeMeter(
+        "cluster_tolerated_drive_failures",
+        "How many more drives may fail. It is -1 if requests fail already, and absent while it is unknown.",
+    ): lambda status: status.tolerates.drives,
+    GaugeMeter(
+        "cluster_tolerated_node_failures",
+        "How many more nodes may fail. It is -1 if requests fail already, and absent while it is unknown.",
+    ): lambda status: status.tolerates.nodes,
+    GaugeMeter(
+        "cluster_unreadable_objects", "Objects that are known to have too few reachable shards."
+    ): lambda status: status.unreadable.objects,
+    GaugeMeter(
+        "cluster_warnings", "The number of warnings that `storectl cluster status` shows."
+    ): lambda status: len(status.warnings),
+    GaugeMeter(
+        "cluster_raw_capacity_bytes",
+        "The size of the file systems of all drives in erasure sets that answer.",
+    ): lambda status: sum(drive.total_bytes or 0 for drive in _placed(status)),
+    GaugeMeter(
+        "cluster_raw_free_bytes", "The free space of all drives in erasure sets that answer."
+    ): lambda status: sum(drive.free_bytes or 0 for drive in _placed(status)),
+    GaugeMeter(
+        "cluster_usable_free_bytes",
+        "How much more object data fits, allowing for parity, the reserve and unequal drives.",
+    ): lambda status: sum(one.largest_object_bytes for one in status.sets),
+}
+_OF_SET: Measures[SetHealth] = {
+    GaugeMeter(
+        "set_voting_drives", "The drives of an erasure set that count toward its quorums.", "set"
+    ): lambda one: one.voting,
+    GaugeMeter("set_writable", "Whether an erasure set accepts PUTs.", "set"): lambda one: (
+        one.can_write
+    ),
+    GaugeMeter(
+        "set_full", "Whether an erasure set refuses PUTs for lack of space.", "set"
+    ): lambda one: one.is_full,
+    GaugeMeter(
+        "set_tolerated_drive_failures", "How many more drives of an erasure set may fail.", "set"
+    ): lambda one: one.tolerates.drives,
+}
+_OF_DRIVE: Measures[DriveInfo] = {
+    GaugeMeter("drive_up", "Whether a drive of this node is in service.", *_DRIVE): lambda drive: (
+        drive.state not in _OUT_OF_SERVICE
+    ),
+    GaugeMeter(
+        "drive_capacity_bytes", "The size of a drive's file system.", *_DRIVE
+    ): lambda drive: drive.total_bytes,
+    GaugeMeter(
+        "drive_free_bytes", "The free space of a drive's file system.", *_DRIVE
+    ): lambda drive: drive.free_bytes,
+    GaugeMeter(
+        "drive_missing_shards", "The length of a drive's repair queue.", *_DRIVE
+    ): lambda drive: drive.missing_shards,
+    GaugeMeter(
+        "drive_scrub_progress_ratio", "The progress of a drive's current or last scrub.", *_DRIVE
+    ): lambda drive: drive.scrub.progress,
+    GaugeMeter(
+        "drive_scrub_corruptions",
+        "The corrupt or missing shards and rows that a drive's current or last scrub has found.",
+        *_DRIVE,
+    ): lambda drive: drive.scrub.corruptions,
+    GaugeMeter(
+        "drive_verified_timestamp_seconds",
+        "The time since which all data of a drive has been verified or written.",
+        *_DRIVE,
+    ): lambda drive: _seconds(drive.scrub.checked_ms),
+}
+_OF_PEER: Measures[NodeInfo] = {
+    GaugeMeter("peer_up", "Whether another node answers this one.", "peer"): lambda peer: (
+        peer.is_up
+    ),
+    GaugeMeter(
+        "peer_in_maintenance", "Whether another node has announced that it stops.", "peer"
+    ): lambda peer: peer.in_maintenance,
+    GaugeMeter(
+        "peer_clock_offset_seconds",
+        "How far another node's wall clock is ahead of this one's.",
+        "peer",
+    ): lambda peer: _seconds(peer.clock_ahead_ms),
+}
+_OF_NODE: Measures[Node] = {
+    GaugeMeter(
+        "node_clock_trusted",
+        "Whether this node trusts its wall clock. Nothing expires while it does not.",
+    ): lambda node: not node.core.clock_doubt(),
+    GaugeMeter(
+        "peer_certificate_expiry_timestamp_seconds",
+        "When the certificate for connections between nodes expires. The node renews it by itself.",
+    ): _peer_certificate_expiry,
+    GaugeMeter("background_work_paused", "Whether `storectl heal pause` is in effect."): _is_paused,
+    CounterMeter("repair_shards_total", "Shards that this node has rebuilt."): lambda node: (
+        node.core.repair.count.shards
+    ),
+    CounterMeter(
+        "repair_bytes_total", "Bytes of the shards that this node has rebuilt."
+    ): lambda node: node.core.repair.count.bytes,
+}
+_BUILD = GaugeMeter(
+    "build_info",
+    "Always 1. The labels give the versions and the id of the cluster.",
+    "version",
+    "python",
+    "cluster_id",
+)
+_NODES = GaugeMeter("cluster_nodes", "The members of the cluster that are `up` or `down`.", "state")
+_DRIVES = GaugeMeter(
+    "cluster_drives", "The drives in erasure sets that are `up` or `down`.", "state"
+)
+_DRIVE_STATE = GaugeMeter(
+    "drive_state",
+    "Always 1. The labels give a drive's state, and its erasure set if it has one.",
+    *_DRIVE,
+    "state",
+    "set",
+)
+_ROUND_TRIP = GaugeMeter(
+    "peer_round_trip_seconds", "The average time in which another node answers a ping.", "peer"
+)
+
+
+def measure(measures: Measures[_T], subject: _T, *labels: str) -> Iterator[Sample]:
+    """Yields a sample for each measure whose value is known."""
+    for meter, read in measures.items():
+        if (value := read(subject)) is not None:
+            yield meter, labels, float(value)
+
+
+def sample_status(node: Node, status: ClusterStatus) -> Iterator[Sample]:
+    """Yields the gauges of the cluster, its sets, the other nodes, and this node's drives."""
+    yield _BUILD, (product_version(), platform.python_version(), status.cluster), 1
+    yield from measure(_OF_CLUSTER, status)
+    yield from measure(_OF_NODE, node)
+    members = [member for member in status.nodes if not member.is_excluded]
+    yield from _count_up(_NODES, (member.is_up for member in members))
+    yield from _count_up(_DRIVES, (one.state not in _OUT_OF_SERVICE for one in _placed(status)))
+    for one in status.sets:
+        yield from measure(_OF_SET, one, str(one.set))
+    for drive in status.drives:
+        if drive.node == node.core.me:
+            labels = drive.drive[:8], drive.path
+            yield from measure(_OF_DRIVE, drive, *labels)
+            yield (
+                _DRIVE_STATE,
+                (*labels, drive.state, "" if drive.set is None else str(drive.set)),
+                1,
+            )
+    for member in members:
+        if not member.is_asked:
+            yield from measure(_OF_PEER, member, member.name)
+    for peer in node.core.peers.known():
+        if peer.is_up:
+            yield _ROUND_TRIP, (peer.name,), peer.cost
+
+
+@cache
+def product_version() -> str:
+    """Returns the version of storectl."""
+    return importlib.metadata.version("storectl")
+
+
+def _count_up(meter: Meter, are_up: Iterable[bool]) -> Iterator[Sample]:
+    states = list(are_up)
+    yield meter, ("up",), states.count(True)
+    yield meter, ("down",), states.count(False)

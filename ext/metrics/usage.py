@@ -1,0 +1,68 @@
+"""Derives gauges from the usage of buckets. They describe the whole cluster, so every node reports the same values."""
+
+from collections.abc import Iterator, Sequence
+from typing import TypeAlias
+
+from cluster.base.meters import GaugeMeter
+from cluster.node.running import Node
+from cluster.objects.model import Bucket, Quota
+from cluster.register.counts import Counts
+from ext.metrics.requests import MAX_LABELLED_BUCKETS
+from ext.metrics.status import Measures, Sample, measure
+
+BucketCounts: TypeAlias = Sequence[tuple[Bucket, Counts]]
+
+_OF_STORE: Measures[BucketCounts] = {
+    GaugeMeter("cluster_buckets", "The number of buckets."): len,
+    GaugeMeter("cluster_objects", "The number of objects in all buckets."): lambda usage: sum(
+        counts.objects for _, counts in usage
+    ),
+    GaugeMeter(
+        "cluster_stored_bytes", "The size of all versions in all buckets, before erasure coding."
+    ): lambda usage: sum(counts.bytes for _, counts in usage),
+}
+_OF_BUCKET: Measures[Counts] = {
+    GaugeMeter(
+        "bucket_objects",
+        "The keys of a bucket whose newest version is not a delete marker.",
+        "bucket",
+    ): lambda counts: counts.objects,
+    GaugeMeter(
+        "bucket_versions", "The current and noncurrent versions of a bucket.", "bucket"
+    ): lambda counts: counts.versions,
+    GaugeMeter(
+        "bucket_delete_markers", "The delete markers of a bucket.", "bucket"
+    ): lambda counts: counts.delete_markers,
+    GaugeMeter(
+        "bucket_multipart_uploads", "The open multipart uploads of a bucket.", "bucket"
+    ): lambda counts: counts.uploads,
+    GaugeMeter(
+        "bucket_stored_bytes",
+        "The size of all versions of a bucket, before erasure coding.",
+        "bucket",
+    ): lambda counts: counts.bytes,
+}
+_OF_QUOTA: Measures[Quota] = {
+    GaugeMeter(
+        "bucket_quota_bytes", "The limit on the size of a bucket, if it has one.", "bucket"
+    ): lambda quota: quota.bytes or None,
+    GaugeMeter(
+        "bucket_quota_objects", "The limit on the objects of a bucket, if it has one.", "bucket"
+    ): lambda quota: quota.objects or None,
+}
+
+
+async def count_buckets(node: Node) -> BucketCounts:
+    """Returns all buckets with their usage, the largest first. Raises QuorumError."""
+    buckets = await node.store.list_buckets()
+    usage = zip(buckets, await node.store.usage(buckets), strict=True)
+    return sorted(usage, key=lambda item: -item[1].bytes)
+
+
+def sample_usage(usage: BucketCounts) -> Iterator[Sample]:
+    """Yields the gauges of the store, and of its largest buckets."""
+    yield from measure(_OF_STORE, usage)
+    for bucket, counts in usage[:MAX_LABELLED_BUCKETS]:
+        yield from measure(_OF_BUCKET, counts, bucket.name)
+        if bucket.quota is not None:
+            yield from measure(_OF_QUOTA, bucket.quota, bucket.name)
