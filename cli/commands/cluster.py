@@ -16,9 +16,10 @@ from cli.commands.backup import BACKUP_COMMANDS
 from cli.commands.options import CONFIG_FILE, JSON, STATE
 from cli.commands.recovery import recover, resume_collection
 from cli.exits import fail
-from cli.output.console import show, table
+from cli.output.console import print_warning, show, table
 from cli.output.status import print_cluster_status, print_object
 from cli.target import refuse_remote
+from cluster.admin.api.settings import GetSettings, SettingsReport
 from cluster.admin.api.status import ClusterStatus, GetClusterStatus, InspectObject
 from cluster.base.errors import ConfigError
 from cluster.erasure.profile import parse_profile
@@ -88,7 +89,7 @@ def config_group() -> None:
 @JSON
 def config_show(*, config_file: Path | None, as_json: bool) -> None:
     """Show every setting with its value, default and meaning."""
-    refuse_remote("it reads the settings on this machine")
+    refuse_remote("it reads the settings on this machine; `config in-force` asks the nodes")
     try:
         config = load_config(config_file, os.environ, {})
     except ConfigError as error:
@@ -108,6 +109,26 @@ def _print_settings(rows: list[dict[str, Any]]) -> None:
         default = "" if str(row["value"]) == row["default"] else f" (default: {row['default']})"
         cells.append((row["name"], row["value"], row["meaning"] + default))
     table(("setting", "value", "meaning"), cells)
+
+
+@config_group.command("in-force")
+@STATE
+@JSON
+def config_in_force(*, state: Path | None, as_json: bool) -> None:
+    """Show the settings in which the running nodes differ from the defaults. Secrets are left out."""
+    show(call_node(state, GetSettings()), _print_settings_in_force, as_json=as_json)
+
+
+def _print_settings_in_force(report: SettingsReport) -> None:
+    cells = [
+        (node.node_name, setting.name, setting.value)
+        for node in report.nodes
+        for setting in node.settings
+        if setting.value != setting.default
+    ]
+    table(("node", "setting", "value"), cells)
+    for name in report.unreachable:
+        print_warning(f"node {name} does not answer, so its settings are not shown")
 
 
 @config_group.command("check")

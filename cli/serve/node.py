@@ -30,6 +30,7 @@ from cli.serve.reloading import LiveConfig, receiving_sighup
 from cli.serve.shared_state import SharedState
 from cli.serve.sharing import S3Port
 from cli.serve.systemd import ServiceManager
+from cluster.admin.handlers.settings import settings_operation
 from cluster.admin.index_renewal import IndexRenewal
 from cluster.admin.service import AdminService
 from cluster.base.listening import bound_port, open_listeners
@@ -106,6 +107,7 @@ class _Running:
         self._recorder.configure(config)
         stopping.callback(self._recorder.close)
         added = [operation for one in extensions.values() for operation in one.admin_operations]
+        added.append(settings_operation(lambda: self._config))
         self._operations = admin_socket.node_operations(added, self._find_s3_port)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))

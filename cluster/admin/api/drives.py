@@ -55,6 +55,44 @@ class GetDrive(AdminRequest[DriveInfo], frozen=True):
     drive: Name
 
 
+class RepairProgress(AdminResponse, frozen=True, kw_only=True):
+    """How far the repair of a drive has come since it was first asked about."""
+
+    progress: float  # from 0 to 1; it falls if more missing shards are found
+    seconds_left: (
+        float | None
+    )  # at the pace of the last minute; null while the queue does not shrink
+
+
+class DriveVitals(AdminResponse, frozen=True, kw_only=True):
+    """The latency of a drive's reads, writes and commits, and the progress of its repair.
+
+    The figures cover up to a minute if the operation is polled, and otherwise the time since the last request. The
+    first request covers the time since the node started, and has no rate. Latency is null if there was no call.
+    """
+
+    drive: str
+    mean_seconds: float | None
+    p99_seconds: float | None
+    calls_per_second: float | None
+    repair: RepairProgress | None  # null if its repair queue is empty or unknown
+
+
+class VitalsReport(AdminResponse, frozen=True, kw_only=True):
+    """The vitals of the drives of all nodes that answer."""
+
+    drives: list[DriveVitals]
+    unreachable: list[str]  # the names of the other nodes
+
+
+class GetDriveVitals(AdminRequest[VitalsReport], frozen=True):
+    """Returns the latency of all drives, and the progress and expected end of their repairs. Poll it."""
+
+    route = "GET /drives/vitals"
+    is_forwardable = True
+    works_without_quorum = True
+
+
 class ReplacementPlan(AdminResponse, frozen=True):
     """A replacement that is possible now. Either `new` or `directory` is set."""
 

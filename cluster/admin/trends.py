@@ -1,0 +1,81 @@
+"""Derives recent latency, and the progress and expected end of a repair, from samples of a drive's totals. Pure."""
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Generic, NamedTuple, TypeVar
+
+from cluster.admin.api.drives import RepairProgress
+from cluster.base.meters import LATENCY_BOUNDS, estimate_quantile
+
+_T = TypeVar("_T")
+
+_WINDOW_SECONDS = 60.0
+_MIN_STEP_SECONDS = 1.0  # between the samples that are kept, which bounds their number
+_FORGET_SECONDS = 600.0  # after so long without a sample, the queue may belong to another repair
+
+
+class RecentLatency(NamedTuple):
+    """See DriveVitals."""
+
+    mean_seconds: float | None
+    p99_seconds: float | None
+    calls_per_second: float | None
+
+
+class _Window(Generic[_T]):
+    """The samples of the last minute."""
+
+    def __init__(self) -> None:
+        self._samples: deque[tuple[float, _T]] = deque()
+
+    def add(self, now: float, sample: _T) -> tuple[float, _T] | None:
+        """Adds a sample, and returns an earlier one with its age: the oldest of the last minute, else the last."""
+        samples = self._samples
+        while len(samples) > 1 and now - samples[0][0] > _WINDOW_SECONDS:
+            samples.popleft()
+        earlier = (now - samples[0][0], samples[0][1]) if samples and samples[0][0] < now else None
+        if not samples or now - samples[-1][0] >= _MIN_STEP_SECONDS:
+            samples.append((now, sample))
+        return earlier
+
+
+class LatencyTrend:
+    """The latency of one drive."""
+
+    def __init__(self) -> None:
+        self._window = _Window[Sequence[float]]()
+
+    def update(self, now: float, totals: Sequence[float]) -> RecentLatency:
+        """Takes the numbers of a cumulative histogram with LATENCY_BOUNDS, and returns what has been added lately."""
+        age, before = self._window.add(now, totals) or (None, [0.0] * len(totals))
+        *counts, seconds = (total - old for total, old in zip(totals, before, strict=True))
+        calls = sum(counts)
+        return RecentLatency(
+            mean_seconds=seconds / calls if calls else None,
+            p99_seconds=estimate_quantile(LATENCY_BOUNDS, counts, 0.99),
+            calls_per_second=calls / age if age else None,
+        )
+
+
+class RepairTrend:
+    """The repair of one drive, as far as the length of its repair queue shows it."""
+
+    def __init__(self) -> None:
+        self._window = _Window[int]()
+        self._repaired, self._queued, self._sampled_at = 0, 0, 0.0
+
+    def update(self, now: float, queued: int) -> RepairProgress | None:
+        """Takes the length of the queue. Returns None if that is 0."""
+        if not queued or now - self._sampled_at > _FORGET_SECONDS:
+            self._window, self._repaired, self._queued = _Window(), 0, 0
+        self._sampled_at = now
+        if not queued:
+            return None
+        self._repaired += max(0, self._queued - queued)
+        self._queued = queued
+        age, before = self._window.add(now, self._repaired) or (0.0, self._repaired)
+        recent = self._repaired - before
+        return RepairProgress(
+            progress=self._repaired / (self._repaired + queued),
+            seconds_left=queued * age / recent if recent else None,
+        )
