@@ -12,9 +12,10 @@ def browser():
 
 
 @pytest.fixture
-def console(browser):
+def console(browser, request):
     """A new browser profile. Any error in its JavaScript console, or a violation of the CSP, fails the test."""
     with browser.new_context(viewport={"width": 1360, "height": 860}, locale="en-GB") as context:
         console = Console(context.new_page())
         yield console
-    assert not console.problems
+        console.save_picture(f"end-of-{request.node.name}")
+    assert not console.problems, "\n".join(console.problems)

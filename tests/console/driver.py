@@ -14,10 +14,17 @@ from tests.programs import require
 
 ADMIN_LISTENER = ("--admin-listen=127.0.0.1:0",)
 PHONE = {"width": 390, "height": 844}
-_TIMEOUT_MS = 90_000  # the machine may be very busy
+_TIMEOUT_MS = 60_000  # the machine may be very busy
 # Chromium logs each response with an error status. All but these statuses point to a bug.
 _ORDINARY_FAILURE = re.compile(r"Failed to load resource: (.*status of (40[0-49]|429|503)|net::)")
-_STANDARDS = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
+_RULES_BY_THEME = {
+    "light": ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"],
+    "dark": ["color-contrast"],  # only the colours differ
+}
+_RUN_AXE = """async runOnly => {
+    const { violations } = await axe.run({ runOnly, resultTypes: ["violations"] });
+    return violations.map(({ id, nodes: [first] }) => `${id}: ${first.html} ${first.failureSummary}`);
+}"""
 
 
 @contextlib.contextmanager
@@ -98,26 +105,22 @@ class Console:
         If STORECTL_SCREENSHOTS names a directory, this also saves a picture of each variant there.
         """
         page = self.page
-        # Only colours differ between the themes.
-        for theme, rules in (
-            ("light", _STANDARDS),
-            ("dark", {"type": "rule", "values": ["color-contrast"]}),
-        ):
+        if page.evaluate("window.axe === undefined"):
+            page.evaluate(Axe().axe_script)
+        for theme, rules in _RULES_BY_THEME.items():
             page.emulate_media(color_scheme=theme)
-            options = {"runOnly": rules, "resultTypes": ["violations"]}
-            results = Axe().run(page, options=options)
-            if results.violations_count:
-                self.problems.append(f"{name}, {theme}: {results.generate_report()}")
-            self._save_picture(f"{name}-{theme}")
+            self.problems += [f"{name}, {theme}: {one}" for one in page.evaluate(_RUN_AXE, rules)]
+            self.save_picture(f"{name}-{theme}")
         page.emulate_media(color_scheme="light")
         desktop = page.viewport_size
         page.set_viewport_size(PHONE)
         if (width := page.evaluate("document.documentElement.scrollWidth")) > PHONE["width"]:
             self.problems.append(f"{name} is {width} pixels wide on a phone")
-        self._save_picture(f"{name}-phone")
+        self.save_picture(f"{name}-phone")
         page.set_viewport_size(desktop)
 
-    def _save_picture(self, name: str) -> None:
+    def save_picture(self, name: str) -> None:
+        """Saves a screenshot, if STORECTL_SCREENSHOTS names a directory."""
         if directory := os.environ.get("STORECTL_SCREENSHOTS"):
             has_dialog = self.page.get_by_role("dialog").count() > 0
             self.page.screenshot(path=Path(directory, f"{name}.png"), full_page=not has_dialog)

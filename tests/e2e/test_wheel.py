@@ -38,6 +38,9 @@ def test_the_wheel_works_beside_foreign_modules(tmp_path):
     (wheel,) = tmp_path.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         top_level = {name.split("/")[0] for name in archive.namelist()}
+        packed = {name.removeprefix("storectl/_server/") for name in archive.namelist()}
+    console = [path for path in (ROOT / "ext/console/static").rglob("*") if path.is_file()]
+    assert {str(path.relative_to(ROOT)) for path in console} <= packed
     assert {name for name in top_level if not name.endswith(".dist-info")} == {"storectl"}
 
     venv.create(tmp_path / "venv", symlinks=True)

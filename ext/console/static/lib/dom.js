@@ -70,7 +70,7 @@ function setAttribute(element, name, value) {
   } else if (value === false) {
     return;
   } else if (name.startsWith("on")) {
-    element[name] = value;
+    element[name] = (event) => void value(event); // a result of false would cancel the event
     handlerNames.set(element, [...(handlerNames.get(element) ?? []), name]);
   } else if (name === "style") {
     for (const entry of Object.entries(value)) element.style.setProperty(...entry);

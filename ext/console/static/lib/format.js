@@ -8,10 +8,14 @@ const TIME_UNITS = [
   ["minute", 60],
 ];
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const rough = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const dateAndTime = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
+
+/** Compares two names for sorting, so that "drive2" comes before "drive10". */
+export const compareNames = new Intl.Collator("en", { numeric: true }).compare;
 
 /** Formats a size in binary units, such as "1.5 GiB". */
 export function formatBytes(bytes) {
@@ -39,7 +43,8 @@ export function formatPercent(fraction) {
 /** Formats a short duration in seconds, such as "4.2 ms". */
 export function formatLatency(seconds) {
   if (seconds == null) return UNKNOWN;
-  return seconds < 1 ? `${short.format(seconds * 1000)} ms` : `${short.format(seconds)} s`;
+  const [value, unit] = seconds < 1 ? [seconds * 1000, "ms"] : [seconds, "s"];
+  return `${(value < 10 ? rough : whole).format(value)} ${unit}`;
 }
 
 /** Formats a long duration in seconds roughly, such as "3 hours". */

@@ -23,11 +23,6 @@ export function isRebuilding(drive) {
   return drive.set !== null && !hasFailed(drive) && !(drive.votes && drive.is_complete);
 }
 
-/** Returns the path of a drive, or its id while its node does not answer. */
-export function driveName(drive) {
-  return drive.path.startsWith("/") ? drive.path : `Drive ${drive.drive.slice(0, 8)}`;
-}
-
 /** Returns the `tone` and the `label` of a drive's state. `nodes` are those of the status. */
 export function driveState(drive, nodes) {
   if (hasFailed(drive)) {
@@ -50,9 +45,9 @@ export function nodeState(node) {
 }
 
 /** Returns the drives that have failed although their nodes are up, and so may need replacing. */
-export function failedDrives(status) {
+export function failedDrives(status, drives = status.drives) {
   const hasFailedAlone = (drive) => hasFailed(drive) && isNodeUp(drive, status.nodes);
-  return status.drives.filter((drive) => drive.set !== null && hasFailedAlone(drive));
+  return drives.filter((drive) => drive.set !== null && hasFailedAlone(drive));
 }
 
 /** Returns the health of the cluster as a `tone`, a short `label`, and one `sentence`. */
@@ -62,18 +57,17 @@ export function verdict(status) {
 }
 
 /**
- * Returns the space for objects in bytes, after erasure coding: `total`, `free`, and the `raw` size
- * of the drives. A set holds only as much as its smallest drive allows. Null if a set is unknown.
+ * Returns the `total` and the `free` space for objects in bytes, after erasure coding, or null if no
+ * drive of some set answers. A set holds only as much as its smallest drive allows.
  */
 export function capacity(status) {
-  const sum = { total: 0, free: 0, raw: 0 };
+  const sum = { total: 0, free: 0 };
   for (const set of status.sets) {
     const known = status.drives.filter((drive) => drive.set === set.set && drive.total_bytes);
     if (!known.length) return null;
     const dataShards = parseInt(set.code, 10);
     sum.total += dataShards * Math.min(...known.map((drive) => drive.total_bytes));
     sum.free += dataShards * Math.min(...known.map((drive) => drive.free_bytes));
-    sum.raw += known.reduce((bytes, drive) => bytes + drive.total_bytes, 0);
   }
   return sum;
 }
@@ -129,7 +123,7 @@ function serviceVerdict(status, faults) {
   const rebuilding = status.drives.filter(isRebuilding).length;
   const works = "the store still serves reads and writes";
   if (faults && spare === 0) {
-    return judge("warning", "At risk", `${faults}; ${works}, but nothing else may fail`);
+    return judge("warning", "At risk", `${faults}; ${works}, but cannot afford another loss`);
   }
   if (faults) return judge("warning", "Degraded", `${faults}, but ${works}`);
   if (status.drives.some((drive) => ["readonly", "out_of_space"].includes(drive.state))) {
@@ -156,11 +150,15 @@ function serviceVerdict(status, faults) {
     );
   }
   if (spare === 0)
-    return judge("warning", "No redundancy", "all drives work, but none of them may fail");
+    return judge(
+      "warning",
+      "No redundancy",
+      "all drives work, but the store cannot afford to lose any",
+    );
   if (spare === null)
     return judge("info", "Checking", "all drives work, and are catching up with each other");
   const margin = spare === 1 ? "any one of them" : `any ${formatCount(spare)} of them`;
-  return judge("ok", "Healthy", `all drives work, and ${margin} may fail without harm`);
+  return judge("ok", "Healthy", `all drives work, and the store can lose ${margin}`);
 }
 
 function judge(tone, label, clause) {

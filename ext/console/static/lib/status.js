@@ -1,8 +1,9 @@
 // Loads the status of the cluster, which the navigation and the pages poll independently.
 
 import { api } from "./api.js";
+import { compareNames } from "./format.js";
 
-/** Dispatches "status" with each new status as its `detail`, whoever has asked for it. */
+/** Dispatches "status" or "failure" with the outcome of each request as its `detail`. */
 export const statusEvents = new EventTarget();
 
 let running = null;
@@ -12,8 +13,13 @@ export function loadStatus() {
   running ??= api
     .get("/cluster/status")
     .then((status) => {
+      status.nodes.sort((a, b) => compareNames(a.name, b.name));
       statusEvents.dispatchEvent(new CustomEvent("status", { detail: status }));
       return status;
+    })
+    .catch((error) => {
+      statusEvents.dispatchEvent(new CustomEvent("failure", { detail: error }));
+      throw error;
     })
     .finally(() => (running = null));
   return running;

@@ -26,7 +26,7 @@ export const ROUTES = [
     path: "/logs",
     title: "Logs",
     icon: "logs",
-    action: "admin:ReadFeed",
+    action: "admin:GetFeed",
     load: () => import("./logs/page.js"),
   },
   {

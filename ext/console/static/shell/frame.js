@@ -29,6 +29,7 @@ export function openShell(app, { signal, onSignOut }) {
     h(
       "div.sidebar-content",
       h("nav", { "aria-label": "Main", onclick: () => (toggle.ariaExpanded = false) }, links),
+      !caller().has_quorum && h("p.hint", "The other pages return with the quorum."),
       themeSwitch(),
       account(onSignOut),
     ),
@@ -52,7 +53,7 @@ function account(onSignOut) {
   return h(
     "div.account",
     h("span.avatar", { "aria-hidden": true }, shown[0]),
-    h("div", h("strong", shown), h("span", `Account ${account}`)),
+    h("div", h("strong", shown), h("span", user ? `User of account ${account}` : "Root key")),
     button("Sign out", { icon: "signOut", iconOnly: true, kind: "quiet", onclick: onSignOut }),
   );
 }

@@ -26,6 +26,7 @@ export function healthLight(signal) {
       sentence: error.message,
     });
   statusEvents.addEventListener("status", (event) => show(verdict(event.detail)), { signal });
+  statusEvents.addEventListener("failure", (event) => showError(event.detail), { signal });
   poll(signal, POLL_SECONDS, loadStatus, showError);
   return light;
 }

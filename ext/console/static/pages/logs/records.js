@@ -37,12 +37,12 @@ function summarize(record) {
   }
   const tone = record.status >= 500 ? "danger" : record.status >= 400 ? "warning" : "ok";
   if (record.kind === "admin") {
-    const request = record.request === "{}" ? "" : record.request;
+    const request = describeRequest(record.request);
     return {
       tone,
       mark: record.status,
       title: record.action,
-      detail: `by ${record.caller} ${request}`,
+      detail: [`by ${record.caller}`, request].filter(Boolean).join(" · "),
     };
   }
   const bytes = record.received_bytes + record.sent_bytes;
@@ -65,6 +65,14 @@ function summarize(record) {
 function describeFields({ reason, ...others }) {
   const pairs = present(others).map(([name, value]) => `${name}=${asText(value)}`);
   return [reason, pairs.join(" ")].filter(Boolean).join(" · ");
+}
+
+function describeRequest(json) {
+  try {
+    return describeFields(JSON.parse(json));
+  } catch {
+    return json; // it was cut off
+  }
 }
 
 function showRecord(record, title) {

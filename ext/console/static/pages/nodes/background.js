@@ -9,6 +9,7 @@ import { button } from "../../ui/button.js";
 import { formDialog, openDialog } from "../../ui/dialog.js";
 import { field } from "../../ui/form.js";
 import { badge, banner, card, facts, meter } from "../../ui/layout.js";
+import { emptyState } from "../../ui/states.js";
 import { table } from "../../ui/table.js";
 import { timeAgo } from "../../ui/text.js";
 import { change } from "./plan-dialog.js";
@@ -27,11 +28,16 @@ export function repairCard({ status, drives }) {
   const working = drives.filter(isUnderRepair);
   const isWaiting = drives.some((drive) => drive.set !== null && hasFailed(drive));
   const idle = isWaiting
-    ? "Repair begins when the drives that are out of service return or are replaced."
-    : "No shard is missing.";
+    ? {
+        icon: "clock",
+        title: "Waiting for drives",
+        text: "Repair begins when they return, or are replaced.",
+      }
+    : { icon: "check", tone: "ok", title: "No shard is missing" };
   return card(
     {
       title: "Repair",
+      kind: "repair",
       description: limit
         ? `At most ${limit} MiB/s on each drive`
         : "As fast as client traffic allows",
@@ -43,7 +49,7 @@ export function repairCard({ status, drives }) {
       ],
     },
     status.unreadable.objects > 0 && unreadableBanner(status.unreadable),
-    working.length ? working.map(progress) : h("p.muted", idle),
+    working.length ? working.map(progress) : emptyState(idle),
   );
 }
 

@@ -7,6 +7,7 @@ import { hasFailed } from "../../lib/health.js";
 import { pollNow } from "../../lib/poll.js";
 import { may } from "../../lib/session.js";
 import { loadStatus } from "../../lib/status.js";
+import { formDialog } from "../../ui/dialog.js";
 import { checkbox, field, select } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
 import { toast } from "../../ui/toast.js";
@@ -175,8 +176,10 @@ function describeReplacement(plan, mayLoseData) {
   ];
 }
 
-function retireDrive(drive) {
+async function retireDrive(drive) {
   const request = { drive: drive.drive };
+  const progress = await api.get("/drive/retire", request).catch(() => null); // the plan shows an error
+  if (progress?.has_begun) return showRetirement(drive, progress);
   return planDialog({
     title: `Retire ${fullName(drive)}`,
     async plan() {
@@ -187,7 +190,6 @@ function retireDrive(drive) {
           `The drive is in no set, so it is removed from node ${drive.node_name} at once.`,
         );
       const successor = `the spare drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}`;
-      if (plan.has_begun) throw new ApiError(409, `Its data is already moving to ${successor}.`);
       return [
         h("p", `Position ${drive.position} of set ${drive.set} moves to ${successor}.`),
         h("p", "The old drive serves its data until the new one has all of it."),
@@ -195,6 +197,18 @@ function retireDrive(drive) {
     },
     submit: "Retire the drive",
     action: () => change("/drive/retire", request, "The drive is being retired."),
+  });
+}
+
+function showRetirement(drive, plan) {
+  return formDialog({
+    title: `${fullName(drive)} is being retired`,
+    body: h(
+      "p",
+      `Its data is moving to drive ${plan.drive.slice(0, 8)} of node ${plan.node_name}.`,
+    ),
+    submit: "Stop the retirement",
+    action: () => change("/drive/keep", { drive: drive.drive }, "The drive keeps its position."),
   });
 }
 

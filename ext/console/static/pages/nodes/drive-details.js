@@ -2,7 +2,7 @@
 
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatCompact, formatCount, formatLatency } from "../../lib/format.js";
-import { driveName, driveState, hasFailed } from "../../lib/health.js";
+import { driveState, hasFailed } from "../../lib/health.js";
 import { button } from "../../ui/button.js";
 import { openDialog } from "../../ui/dialog.js";
 import { badge, banner, facts } from "../../ui/layout.js";
@@ -11,13 +11,13 @@ import { message, timeAgo } from "../../ui/text.js";
 import { recordList } from "../logs/records.js";
 import { describeRepair, describeScrub, repairMeter } from "./background.js";
 import { driveActions } from "./drive-actions.js";
-import { isUnderRepair, loadSnapshot, usedFraction } from "./snapshot.js";
+import { fullName, isUnderRepair, loadSnapshot, usedFraction } from "./snapshot.js";
 
 const ERRORS_SHOWN = 10;
 
 /** Opens the panel of a drive. It starts from the given snapshot, and then updates itself. */
 export function showDrive(drive, snapshot) {
-  const dialog = openDialog({ title: driveName(drive), kind: "drawer" });
+  const dialog = openDialog({ title: fullName(drive), kind: "drawer" });
   const snapshots = [snapshot];
   const load = () => snapshots.pop() ?? loadSnapshot(dialog.signal);
   function draw({ drives, status }) {
@@ -37,7 +37,7 @@ function details(drive, status, dialog) {
     drive.reason && banner(tone, message(drive.reason)),
     facts([
       ["State", badge(tone, label)],
-      ["Node", drive.node_name],
+      drive.path.startsWith("/") && ["Path", h("span.mono", drive.path)],
       [
         "Position",
         drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,

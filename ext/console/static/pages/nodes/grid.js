@@ -1,8 +1,8 @@
 // The erasure sets and the spare drives, as tiles that are grouped by node and coloured by state.
 
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatLatency, formatPercent, plural } from "../../lib/format.js";
-import { driveName, driveState, nodeState } from "../../lib/health.js";
+import { formatLatency, formatPercent, plural } from "../../lib/format.js";
+import { driveState, nodeState } from "../../lib/health.js";
 import { may } from "../../lib/session.js";
 import { button, menu } from "../../ui/button.js";
 import { icon } from "../../ui/icons.js";
@@ -12,7 +12,7 @@ import { repairMeter } from "./background.js";
 import { formSets } from "./drive-actions.js";
 import { showDrive } from "./drive-details.js";
 import { nodeActions } from "./node-actions.js";
-import { fullName, isUnderRepair, usedFraction } from "./snapshot.js";
+import { isUnderRepair, usedFraction } from "./snapshot.js";
 
 /** Returns a card for each erasure set, and one for the drives outside the sets. */
 export function erasureSets(snapshot) {
@@ -39,12 +39,13 @@ function setCard(set, snapshot) {
   );
 }
 
-function toleranceBadge({ can_write: canWrite, is_full: isFull, tolerates }) {
+function toleranceBadge({ code, can_write: canWrite, is_full: isFull, tolerates }) {
   if (tolerates.read_drives === -1) return badge("danger", "Unavailable");
   if (!canWrite) return badge("danger", isFull ? "Out of space" : "Read-only");
   if (tolerates.drives === null) return badge("info", "Catching up");
-  if (tolerates.drives <= 0) return badge("warning", "No other drive may fail");
-  return badge("ok", `${plural(tolerates.drives, "drive")} may fail`);
+  if (tolerates.drives <= 0) return badge("warning", "Cannot lose another drive");
+  const tone = tolerates.drives < Number(code.split("+")[1]) ? "warning" : "ok";
+  return badge(tone, `Can lose ${plural(tolerates.drives, "drive")}`);
 }
 
 function spareCard(drives, snapshot) {
@@ -66,9 +67,7 @@ function spareCard(drives, snapshot) {
 }
 
 function nodeGroups(drives, snapshot) {
-  const nodes = snapshot.status.nodes.toSorted((a, b) =>
-    a.name.localeCompare(b.name, "en", { numeric: true }),
-  );
+  const { nodes } = snapshot.status;
   const groups = nodes.map((node) => [node, drives.filter((drive) => drive.node === node.node)]);
   const group = ([node, own]) =>
     h(
@@ -97,40 +96,36 @@ function nodeHeading(node) {
 function driveTile(drive, snapshot) {
   const { tone, label } = driveState(drive, snapshot.status.nodes);
   const used = usedFraction(drive);
-  const usage =
-    used !== null && meter(used, { label: "Used space", tone: usageTone(used, "neutral") });
+  const usage = used !== null && meter(used, { label: "Used space", tone: usageTone(used, tone) });
   return h(
     `button.drive-tile.${tone}`,
     {
       type: "button",
       "data-key": drive.drive,
-      title: fullName(drive),
+      title: `${drive.path} of node ${drive.node_name}`,
       onclick: () => showDrive(drive, snapshot),
     },
-    h("span.drive-name", shortName(drive)),
+    h("span.drive-name", drive.name),
     h(
       "span.drive-state",
       icon(tone === "neutral" ? "drive" : tone === "info" ? "refresh" : tone),
       label,
     ),
-    isUnderRepair(drive) ? repairMeter(drive) : usage,
+    h("span", { "aria-hidden": true }, isUnderRepair(drive) ? repairMeter(drive) : usage),
     h(
       "span.drive-figures",
       h("span", figures(drive, used)),
-      h("span", used !== null && formatLatency(drive.vitals?.mean_seconds)),
+      h(
+        "span",
+        used !== null && !isUnderRepair(drive) && formatLatency(drive.vitals?.mean_seconds),
+      ),
     ),
   );
-}
-
-// The end of the path is what distinguishes the drives of a node.
-function shortName(drive) {
-  const parts = driveName(drive).split("/");
-  return parts.length > 3 ? `…/${parts.slice(-2).join("/")}` : parts.join("/");
 }
 
 function figures(drive, used) {
   if (isUnderRepair(drive) && drive.missing_shards)
     return `${plural(drive.missing_shards, "shard")} left`;
-  if (used !== null) return `${formatPercent(used)} of ${formatBytes(drive.total_bytes)}`;
-  return drive.errors?.length ? plural(drive.errors.length, "recent error") : "No figures";
+  if (used !== null) return `${formatPercent(used)} used`;
+  return drive.errors?.length ? plural(drive.errors.length, "recent error") : "Out of service";
 }

@@ -48,7 +48,7 @@ export async function addNode() {
     action: ({ uses }) => api.post("/node/token", { uses: Number(uses), seconds: TOKEN_SECONDS }),
   });
   if (!created) return;
-  const command = `storectl start --drives '/mnt/drive{1...2}' --peer-listen HOST:PORT --seed ${address} --token-file token`;
+  const command = `storectl node start --drives '/mnt/drive{1...2}' --peer-listen HOST:PORT --seed ${address} --token-file token`;
   openDialog({
     title: "Start the new node",
     body: [

@@ -3,7 +3,7 @@
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatTime } from "../../lib/format.js";
-import { driveName, failedDrives, verdict } from "../../lib/health.js";
+import { failedDrives, verdict } from "../../lib/health.js";
 import { href } from "../../lib/router.js";
 import { may } from "../../lib/session.js";
 import { button } from "../../ui/button.js";
@@ -15,10 +15,9 @@ import { repairCard, scrubCard } from "./background.js";
 import { addDrive, replaceDrive } from "./drive-actions.js";
 import { erasureSets } from "./grid.js";
 import { addNode } from "./node-actions.js";
-import { loadSnapshot } from "./snapshot.js";
+import { fullName, loadSnapshot } from "./snapshot.js";
 import { driveTable, nodeTable } from "./tables.js";
 
-const POLL_SECONDS = 2;
 const MOST_BANNERS = 3;
 const VIEWS = {
   sets: {
@@ -51,17 +50,16 @@ export function render({ query, signal }) {
       ? live(
           signal,
           () => loadSnapshot(signal),
-          (now) => [problems(now.status), draw(now)],
-          { seconds: POLL_SECONDS },
+          (now) => [problems(now), draw(now)],
         )
       : live(signal, () => api.get("/layout/history", {}, { signal }), historyTable),
   ];
 }
 
 // The element is always there, so that those below it keep their places when a problem appears.
-function problems(status) {
+function problems({ status, drives }) {
   const { tone, sentence } = verdict(status);
-  const failed = failedDrives(status);
+  const failed = failedDrives(status, drives);
   const needsVerdict =
     tone === "danger" || status.nodes.some((node) => !node.is_up && !node.is_excluded);
   return h(
@@ -81,11 +79,7 @@ function failureBanner(drive, status) {
     "danger",
     h(
       "div.failure",
-      h(
-        "div",
-        h("strong", `${driveName(drive)} of node ${drive.node_name} is ${drive.state}`),
-        h("p", message(drive.reason)),
-      ),
+      h("div", h("strong", `${fullName(drive)} is ${drive.state}`), h("p", message(drive.reason))),
       may("admin:ReplaceDrive") &&
         button("Replace…", {
           icon: "replace",

@@ -4,6 +4,7 @@ import { api } from "../../lib/api.js";
 import { fill, h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
 import { debounce, pollNow } from "../../lib/poll.js";
+import { button } from "../../ui/button.js";
 import { formDialog } from "../../ui/dialog.js";
 import { formValues } from "../../ui/form.js";
 import { banner } from "../../ui/layout.js";
@@ -34,7 +35,8 @@ export function planDialog({ inputs, plan, ...options }) {
       fill(output, description && h("section.plan", h("h3", "The plan"), description));
       confirm.disabled = !description;
     } catch (error) {
-      if (asked === edits) fill(output, errorBanner(error));
+      const again = button("Check again", { icon: "refresh", onclick: update });
+      if (asked === edits) fill(output, errorBanner(error), h("div.row", again));
     }
   }
   const updateSoon = debounce(update);

@@ -2,7 +2,7 @@
 
 import { h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatLatency, formatPercent } from "../../lib/format.js";
-import { driveName, driveState, nodeState } from "../../lib/health.js";
+import { driveState, nodeState } from "../../lib/health.js";
 import { menu } from "../../ui/button.js";
 import { badge, card, meter, usageTone } from "../../ui/layout.js";
 import { table } from "../../ui/table.js";
@@ -17,7 +17,7 @@ const stateBadge = ({ tone, label }) => badge(tone, label);
 export function driveTable(snapshot) {
   const { status, drives } = snapshot;
   const open = (drive) =>
-    h("button.text-button.mono", { onclick: () => showDrive(drive, snapshot) }, driveName(drive));
+    h("button.text-button", { onclick: () => showDrive(drive, snapshot) }, drive.name);
   const columns = [
     { title: "Drive", cell: open },
     { title: "Node", cell: (drive) => drive.node_name },
@@ -51,7 +51,7 @@ export function nodeTable({ status }) {
     {
       title: "Connected over",
       cell: (node) =>
-        [...new Set(Object.values(node.connected_over))].join(" and ").toUpperCase() || "–",
+        [...new Set(Object.values(node.connected_over))].join(", ").toUpperCase() || "–",
     },
     {
       title: "Drives",

@@ -4,7 +4,6 @@ import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { formatBytes, plural } from "../../lib/format.js";
 import { capacity, driveState, hasFailed, verdict } from "../../lib/health.js";
-import { poll } from "../../lib/poll.js";
 import { may } from "../../lib/session.js";
 import { loadStatus } from "../../lib/status.js";
 import { button } from "../../ui/button.js";
@@ -17,21 +16,21 @@ const USAGE_SECONDS = 15;
 
 /** Returns the verdict and the figures, which update themselves until `signal` aborts. */
 export function healthSummary(signal) {
-  const usage = { buckets: null };
-  if (may("admin:ListBucketUsage")) {
-    const update = async () => (usage.buckets = await api.get("/buckets/usage", {}, { signal }));
-    poll(signal, USAGE_SECONDS, update, () => (usage.buckets = null));
-  }
-  return live(signal, loadStatus, (status) => [
-    verdictCard(status),
-    h(
-      "div.columns.figures",
-      toleranceFigure(status),
-      membersFigure(status),
-      capacityFigure(status),
-      may("admin:ListBucketUsage") && storedFigure(usage.buckets),
-    ),
-  ]);
+  const figures = (status) => [
+    toleranceFigure(status),
+    membersFigure(status),
+    capacityFigure(status),
+  ];
+  const loadUsage = () => api.get("/buckets/usage", {}, { signal }).catch(() => null);
+  // The usage needs a quorum, so the verdict must not wait for it.
+  const stored =
+    may("admin:ListBucketUsage") &&
+    live(signal, loadUsage, storedFigure, { seconds: USAGE_SECONDS });
+  return h(
+    "div.health",
+    live(signal, loadStatus, (status) => [verdictCard(status), figures(status)]),
+    stored,
+  );
 }
 
 function verdictCard(status) {
@@ -75,26 +74,26 @@ function capacityFigure(status) {
       "Free for objects",
       formatBytes(space.free),
       meter(used, { label: "Used space", tone: usageTone(used) }),
-      h("p.hint", `of ${formatBytes(space.total)}, on ${formatBytes(space.raw)} of drives`),
+      h("p.hint", `of ${formatBytes(space.total)} after erasure coding`),
     ),
   );
 }
 
 function toleranceFigure({ tolerates: { drives, nodes }, nodes: members, code }) {
   if (drives === null)
-    return figure("May still fail", "–", "Unknown until the drives have caught up");
+    return figure("Can still lose", "–", "Unknown until the drives have caught up");
   if (drives < 0)
-    return figure("May still fail", toned("danger", "Nothing"), "Requests fail already");
+    return figure("Can still lose", toned("danger", "Nothing"), "Requests fail already");
   if (drives === 0)
     return figure(
-      "May still fail",
+      "Can still lose",
       toned("warning", "Nothing"),
       "Requests may fail after the next loss",
     );
-  const orNodes = nodes > 0 && [h("span.muted", " or "), plural(nodes, "node")];
+  const orNodes = nodes > 0 && [" ", h("span.muted.nowrap", `or ${plural(nodes, "node")}`)];
   const limit = nodes > 0 ? "" : members.length > 1 ? ", but no whole node" : ", on one node";
   return figure(
-    "May still fail",
+    "Can still lose",
     [plural(drives, "drive"), orNodes],
     `Erasure code ${code}${limit}`,
   );

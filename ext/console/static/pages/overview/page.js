@@ -18,6 +18,6 @@ export function render({ query, signal }) {
       may("admin:GetGrowth") && growthCard(signal),
       may("admin:GetActivity") && activityCard(signal),
     ),
-    may("admin:ReadFeed") && eventsCard(signal),
+    may("admin:GetFeed") && eventsCard(signal),
   ];
 }

@@ -28,7 +28,7 @@ export async function render({ query, signal }) {
       description,
       actions: showsChecks && button("Check again", { icon: "refresh", onclick: refresh }),
     }),
-    may("admin:Diagnose") &&
+    may("admin:GetDiagnosis") &&
       tabs("Views", [
         { label: "In force", href: href("/settings"), isCurrent: !showsChecks },
         { label: "Checks", href: href("/settings", { view: "checks" }), isCurrent: showsChecks },

@@ -1,0 +1,165 @@
+"""Signing in, permissions, the keyboard, hostile names, and the pages that one node is enough for."""
+
+import contextlib
+import re
+
+import pytest
+from playwright.sync_api import expect
+
+from cli.client import send_request
+from cluster.admin.api import iam
+from ext.console.files import STATIC_DIRECTORY
+from tests.console.driver import ADMIN_LISTENER, PHONE
+from tests.e2e.client import Client, connect_to
+from tests.e2e.node import running_node
+
+pytestmark = pytest.mark.e2e
+
+PASSWORD = "correct horse battery"
+HOSTILE = "<img src=x onerror=alert(1)>"
+WATCHING = """{"Version": "2012-10-17", "Statement": [
+    {"Effect": "Allow", "Action": "admin:GetClusterStatus", "Resource": "*"}]}"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_node(tmp_path_factory.mktemp("console"), arguments=ADMIN_LISTENER) as node:
+        yield node
+
+
+def add_user(node, user, policy):
+    send_request(node.state, iam.AddUser(user, policies=(policy,)))
+    send_request(node.state, iam.SetPassword(user, PASSWORD))
+
+
+def navigation(console):
+    return console.page.get_by_role("navigation", name="Main").get_by_role("link")
+
+
+def test_a_session_begins_with_a_password_and_ends_when_its_user_is_disabled(console, node):
+    page = console.page
+    add_user(node, "ann", "consoleAdmin")
+    console.open(node, "/settings")
+    console.submit_password("ann", "wrong")
+    expect(page.get_by_role("alert")).to_contain_text("The name or the secret is wrong")
+    console.check("sign-in")
+    console.submit_password("ann", PASSWORD)
+    expect(page.get_by_role("heading", name="Settings")).to_be_visible()
+    assert page.evaluate("document.cookie") == ""
+
+    console.visit("/logs?view=admin")
+    send_request(node.state, iam.DisableUser("ann"))
+    expect(page.get_by_text("Your session has ended")).to_be_visible()
+    console.submit_key(node.access_key, node.secret_key)
+    expect(page.get_by_role("button", name="admin:DisableUser")).to_be_visible()  # the same page
+
+    console.press("Sign out")
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+
+
+def test_users_see_only_what_they_may_use(console, node):
+    page = console.page
+    send_request(node.state, iam.SetPolicy("watching", WATCHING))
+    add_user(node, "bob", "watching")
+    console.sign_in(node, "bob", PASSWORD)
+    console.visit("/nodes")
+    expect(page.get_by_role("button", name="Healthy")).to_have_count(6)
+    expect(page.locator("main").get_by_role("button")).to_have_count(6)
+    assert not {"Logs", "Settings"} & set(navigation(console).all_inner_texts())
+    console.visit("/logs")
+    expect(page.get_by_text("You are not allowed to see this")).to_be_visible()
+    console.check("denied")
+
+    send_request(node.state, iam.DetachPolicy("bob", "watching"))
+    page.reload()
+    expect(page.locator(".shell h1")).to_be_visible()
+    assert not {"Overview", "Nodes and drives"} & set(navigation(console).all_inner_texts())
+
+
+def test_the_logs_follow_requests_and_show_hostile_names_as_text(console, node):
+    page = console.page
+    console.sign_in(node)
+    console.visit("/logs?view=request")
+    expect(page.get_by_text("Nothing yet")).to_be_visible()
+    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        client.ask("PUT", "/logged")
+        client.ask("GET", f"/logged/{HOSTILE}")
+    records = page.locator(".record")
+    expect(records).to_contain_text([HOSTILE, "CreateBucket"])
+    console.check("logs")
+
+    page.get_by_role("checkbox", name="Only errors").check()
+    expect(records).to_have_count(1)
+    records.click()
+    expect(page.get_by_role("dialog")).to_contain_text(HOSTILE)
+    expect(page.locator("main img, dialog img")).to_have_count(0)
+
+    assignment = (
+        "text => { try { document.body.innerHTML = text } catch (error) { return error.name } }"
+    )
+    assert page.evaluate(assignment, HOSTILE) == "TypeError"
+    while not console.problems:  # a violation of the policy is also what fails other tests
+        page.wait_for_timeout(20)
+    assert "TrustedHTML" in console.problems.pop()
+
+
+def test_the_settings_in_force_can_be_searched(console, node):
+    page = console.page
+    console.sign_in(node)
+    console.visit("/settings")
+    page.get_by_role("checkbox", name="Only those that are not the default").check()
+    expect(page.get_by_text("s3.region")).to_have_count(0)
+    console.check("settings")
+    page.get_by_role("searchbox").fill("min_free_mib")
+    expect(page.get_by_role("definition")).to_have_text("0The default is 1024.")
+    assert re.search(r"drive.min_free_mib +0\n", node.storectl("config", "in-force").stdout)
+
+
+def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):
+    page, press = console.page, console.page.keyboard.press
+    console.sign_in(node)
+    console.visit("/nodes")
+    opener = page.get_by_role("button", name="Actions for node")
+    while not opener.evaluate("element => element === document.activeElement"):
+        press("Tab")
+    press("Enter")
+    press("ArrowDown")
+    expect(page.get_by_role("menuitem", name="Retire…")).to_be_focused()
+    press("Escape")
+    expect(opener).to_be_focused()
+
+    press("Tab")
+    tile = page.get_by_role("button", name="drive1")
+    assert node.storectl("heal", "speed", "7").returncode == 0
+    expect(page.get_by_text("At most 7 MiB/s")).to_be_visible()
+    expect(tile).to_be_focused()
+    press("Enter")
+    expect(page.get_by_role("dialog")).to_contain_text("0 of set 0")
+    press("Escape")
+    expect(tile).to_be_focused()
+
+    page.set_viewport_size(PHONE)
+    expect(navigation(console)).to_have_count(0)
+    console.press("Menu")
+    navigation(console).first.click()
+    expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+    expect(navigation(console)).to_have_count(0)
+
+
+def test_files_are_revalidated_and_nothing_else_is_served(node):
+    def get(path, **headers):
+        with contextlib.closing(connect_to(node.admin_url, timeout=60)) as connection:
+            connection.request("GET", path, headers=headers)
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
+
+    _, headers, body = get("/static/main.js")
+    assert body == (STATIC_DIRECTORY / "main.js").read_bytes()
+    assert get("/static/main.js", **{"If-None-Match": headers["etag"]})[0] == 304
+    for path in (
+        "/static/../files.py",
+        "/static/%2e%2e/files.py",
+        "/static//etc/passwd",
+        "/static/",
+    ):
+        assert get(path)[0] == 404
