@@ -7,6 +7,7 @@ verifier are all derived from one random value, which only a cookie of the brows
 import base64
 import hashlib
 import hmac
+import re
 from urllib.parse import urlencode
 
 import attrs
@@ -28,11 +29,12 @@ from ext.identity.oidc.web_identities import WebIdentities
 from ext.site import AdminSite, outage_actions
 
 _PATH = f"{API_PREFIX}/oidc"
+_BASE = re.compile(r"(/[\w~-][\w.~-]{0,63}){0,8}/", re.ASCII)
 _FLOW_SECONDS = 600
 _MAX_REDEMPTIONS = 16  # at a time; anybody can cause one
 _MAX_BEARER_LENGTH = 3900  # browsers drop a cookie of more than 4,096 bytes
 # The console has a message for each of these words. It never shows a text that a link could supply.
-_FAILURES = {400: "expired", 401: "refused", 403: "no-policy", 404: "unknown"}
+_FAILURES = {400: "expired", 401: "refused", 403: "no-policy", 404: "expired"}
 
 
 class ProviderSignedIn(msgspec.Struct, frozen=True):
@@ -53,9 +55,15 @@ class ProviderSignInFailed(msgspec.Struct, frozen=True):
 
 @attrs.frozen
 class _Flow:
-    """The secrets of one sign-in."""
+    """One sign-in. `seed` is random. `base` is the console's path, which a reverse proxy may have moved from "/"."""
 
     seed: str
+    base: str
+
+    @classmethod
+    def of_cookie(cls, request: Request) -> "_Flow":
+        seed, slash, rest = request.cookies.get(_cookie_name(request), "").partition("/")
+        return cls(seed, _checked_base(slash + rest))
 
     def derive(self, purpose: str) -> str:
         return _base64(hmac.digest(self.seed.encode(), purpose.encode(), "sha256"))
@@ -96,11 +104,14 @@ class ProviderSignIn:
             discovery = await (await self._web.client_of(provider)).discover()
         except ProviderError:
             return _to_console("unavailable")
-        flow = _Flow(self._core.runtime.rng.randbytes(32).hex())
+        flow = _Flow(
+            self._core.runtime.rng.randbytes(32).hex(),
+            _checked_base(request.query_params.get("base", "")),
+        )
         query = {
             "response_type": "code",
             "client_id": provider.client_id,
-            "redirect_uri": _redirect_uri(request, provider),
+            "redirect_uri": _redirect_uri(request, provider, flow),
             "scope": " ".join(dict.fromkeys(("openid", *provider.scopes))),
             "state": flow.derive(f"state {provider.name}"),
             "nonce": flow.derive("nonce"),
@@ -109,7 +120,7 @@ class ProviderSignIn:
         }
         url = discovery.authorization_endpoint
         response = RedirectResponse(f"{url}{'&' if '?' in url else '?'}{urlencode(query)}", 303)
-        _set_flow_cookie(response, request, flow.seed)
+        _set_flow_cookie(response, request, flow.seed + flow.base)
         return response
 
     async def _finish(self, request: Request) -> Response:
@@ -134,7 +145,7 @@ class ProviderSignIn:
     async def _sign_in(self, request: Request) -> NodeCredential:
         """Returns the session for a callback. Raises AdminError or ClusterError."""
         provider, query = await self._find_provider(request), request.query_params
-        flow = _Flow(request.cookies.get(_cookie_name(request), ""))
+        flow = _Flow.of_cookie(request)
         state = flow.derive(f"state {provider.name}")
         if not flow.seed or not hmac.compare_digest(
             query.get("state", "").encode(), state.encode()
@@ -163,7 +174,7 @@ class ProviderSignIn:
         client, sealed = await self._web.client_of(provider), provider.client_secret
         token = await client.redeem(
             request.query_params["code"],
-            redirect_uri=_redirect_uri(request, provider),
+            redirect_uri=_redirect_uri(request, provider, flow),
             verifier=flow.derive("verifier"),
             secret=self._core.vault.unseal(sealed).secret_key if sealed else "",
         )
@@ -181,12 +192,18 @@ class ProviderSignIn:
         raise AdminError(404, "no provider of this name signs people in to the console")
 
 
-def _redirect_uri(request: Request, provider: Provider) -> str:
-    return f"{request.url.scheme}://{request.url.netloc}{_PATH}/{provider.name}/callback"
+def _checked_base(path: str) -> str:
+    return path if _BASE.fullmatch(path) else "/"
+
+
+def _redirect_uri(request: Request, provider: Provider, flow: _Flow) -> str:
+    origin = f"{request.url.scheme}://{request.url.netloc}"
+    return f"{origin}{flow.base.rstrip('/')}{_PATH}/{provider.name}/callback"
 
 
 def _to_console(failure: str) -> Response:
-    return RedirectResponse(f"/?sign-in={failure}" if failure else "/", 303)
+    console = "../" * (_PATH.count("/") + 1)
+    return RedirectResponse(f"{console}?sign-in={failure}" if failure else console, 303)
 
 
 def _cookie_name(request: Request) -> str:
@@ -194,12 +211,12 @@ def _cookie_name(request: Request) -> str:
     return f"{'__Host-' if request.url.scheme == 'https' else ''}storectl-oidc"
 
 
-def _set_flow_cookie(response: Response, request: Request, seed: str) -> None:
-    """Sets the cookie, or removes it for an empty seed. It is Lax, because the callback comes from the provider."""
+def _set_flow_cookie(response: Response, request: Request, value: str) -> None:
+    """Sets the cookie, or removes it for an empty value. It is Lax, because the callback comes from the provider."""
     response.set_cookie(
         _cookie_name(request),
-        seed,
-        max_age=_FLOW_SECONDS if seed else 0,
+        value,
+        max_age=_FLOW_SECONDS if value else 0,
         secure=request.url.scheme == "https",
         httponly=True,
         samesite="lax",

@@ -7,6 +7,7 @@ import { field, formValues, segmented } from "../ui/form.js";
 import { banner } from "../ui/layout.js";
 import { errorBanner } from "../ui/states.js";
 import { brand } from "./frame.js";
+import { providerButtons } from "./single-sign-on.js";
 
 const METHODS = {
   password: { label: "Password", inputs: { user: "User", password: "Password" } },
@@ -52,6 +53,7 @@ function signInForm(notice, onSignedIn) {
     { onsubmit },
     h("div", h("h1", "Sign in"), h("p.muted", `to the store at ${location.host}`)),
     notice && banner("info", notice),
+    providerButtons(),
     segmented("Sign in with", {
       options: Object.entries(METHODS).map(([name, { label }]) => [name, label]),
       value: "password",
