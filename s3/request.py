@@ -35,6 +35,7 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     owner_id: str = ""
     user_id: str = ""
     claims: tuple[tuple[str, tuple[str, ...]], ...] = ()  # of a web identity, by lowercase name
+    parent_key: str = ""  # for a session, the access key or the user whose rate limit it shares
     has_signed_in: bool = False  # with the user's password
 
     def __post_init__(self) -> None:

@@ -247,7 +247,7 @@ class S3Service:
         context, limits, now = self._context, self._settings.limits, self._context.now()
         trace.route, trace.headers, trace.identity = route, head.headers, identity
         if identity.access_key:
-            limits.access_key.check(identity.access_key, trio.current_time())
+            limits.access_key.check(identity.parent_key or identity.access_key, trio.current_time())
         if route.operation == NOT_IMPLEMENTED:
             raise S3Error("NotImplemented" if identity.access_key else "AccessDenied")
         require_https(head)

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 import attrs
+import msgspec
 import trio
 
 from cluster.access.leases import NEVER, KnownKey, KnownRecord, LeaseEntry, Leases, LeaseSettings
@@ -23,6 +24,7 @@ from cluster.access.records import (
 from cluster.access.registers import list_names, read_record, read_version_ballot
 from cluster.access.resolve import Holder, Resolved, resolve_key, resolve_last_known
 from cluster.access.session_tokens import Session
+from cluster.base.cache import MIB, SizedCache
 from cluster.base.clock import Ballot
 from cluster.base.errors import ClusterError, OverloadedError, SealedError, UnavailableError
 from cluster.base.supervision import Background
@@ -32,7 +34,8 @@ from cluster.state.secrets import KeyPair, Vault
 _MAX_ROUNDS = (
     8  # rounds of reads: key, user, groups, policies, and retries after concurrent changes
 )
-MAX_ANSWERS = 10_000
+_ANSWERS_BYTES = 16 * MIB
+_ANSWER_BYTES = 1024  # an estimate, without the content of a session
 MAX_UNKNOWN = 32  # limit on concurrent reads for key ids that are probably forged
 _KEY_LIST_SECONDS = 10.0  # how often the ids of all keys are listed during a flood of forged ones
 
@@ -58,7 +61,8 @@ class AccessKeyLookup:
     ) -> None:  # fmt: skip
         self._table, self._vault, self._nursery = table, vault, nursery
         self.leases = Leases(settings if settings is not None else LeaseSettings())
-        self._answers: dict[str | Session, Resolved] = {}  # cleared when any record changes
+        # Emptied when any record changes.
+        self._answers: SizedCache[str | Session, Resolved] = SizedCache(_ANSWERS_BYTES)
         self._answers_as_of = 0
         self._reads: dict[bytes, _Read] = {}
         self._unknown = 0  # reads in progress that count against MAX_UNKNOWN
@@ -86,7 +90,8 @@ class AccessKeyLookup:
             step = resolve_key(access_key, self.leases, now=trio.current_time(), since=since)
             if isinstance(step, Resolved):
                 if step.holder is not None:
-                    self._answers[access_key] = step
+                    size = _ANSWER_BYTES + 4 * len(msgspec.msgpack.encode(access_key))
+                    self._answers.put(access_key, step, size)
                 return step.holder
             await self._read_all(step.names)
         raise UnavailableError("the records of this access key change faster than they can be read")
@@ -119,8 +124,8 @@ class AccessKeyLookup:
 
     def _find_answer(self, access_key: str | Session) -> Resolved | None:
         """Returns the cached result for a key, unless any record has changed since it was computed."""
-        if self._answers_as_of != self.leases.changes or len(self._answers) > MAX_ANSWERS:
-            self._answers.clear()
+        if self._answers_as_of != self.leases.changes:
+            self._answers = SizedCache(_ANSWERS_BYTES)
             self._answers_as_of = self.leases.changes
         return self._answers.get(access_key)
 

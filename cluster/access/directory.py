@@ -154,11 +154,12 @@ class Directory:
 
     async def set_user_disabled(self, name: str, *, disabled: bool) -> None:
         """Disables or enables a user. Disabling ends its sessions for good. Raises NotFoundError("user")."""
-        await self.editor.change(
-            user_name(name),
-            User,
-            lambda user: replace(user, disabled=disabled, generation=user.generation + disabled),
-        )
+
+        def switched(user: User) -> User:
+            generation = self._runtime.rng.randbytes(8) if disabled else user.generation
+            return replace(user, disabled=disabled, generation=generation)
+
+        await self.editor.change(user_name(name), User, switched)
 
     async def attach(self, name: str, policy: str, kind: _WithPolicies = User) -> None:
         """Attaches a policy to a user or a group. Raises NotFoundError, or ConfigError at MAX_POLICIES."""

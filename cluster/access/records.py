@@ -59,7 +59,7 @@ class User(_Record, frozen=True, tag="user"):
     account_id: bytes = b""  # empty for DEFAULT_ACCOUNT
     groups: tuple[str, ...] = ()  # sorted names
     password: bytes = b""  # its hash, encrypted like the secret of a key; empty if there is none
-    generation: int = 0  # raised to end the user's sessions
+    generation: bytes = b""  # drawn at random to end the user's sessions
 
 
 class UserGroup(_Record, frozen=True, tag="group"):

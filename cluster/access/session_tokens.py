@@ -39,7 +39,7 @@ class KeyOrigin(_Part, frozen=True, tag="key"):
 
     key_id: str
     generation: bytes
-    user_generation: int
+    user_generation: bytes
 
 
 class UserOrigin(_Part, frozen=True, tag="user"):
@@ -47,7 +47,7 @@ class UserOrigin(_Part, frozen=True, tag="user"):
 
     name: str
     user_id: bytes
-    generation: int
+    generation: bytes
     password: bytes | None
 
 

@@ -39,7 +39,8 @@ from s3.signatures.sigv4 import DUMMY_SECRET
 
 SIGN_IN_SECONDS = 12 * 3600
 MAX_SESSION_SECONDS = 100 * 365 * 86400
-_CREDENTIAL_BYTES = 2048  # an estimate, without the token and the policies, which are shared
+_CREDENTIAL_BYTES = 2048  # an estimate, without the policies of the user, which are shared
+_PARSED_FACTOR = 16  # the bytes of memory for each character of a policy
 
 
 class Authenticator:
@@ -268,7 +269,11 @@ class Authenticator:
         else:
             secret = session_secret(token, self._master_key())
             found = session_credential(session, token, secret, holder)
-        self._known.put(access_key, found, _CREDENTIAL_BYTES + 3 * len(token))
+        self._known.put(
+            access_key,
+            found,
+            _CREDENTIAL_BYTES + _PARSED_FACTOR * (len(token) + len(holder.key_policy)),
+        )
         return found
 
     def _master_key(self) -> bytes:

@@ -5,7 +5,7 @@ from typing import Literal
 import attrs
 
 from cluster.access.resolve import Holder
-from cluster.access.session_tokens import Session, SessionKind, UserOrigin, WebOrigin
+from cluster.access.session_tokens import KeyOrigin, Session, SessionKind, UserOrigin, WebOrigin
 from s3.policies.language import BUILT_IN, DENIED, EVERYTHING, Grants, grants_of, limit_grants
 from s3.request import Credential, Identity
 
@@ -88,6 +88,7 @@ def _identity(
         owner_id=holder.account_id,
         user_id=holder.user_id,
         claims=holder.origin.claims if isinstance(holder.origin, WebOrigin) else (),
+        parent_key=holder.origin.key_id if isinstance(holder.origin, KeyOrigin) else holder.user_id,
         has_signed_in=has_signed_in,
     )
 

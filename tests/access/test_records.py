@@ -6,9 +6,15 @@ from hypothesis import given, strategies as st
 from cluster.access.records import (
     AccessKey,
     Account,
+    AdminToken,
+    ClaimRule,
     Policy,
+    Provider,
+    Providers,
     RecordError,
+    SignOut,
     User,
+    UserGroup,
     check_account_name,
     check_name,
     decode_record,
@@ -24,8 +30,32 @@ KEY = AccessKey(
 )
 POLICY = Policy(name="mine", document="{}")
 ACCOUNT = Account(name="sales", created_ms=9, account_id=b"a" * 16)
+GROUP = UserGroup("ops", False, ("mine",), 1)
+TOKEN = AdminToken("ST1", "a", "ann", 1, 2, "AQ")
+PROVIDER = Provider(
+    name="p",
+    generation=b"g",
+    issuer="i",
+    audiences=("a",),
+    rules=(ClaimRule("mine", (("sub", "*"),)),),
+    policy_claim="c",
+    claims=("e",),
+    account="root",
+    account_id=b"",
+    client_id="d",
+    client_secret=b"s",
+    scopes=("o",),
+    label="l",
+    ca_certificates="t",
+    keys="k",
+    allow_http=True,
+)
 PINNED = {
-    USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c40000",
+    GROUP: "534341430195a567726f7570a36f7073c291a46d696e6501",
+    TOKEN: "534341430197a5746f6b656ea3535431a161a3616e6e0102a24151",
+    SignOut("ST1"): "534341430192a87369676e2d6f7574a3535431",
+    Providers((PROVIDER,)): "534341430192a970726f76696465727391dc0010a170c40167a16991a1619192a46d696e659192a3737562a12aa16391a165a4726f6f74c400a164c4017391a16fa16ca174a16bc3",
+    USER: "53434143019ba475736572a3616e6ec410" + "75" * 16 + "c291a8726561646f6e6c7907a4726f6f74c40090c400c400",
     KEY: "53434143019aa36b6579b4534b" + "41" * 18 + "c40178a3616e6ec410" + "75" * 16 + "c308c0a0c400",
     POLICY: "534341430193a6706f6c696379a46d696e65a27b7d",
     ACCOUNT: "534341430194a76163636f756e74a573616c657309c410" + "61" * 16,

@@ -1,6 +1,6 @@
 """The table of all fuzz targets."""
 
-from tests.fuzz import bodies, heads, peers
+from tests.fuzz import bodies, heads, identities, peers
 from tests.fuzz.harness import FuzzTarget
 
 TARGETS = {
@@ -12,6 +12,8 @@ TARGETS = {
     "form": FuzzTarget(bodies.send_form, bodies.form_seeds, 64 << 10),
     "post-policy": FuzzTarget(bodies.send_post_policy, bodies.post_policy_seeds, 40 << 10),
     "policy": FuzzTarget(bodies.send_policy, bodies.policy_seeds, 20 << 10),
+    "sts": FuzzTarget(identities.send_sts_form, identities.sts_form_seeds, 32 << 10),
+    "id-token": FuzzTarget(identities.verify_token, identities.token_seeds, 20 << 10),
     "peer-framing": FuzzTarget(peers.receive_call_frames, peers.call_frame_seeds),
     "peer-mux": FuzzTarget(peers.receive_mux_frames, peers.mux_frame_seeds),
     "peer-greeting": FuzzTarget(peers.receive_hello, peers.hello_seeds, 256),

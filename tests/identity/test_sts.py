@@ -21,9 +21,11 @@ WITH_MINIO = """
 import sys
 from minio import Minio
 from minio.credentials import AssumeRoleProvider
-provider = AssumeRoleProvider(sys.argv[1], sys.argv[2], "minioadmin", policy=sys.argv[3])
-client = Minio(sys.argv[1].removeprefix("http://"), credentials=provider, secure=False, region="us-east-1")
-print(client.get_object("data", "open/1").read().decode())
+provider = AssumeRoleProvider(
+    sts_endpoint=sys.argv[1], access_key=sys.argv[2], secret_key="minioadmin", policy=sys.argv[3]
+)
+client = Minio(endpoint=sys.argv[1].removeprefix("http://"), credentials=provider, secure=False, region="us-east-1")
+print(client.get_object(bucket_name="data", object_name="open/1").read().decode())
 """
 
 

@@ -53,7 +53,7 @@ class ProviderClient:
         self.provider, self._runtime = provider, runtime
         self._discovery: Discovery | None = None
         self._keys: Sequence[SigningKey] = ()
-        self._fetched_at = self._tried_at = -math.inf
+        self._fetched_at = self._began_at = self._tried_at = -math.inf
         self._problem = ""  # why the last attempt has failed
         self._fetching = trio.Lock()
         try:
@@ -129,7 +129,8 @@ class ProviderClient:
         async with self._fetching:
             if self._tried_at >= since:
                 return
-            await trio.sleep_until(max(self._tried_at + REFETCH_SECONDS, trio.current_time()))
+            await trio.sleep(max(0, self._began_at + REFETCH_SECONDS - trio.current_time()))
+            self._began_at = trio.current_time()
             try:
                 await self._fetch_keys()
                 self._problem, self._fetched_at = "", trio.current_time()
