@@ -7,6 +7,7 @@ The package ignores PKCE, so this program adds the check of RFC 7636, section 4.
 import base64
 import hashlib
 import os
+import re
 import sys
 from datetime import timedelta
 from urllib.parse import parse_qs, urlsplit
@@ -24,6 +25,13 @@ def note_challenge(response):
     return response
 
 
+def stay_offline(response):
+    if response.mimetype == "text/html":  # its pages link to a style sheet on the internet
+        page = response.get_data(as_text=True)
+        response.set_data(re.sub(r"<link[^>]*>", '<link rel="icon" href="data:,">', page))
+    return response
+
+
 def check_verifier():
     form = flask.request.form
     digest = hashlib.sha256(form.get("code_verifier", "").encode()).digest()
@@ -38,6 +46,7 @@ if __name__ == "__main__":
     usual = oidc_provider_mock.app()
     usual.before_request(check_verifier)
     usual.after_request(note_challenge)
+    usual.after_request(stay_offline)
     expired = oidc_provider_mock.app(access_token_max_age=timedelta(minutes=-5))
 
     def by_host(environ, respond):

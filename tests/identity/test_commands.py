@@ -104,3 +104,17 @@ def test_a_token_has_its_scope_until_it_is_revoked(node):
     assert with_token(node, of_eve["token"]).get("/users").status_code == 403
     send_request(node.state, iam.DisableUser("eve"))
     assert "ended" in done(node, "token", "list")
+
+
+def test_a_request_that_is_held_open_past_a_revocation_changes_nothing(node):
+    send_request(node.state, iam.AddUser("mallory", ("consoleAdmin",)))
+    send_request(node.state, iam.SetPassword("mallory", PASSWORD))
+    mallory = signed_in(node, user="mallory", password=PASSWORD)
+
+    def held():
+        yield b'{"user": '
+        assert mallory.get("/users").status_code == 200  # the node has seen the first head by now
+        send_request(node.state, iam.DisableUser("mallory"))
+        yield b'"mallory"}'
+
+    assert mallory.post("/user/enable", content=held()).status_code == 401

@@ -9,11 +9,13 @@ import httpx
 import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
+from playwright.sync_api import expect
 
 from cli.client import send_request
 from cluster.admin.api import iam
 from cluster.admin.api.providers import PolicyGrant, ProviderSettings, RemoveProvider, SetProvider
 from tests.admin.callers import CONSOLE, as_root, connect
+from tests.console.conftest import browser, console  # noqa: F401
 from tests.e2e.test_access import code, done
 from tests.e2e.test_clients import in_environment, run
 from tests.identity.clients import ROLE, allowing, aws_client, client_of
@@ -192,48 +194,65 @@ def test_settings_that_are_unsafe_or_useless_are_refused(node, changes, problem)
 
 
 def begin_sign_in(node):
-    browser = connect(node, headers=CONSOLE)
-    return browser, httpx.URL(browser.get("/oidc/corp/start").headers["location"])
+    visitor = connect(node, headers=CONSOLE)
+    return visitor, httpx.URL(visitor.get("/oidc/corp/start").headers["location"])
 
 
-def failure_of(browser, callback):
-    target = browser.get(callback).next_request.url
+def failure_of(visitor, callback):
+    target = visitor.get(callback).next_request.url
     assert target.path == "/"
     failure = target.params.get("sign-in")
-    assert browser.get("/caller").status_code == (401 if failure else 200)
+    assert visitor.get("/caller").status_code == (401 if failure else 200)
     return failure
 
 
 def test_a_sign_in_needs_its_own_state_nonce_and_verifier(node, provider):
     provider.set_claims("dan", email="dan@example.com", groups=["ops"])
-    browser, url = begin_sign_in(node)
-    assert browser.get("/oidc").json() == [{"provider": "corp", "label": "corp"}]
+    visitor, url = begin_sign_in(node)
+    assert visitor.get("/oidc").json() == [{"provider": "corp", "label": "corp"}]
     callback = provider.authorize(url, "dan")
     assert failure_of(connect(node), callback) == "expired"
     assert failure_of(begin_sign_in(node)[0], callback) == "expired"
     thief, own = begin_sign_in(node)
     assert failure_of(thief, callback.copy_set_param("state", own.params["state"])) is not None
-    assert failure_of(browser, callback) is None
-    assert browser.get("/caller").json()["name"] == "oidc:corp:dan"
-    assert browser.get("/users").status_code == 200
-    assert browser.post("/own/key/create").status_code == 400
+    assert failure_of(visitor, callback) is None
+    assert visitor.get("/caller").json()["name"] == "oidc:corp:dan"
+    assert visitor.get("/users").status_code == 200
+    assert visitor.post("/own/key/create").status_code == 400
     assert (
-        browser.post("/token/create", json={"label": "a", "actions": ["admin:*"]}).json()[
+        visitor.post("/token/create", json={"label": "a", "actions": ["admin:*"]}).json()[
             "expires_ms"
         ]
-        == browser.get("/caller").json()["expires_ms"]
+        == visitor.get("/caller").json()["expires_ms"]
     )
-    browser.delete("/session")
+    visitor.delete("/session")
 
-    browser, url = begin_sign_in(node)
+    visitor, url = begin_sign_in(node)
     assert (
-        failure_of(browser, provider.authorize(url.copy_set_param("nonce", "other"), "dan"))
+        failure_of(visitor, provider.authorize(url.copy_set_param("nonce", "other"), "dan"))
         == "refused"
     )
-    browser, url = begin_sign_in(node)
-    assert failure_of(browser, provider.authorize(url, "stranger")) == "no-policy"
+    visitor, url = begin_sign_in(node)
+    assert failure_of(visitor, provider.authorize(url, "stranger")) == "no-policy"
     node.wait_logged("grants no policy to 'stranger'")
     assert "client secret" not in node.log.read_text() + done(node, "oidc", "list", "--json")
+
+
+def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, console):  # noqa: F811
+    page = console.page
+
+    def sign_in(subject):
+        page.get_by_role("link", name="Continue with corp").click()
+        page.get_by_placeholder("sub").fill(subject)
+        page.keyboard.press("Enter")
+
+    provider.set_claims("gil", email="gil@example.com", groups=["ops"])
+    page.goto(node.admin_url.replace("127.0.0.1", "localhost"))
+    sign_in("nobody")
+    expect(page.get_by_role("alert").first).to_contain_text("you have no permissions here")
+    console.check("single-sign-on")
+    sign_in("gil")
+    expect(page.locator(".shell")).to_contain_text("oidc:corp:gil")
 
 
 def test_a_provider_that_goes_down_and_returns_with_a_new_key(node, provider):

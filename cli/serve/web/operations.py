@@ -32,13 +32,20 @@ async def _execute(
     site: AdminSite, kinds: Mapping[str, type[AdminRequest[Any]]], request: Request
 ) -> Response:
     kind = kinds["GET" if request.method == "HEAD" else request.method]
-    caller = await site.authenticate(request, without_quorum=kind.works_without_quorum)
-    if refusal := caller.refusal_of(kind):
-        raise AdminError(403, refusal)
+    caller = await _authorize(site, kind, request)
     body = await read_limited_body(request)
+    if kind.is_change():  # the client may have held its body back until after a revocation
+        caller = await _authorize(site, kind, request)
     _verify_payload(caller, body)
     decoded = decode_http_request(kind, caller.head.parameters, body)
     return json_response(await site.service.execute(decoded, caller.admin, caller.credential))
+
+
+async def _authorize(site: AdminSite, kind: type[AdminRequest[Any]], request: Request) -> WebCaller:
+    caller = await site.authenticate(request, without_quorum=kind.works_without_quorum)
+    if refusal := caller.refusal_of(kind):
+        raise AdminError(403, refusal)
+    return caller
 
 
 def _verify_payload(caller: WebCaller, body: bytes) -> None:
