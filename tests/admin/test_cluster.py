@@ -37,6 +37,7 @@ def test_an_operator_needs_nothing_but_one_endpoint(tmp_path):
         first.start()  # it has never seen the tokens
         for client in (with_token(first, token), as_root(first), signed_in(first)):
             assert client.get("/cluster/status").json()["has_quorum"] is False
+            assert client.get(f"{first.admin_url}/metrics").status_code == 200
             caller = client.get("/caller").json()
             assert caller["has_quorum"] is False
             assert "admin:ListDrives" in caller["actions"]

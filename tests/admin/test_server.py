@@ -168,13 +168,14 @@ async def test_idle_connections_are_displaced_and_authenticated_requests_are_not
 
 @pytest.mark.parametrize(
     "upgrade",
-    [("Upgrade: h2c", "HTTP2-Settings: "), ("Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: x")],
+    [("Upgrade: h2c", "HTTP2-Settings: "), ("Upgrade: h2c", "HTTP2-Settings: A"),
+     ("Upgrade: websocket", "Sec-WebSocket-Version: 13", "Sec-WebSocket-Key: x")],
 )  # fmt: skip
 async def test_other_protocols_are_not_served(upgrade):
     async with serving() as world:
         sent = head("/held", "Connection: upgrade", *upgrade).replace(b"POST", b"GET")
         await ask(world, sent)
-        assert not world.running
+    assert (world.running, world.events) == (0, [])
 
 
 async def test_a_bug_is_logged_and_not_shown_and_ends_only_its_request():

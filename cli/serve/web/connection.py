@@ -11,7 +11,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, cast
 
-import h11
 import hypercorn
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
@@ -68,8 +67,8 @@ class WebConnection:
                 self.tls = await self._stream.start_tls(tls)
             try:
                 await TCPServer(wrapped, config, self._context, ConnectionState({}), stream).run()
-            except* h11.LocalProtocolError:
-                # Hypercorn answers a cancelled request with 500, even if its response has begun.
+            except* Exception:
+                # Hypercorn goes on after an abort. For example, it tries to answer the cancelled request with 500.
                 if not self._scope.cancel_called:
                     raise
             if self._has_unread_body:
@@ -174,6 +173,9 @@ class _LimitedStream:
         return ""
 
     async def send_all(self, data: bytes) -> None:
+        # Hypercorn cannot be told to ignore `Upgrade: h2c`, and raises if its settings are malformed.
+        if not self._connection.is_protected and data.startswith(b"HTTP/1.1 101 "):
+            self._connection.abort()
         try:
             for start in range(0, len(data), _PIECE_BYTES):
                 with trio.fail_after(self._connection.settings.download_pause_seconds):
