@@ -1,6 +1,7 @@
 """Decodes admin requests and encodes their responses, in the same way for every interface."""
 
 import json
+import math
 from collections.abc import Sequence
 from typing import Any, TypeVar, cast
 
@@ -25,7 +26,7 @@ def decode_http_request(kind: type[_Q], query: Sequence[tuple[str, str]], body: 
 def decode_admin_request(kind: type[_Q], body_untrusted: bytes) -> _Q:
     """Decodes and validates a request in JSON. An empty body is an empty object. Raises AdminError (400)."""
     try:
-        return cast("_Q", msgspec.json.decode(body_untrusted or b"{}", type=kind))
+        return cast("_Q", msgspec.convert(_JSON.decode(body_untrusted or b"{}"), kind))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
 
@@ -51,3 +52,14 @@ def _decode_query(kind: type[_Q], query: Sequence[tuple[str, str]]) -> _Q:
         return cast("_Q", msgspec.convert(fields, kind, strict=False))
     except (msgspec.ValidationError, UnicodeError) as error:
         raise AdminError(400, f"the request is invalid: {error}") from error
+
+
+def _parse_number(text: str) -> int | float:
+    """Reads 5.0 as an integer, as JSON Schema does. Raises ValidationError for a number that is out of range."""
+    number = float(text)
+    if not math.isfinite(number):
+        raise msgspec.ValidationError("a number is out of range")
+    return int(number) if number.is_integer() and abs(number) <= 2**53 else number
+
+
+_JSON = msgspec.json.Decoder(float_hook=_parse_number)

@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from cli.serve.admin_socket import AdminHandler, node_operations
-from cluster.admin.api.base import AdminRequest, AdminResponse
+from cluster.admin.api.base import AdminError, AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
+from cluster.admin.encoding import decode_admin_request
 from cluster.admin.service import AdminOperation, AdminService
 from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
 from cluster.node.gateways.group import GatewayGroup
@@ -166,6 +167,13 @@ async def test_requests_that_cannot_be_used_are_400_and_reach_nothing(body):
             continue
         status, content = await call(Untouchable(), *kind.route.split(), body)
         assert (status, bool(content["error"])) == (400, True), kind
+
+
+def test_a_whole_number_may_be_written_with_a_fraction():
+    assert decode_admin_request(GetGreeting, b'{"times": 2.0}').times == 2
+    for number in (b"2.5", b"1e999", b'"2"'):
+        with pytest.raises(AdminError):
+            decode_admin_request(GetGreeting, b'{"times": %b}' % number)
 
 
 async def test_a_change_does_not_ignore_fields_in_the_query():

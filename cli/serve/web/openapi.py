@@ -114,7 +114,11 @@ def _describe_operation(kind: type[AdminRequest[Any]], response: _Json) -> _Json
         "tags": [kind.__module__.rpartition(".")[2]],
         "x-iam-action": kind.action(),
         "x-audience": kind.audience,
-        "responses": {"200": {"description": "The result.", **_content(response)}, **errors},
+        "responses": {
+            "200": {"description": "The result.", **_content(response)},
+            "431": {"description": "The query and the headers are too large."},
+            **errors,
+        },
     }
 
 
