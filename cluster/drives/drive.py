@@ -126,7 +126,7 @@ class Stage(Protocol):
         ...
 
     async def close(self, digests: bytes, last: Sequence[Blob] = ()) -> None:
-        """Appends the `last` blocks, and makes the shard's file, directory entry and index row durable.
+        """Appends the `last` blocks, and makes the shard durable. The index row of a file may follow (ADR 34).
 
         `digests` holds the concatenated stripe digests. Raises DriveError.
         """

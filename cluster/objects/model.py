@@ -306,7 +306,8 @@ class Objects(Protocol):
 
         It may be passed to `get`, `check` and `put`. If the bucket has been changed or deleted, they raise
         StaleBucketError and have no effect. The copy is proved to be current only by their success, or by the
-        NotFoundError of `get`. The result is None if there is no such copy, or if `get_bucket` needs no round.
+        NotFoundError of `get`; see also PutRequest. The result is None if there is no such copy, or if `get_bucket`
+        needs no round.
         """
         ...
 

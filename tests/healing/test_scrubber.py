@@ -196,6 +196,9 @@ async def test_a_shard_that_a_record_names_and_nobody_brought_is_found(bench):
         await expect(
             drive, page, SyncPage
         )  # it has the chosen flag stored, which else takes a second
+        assert await repairs(drive) == [header(1, ballot).data_id]
+    damage(bench, "DELETE FROM heal")
+    async with bench.open() as drive:
         assert await repairs(drive) == []
         assert await scrub(bench, drive) == 1
         assert await repairs(drive) == [header(1, ballot).data_id]

@@ -93,6 +93,7 @@ class Scrubber:
             await self._wait((next_ms - now_ms) / 1000)
 
     async def _begin(self) -> None:
+        await self._rows.commit_deferred()
         ends = await self._read(IndexCheck.ends)
         now_ms, rng = self._now_ms(), self._runtime.rng
         self._checkpoint.begin(now_ms, self._switch.scrub_request, ends, rng)

@@ -164,6 +164,8 @@ class QuicLink(Stream):
             self.close("the peer's port is closed")
         if not self._has_failed:
             with self._isolated():
+                # This recomputes the loss timer, which a packet that was not followed by a flush may have cleared.
+                self.core.get_timer()
                 self.core.handle_timer(now)
 
     def note_unreachable(self, now: float) -> None:
