@@ -41,6 +41,7 @@ _DEDICATED_BYTES = 64 << 10
 # A longer stream waits for a new dedicated connection, because the multiplexer would limit it to one window for each
 # round trip.
 _LONG_STREAM_BYTES = 4 * STREAM_WINDOW
+_DIAL_PATIENCE_SECONDS = 0.5
 
 
 @attrs.define
@@ -103,13 +104,11 @@ class PeerTransport:
         if self._is_closed:  # services may outlive the transport during shutdown
             await trio.lowlevel.checkpoint()
             raise PeerDownError("the node is stopping")
-        link = self._links.find((peer, traffic))
-        if link is None:
-            link = await self._dial((peer, traffic))
         if size >= _DEDICATED_BYTES and not self.is_cut_off:
             stream = self._pool.take(peer) or await self._add_dedicated(peer, size)
             if stream is not None:
                 return stream
+        link = self._links.find((peer, traffic)) or await self._dial((peer, traffic))
         return await link.open_stream()
 
     async def serve(self, handler: StreamHandler) -> None:
@@ -265,23 +264,28 @@ class PeerTransport:
 
     async def _add_dedicated(self, peer: NodeId, size: int) -> DedicatedStream | None:
         """Dials another connection if shards travel over TCP. Only a long stream waits for it, and returns it."""
+        if self._links.find((peer, Traffic.SHARDS)) is None:
+            await self._dial((peer, Traffic.SHARDS))
         entry, address = self._links.find_entry(peer, Traffic.SHARDS), self._peers.address_of(peer)
         if entry is None or entry.medium is not Medium.TCP or not address:
             return None
         if not self._dialler.may_use_tcp or not self._pool.begin_dial(peer):
             return None
-        if size > _LONG_STREAM_BYTES:
-            await self._dial_dedicated(peer, address)
-            return self._pool.take(peer)
-        self._background.start_soon(self._dial_dedicated, peer, address)
-        return None
+        done = trio.Event()
+        self._background.start_soon(self._dial_dedicated, peer, address, done)
+        if size <= _LONG_STREAM_BYTES:
+            return None
+        with trio.move_on_after(_DIAL_PATIENCE_SECONDS):
+            await done.wait()
+        return self._pool.take(peer)
 
-    async def _dial_dedicated(self, peer: NodeId, address: str) -> None:
+    async def _dial_dedicated(self, peer: NodeId, address: str, done: trio.Event) -> None:
         stream, on_end = None, partial(self._pool.put, peer)
         try:
             stream = await self._dialler.dial_dedicated(peer, address, on_end)
         finally:
             self._pool.end_dial(peer, stream)
+            done.set()
             if self._is_closed:
                 self._pool.sweep(self._why_unlinked)
 

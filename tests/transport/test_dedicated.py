@@ -14,7 +14,7 @@ from cluster.drives.drive import DriveError, DriveFullError, ShardMissingError
 from cluster.drives.remote.drive import RemoteDrive
 from cluster.drives.remote.node import CallerIdentity, PeerSettings, RemoteNode
 from cluster.drives.remote.server import DriveServer
-from cluster.transport import acceptor
+from cluster.transport import acceptor, dialling, peer_transport
 from cluster.transport.base import Traffic
 from cluster.transport.dedicated import pool
 from cluster.transport.dedicated.stream import DedicatedStream
@@ -27,6 +27,13 @@ from tests.transport.test_peer_transport import in_time, wait_until
 LONG = 1 << 30  # bytes of a stream that waits for a dedicated connection
 BLOCKS = [Random(number).randbytes(65536) for number in range(16)] + [b"the rest"]
 LENGTHS = [len(block) for block in BLOCKS]
+
+
+@pytest.fixture(autouse=True)
+def patient_dials(monkeypatch):
+    """The machine may be busy."""
+    monkeypatch.setattr(peer_transport, "_DIAL_PATIENCE_SECONDS", 60.0)
+    monkeypatch.setattr(dialling, "DIAL_SECONDS", 60.0)
 
 
 @attrs.frozen

@@ -1,8 +1,7 @@
 """Reads one chunk of a body from any k of its n shards, and verifies each block's CRC and each stripe's digest.
 
-This is the only path for reading a body. A shard in the local page cache is read at once, and any other by a task. The
-nearest drives are read first, and slow drives last. A late read is hedged if the budget allows it. A stalled read is
-hedged regardless of the budget.
+A shard in the local page cache is read at once, and any other by a task. Near data shards are read first, and slow
+drives last. A late read is hedged if the budget allows it. A stalled read is hedged regardless of the budget.
 """
 
 import math
@@ -218,7 +217,6 @@ class ChunkRead:
         finally:
             for scope in self._scopes:
                 scope.cancel()
-            self._scopes.clear()
             self._left += sorted(self._open)  # a later call may retry them
             self._open.clear()
             self._open_digests.clear()
@@ -303,6 +301,7 @@ class ChunkRead:
         async def run() -> None:
             with scope:
                 await work(*arguments)
+            self._scopes.remove(scope)
 
         self._context.nursery.start_soon(run)
 

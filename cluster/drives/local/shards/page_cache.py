@@ -54,10 +54,10 @@ def _find_file_system(path: Path) -> str:
     """Returns the type of a file's file system, without calling that file system (proc(5)). Raises OSError."""
     fd = _open_cached(path, _FOR_LOOKUP)
     try:
-        fields = Path(f"/proc/self/fdinfo/{fd}").read_bytes().split()
+        info = Path(f"/proc/self/fdinfo/{fd}").read_bytes()
     finally:
         os.close(fd)
-    mount = fields[fields.index(b"mnt_id:") + 1]
+    mount = info.partition(b"mnt_id:")[2].partition(b"\n")[0].strip()
     for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
         if line.startswith(mount + b" "):
             return os.fsdecode(line.partition(b" - ")[2].partition(b" ")[0])
