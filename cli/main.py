@@ -11,12 +11,13 @@ from cli.target import remote_options
 
 # The module and the name of each group of commands.
 _GROUPS = {
-    "account": ("cli.commands.buckets", "account"),
-    "bucket": ("cli.commands.buckets", "bucket"),
+    "account": ("cli.commands.data.buckets", "account"),
+    "bucket": ("cli.commands.data.buckets", "bucket"),
     "chaos": ("cli.chaos.commands", "chaos"),
     "cluster": ("cli.commands.cluster", "cluster_group"),
     "completion": ("cli.commands.remote", "completion"),
     "config": ("cli.commands.cluster", "config_group"),
+    "doctor": ("cli.commands.observe.doctor", "doctor"),
     "drive": ("cli.commands.drives", "drive"),
     "encryption-key": ("cli.commands.access", "encryption_key"),
     "group": ("cli.commands.groups", "group"),
@@ -31,7 +32,11 @@ _GROUPS = {
     "profile": ("cli.commands.remote", "profile"),
     "salvage": ("cli.salvage.command", "salvage_command"),
     "scrub": ("cli.commands.healing", "scrub"),
+    "share": ("cli.commands.data.share", "share"),
     "token": ("cli.commands.sessions", "token"),
+    "top": ("cli.commands.observe.top", "top"),
+    "trace": ("cli.commands.observe.trace", "trace"),
+    "uploads": ("cli.commands.data.uploads", "uploads"),
     "user": ("cli.commands.access", "user"),
     "whoami": ("cli.commands.remote", "whoami"),
 }

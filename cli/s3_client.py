@@ -47,13 +47,19 @@ def call_s3(
     headers: Mapping[str, str] | None = None,
     body: bytes = b"",
     account: str = "*",
+    accept: str | None = None,
 ) -> S3Answer:
-    """Like `send_s3`, but ends the command if the node refuses the request or does not answer."""
+    """Like `send_s3`, but ends the command if the node refuses the request or does not answer.
+
+    A refusal with the S3 error code `accept` is returned instead, as an answer that has only its status.
+    """
     try:
         return send_s3(
             state, method, bucket, key, query=query, headers=headers, body=body, account=account
         )
     except S3Refusal as error:
+        if error.code == accept:
+            return S3Answer(error.status, {}, b"")
         subject = f"{bucket}: " if bucket else ""
         fail(f"{subject}{error}", exit_status_of(error.status))
     except OSError as error:

@@ -3,7 +3,7 @@
 The log, the audit log, the live feed and the metrics all consume that event.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 import trio
@@ -44,6 +44,8 @@ class Answered(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     account: str | None = None
     user: str | None = None  # None for an account's own key
     version_id: str | None = None  # the version that was read, written or deleted
+    copy_source: str | None = None  # the header x-amz-copy-source
+    deleted: Sequence[tuple[str, str | None]] = ()  # the keys and version ids of a DeleteObjects
     host: str | None = None
     scheme: str = "http"
     user_agent: str | None = None
@@ -61,6 +63,7 @@ class RequestTrace:
     _status = NO_RESPONSE
     _first_byte_seconds: float | None = None
     _version_id: str | None = None
+    _deleted: Sequence[tuple[str, str | None]] = ()
 
     def __init__(
         self, request_id: str, head: RequestHead, started: float, emit: Callable[[object], None]
@@ -77,7 +80,7 @@ class RequestTrace:
         for name, value in response.headers:
             if name == VERSION_ID:
                 self._version_id = value.decode()
-        response.on_end = self._publish
+        response.on_end, self._deleted = self._publish, response.deleted
 
     def abandon(self, received: int) -> None:
         """Publishes the event for a request that was cancelled before it had a response."""
@@ -109,6 +112,8 @@ class RequestTrace:
                 account=identity.owner or None,
                 user=identity.user or None,
                 version_id=self._version_id,
+                copy_source=self.headers.get(b"x-amz-copy-source"),
+                deleted=self._deleted,
                 host=head.headers.get(b"host"),
                 scheme=head.scheme,
                 user_agent=head.headers.get(b"user-agent"),

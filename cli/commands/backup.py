@@ -45,7 +45,7 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
     nodes, including those that join later. It holds no objects. The node need not be running.
     """
     from cli.serve.machine import system_ms  # noqa: PLC0415 - slow to load
-    from cluster.state.backup import collect_backup, encrypt_backup  # noqa: PLC0415 - slow to load
+    from cluster.state.backup import collect_backup, encrypt_backup, note_backup  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
@@ -53,6 +53,7 @@ def backup(file: Path, passphrase_file: Path | None, state: Path | None) -> None
             fail(f"{file} exists: name another file", exits.FAILED)
         found = collect_backup(directory, system_ms())
         write_private(file, encrypt_backup(found, _read_passphrase(passphrase_file, is_new=True)))
+    note_backup(found, directory)
     print(f"{file} is the backup of cluster {found.cluster.hex()[:8]}.")
     print("Keep it, and the passphrase, apart from the nodes and their drives.")
 
@@ -67,12 +68,14 @@ def restore(file: Path, passphrase_file: Path | None, state: Path | None) -> Non
     Run it for each node that has lost its state directory, then start the node with its drives. A node that is running,
     and waits for the master key, continues by itself. No existing file is replaced.
     """
-    from cluster.state.backup import restore_backup  # noqa: PLC0415 - slow to load
+    from cluster.state.backup import note_backup, restore_backup  # noqa: PLC0415 - slow to load
 
     directory = _state_directory(state)
     with _exit_on_error():
         found = read_backup(file, passphrase_file)
         written = restore_backup(found, directory)
+    if written:
+        note_backup(found, directory)
     name = f"cluster {found.cluster.hex()[:8]}"
     if written:
         print(f"Restored {' and '.join(map(str, written))} of {name}.")

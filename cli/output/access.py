@@ -5,7 +5,7 @@ import sys
 from cli.output.console import table
 from cli.output.text import format_size, format_time
 from cluster.admin.api import groups, iam, providers, sessions
-from cluster.admin.api.buckets import AccountInfo, BucketInfo, QuotaUsage
+from cluster.admin.api.buckets import AccountInfo, BucketInfo, BucketUsage, QuotaUsage
 
 
 def print_accounts(rows: list[AccountInfo]) -> None:
@@ -25,6 +25,24 @@ def print_buckets(rows: list[BucketInfo]) -> None:
         ("bucket", "account", "by", "created", "bytes", "objects"),
         [(row.bucket, row.account, row.created_by or "", _date(row.created_ms), *_usage(row)) for row in rows],
     )  # fmt: skip
+
+
+def print_usage(rows: list[BucketUsage]) -> None:
+    """Prints the output of `bucket usage`, with a total if there are several buckets."""
+    names = [(row.bucket, row.account) for row in rows]
+    numbers: list[tuple[int, ...]] = [
+        (row.objects, row.versions, row.delete_markers, row.uploads, row.bytes) for row in rows
+    ]
+    if len(rows) > 1:
+        names.append(("(all)", ""))
+        numbers.append(tuple(map(sum, zip(*numbers, strict=True))))
+    table(
+        ("bucket", "account", "objects", "versions", "delete markers", "uploads", "size"),
+        [
+            (*name, *(f"{count:,}" for count in counts), format_size(size))
+            for name, (*counts, size) in zip(names, numbers, strict=True)
+        ],
+    )
 
 
 def print_users(rows: list[iam.UserInfo]) -> None:

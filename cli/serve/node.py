@@ -14,6 +14,7 @@ import attrs
 import trio
 
 from cli.serve import admin_socket
+from cli.serve.diagnosis.operation import diagnosis_operation
 from cli.serve.front_end import FrontEnd, load_certificate
 from cli.serve.gateway_pool import GatewayPool, SupervisorClient
 from cli.serve.idle_memory import free_memory_when_idle
@@ -108,6 +109,7 @@ class _Running:
         stopping.callback(self._recorder.close)
         added = [operation for one in extensions.values() for operation in one.admin_operations]
         added.append(settings_operation(lambda: self._config))
+        added.append(diagnosis_operation(lambda: self._config))
         self._operations = admin_socket.node_operations(added, self._find_s3_port)
         self._s3_url = ""
         self._state = find_state_directory(config, expand_drives(config.drives))

@@ -5,19 +5,22 @@ same for all nodes, and stays valid while the cluster changes. The format is in 
 functions block.
 """
 
+import hmac
 import json
 import os
+from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
+from typing import Literal
 
 import attrs
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, SealedError
 from cluster.base.ids import ClusterId
-from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, StateDirectory
+from cluster.state.directory import AUTHORITY_FILE, KEY_BYTES, LAST_BACKUP_FILE, StateDirectory
 from cluster.state.secrets import write_private
 from cluster.transport.tls.identity import Authority, make_authority
 
@@ -91,6 +94,26 @@ def restore_backup(backup: Backup, state: StateDirectory) -> list[Path]:
         _hand_to_owner(state.key_path)
         written.append(state.key_path)
     return written
+
+
+def note_backup(backup: Backup, state: StateDirectory) -> None:
+    """Records for `storectl doctor` that this backup exists. A directory that cannot be written is left alone."""
+    with suppress(OSError):
+        write_private(state.path / LAST_BACKUP_FILE, _fingerprint(backup.master_key))
+        _hand_to_owner(state.path / LAST_BACKUP_FILE)
+
+
+def judge_last_backup(state: StateDirectory) -> Literal["current", "outdated", "none"]:
+    """Returns whether the last backup that this directory knows of holds its master key."""
+    try:
+        noted, key = (state.path / LAST_BACKUP_FILE).read_bytes(), state.read_key()
+    except (OSError, SealedError):
+        return "none"
+    return "current" if noted == _fingerprint(key) else "outdated"
+
+
+def _fingerprint(master_key: bytes) -> bytes:
+    return hmac.digest(master_key, _KIND.encode(), "sha256").hex().encode()
 
 
 def create_authority(state: StateDirectory, cluster: ClusterId, now_ms: int) -> Path:

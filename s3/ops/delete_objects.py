@@ -128,7 +128,13 @@ async def delete_objects(context: Context, request: S3Request, parsed: DeleteObj
             xml += f"<Error>{names}{element('Code', outcome.code)}{element('Message', outcome.message)}</Error>"
         elif not quiet:
             xml += f"<Deleted>{names}{_marker(outcome)}</Deleted>"
-    return xml_response("DeleteResult", xml)
+    response = xml_response("DeleteResult", xml)
+    response.deleted = [
+        (entry.key, entry.version_id)
+        for entry, outcome in zip(entries, outcomes, strict=True)
+        if not isinstance(outcome, S3Error)
+    ]
+    return response
 
 
 async def _delete_all(

@@ -1,7 +1,7 @@
 """The types of HTTP requests and responses, independent of any parser or socket."""
 
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from email.utils import formatdate
 from typing import Protocol, runtime_checkable
 from urllib.parse import unquote_to_bytes
@@ -174,6 +174,7 @@ class Response:
     body: bytes | Reader = b""
     length: int | None = None
     close: bool = False  # whether this response ends the connection
+    deleted: Sequence[tuple[str, str | None]] = ()  # keys and version ids, for the audit log
     on_end: Callable[[int, int, bool], None] | None = None  # gets the arguments of `end`
 
     def end(self, *, received: int, sent: int, is_complete: bool) -> None:

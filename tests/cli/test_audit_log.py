@@ -7,7 +7,7 @@ import threading
 import time
 from contextlib import contextmanager
 
-import msgspec
+import msgspec.inspect
 import pytest
 
 from cli.serve.admin_socket import node_operations
@@ -181,12 +181,16 @@ def test_settings_that_cannot_work_are_refused(settings):
 
 
 def test_no_operation_has_a_secret_field_that_would_be_recorded():
+    def names_in(field):
+        """Returns the name of a field, and those of all structs within it."""
+        return [field.name, *re.findall(r"Field\(name='(\w+)'", repr(field.type))]
+
     exposed = [
-        f"{operation.request.__name__}.{field.name}"
+        f"{operation.request.__name__}.{name}"
         for operation in node_operations()
-        for field in msgspec.structs.fields(operation.request)
-        if re.search(r"secret|password|passphrase|bearer", field.name)
-        and field.type is not bool
-        and field.name not in operation.request.unlogged
+        for field in msgspec.inspect.type_info(operation.request).fields
+        if field.name not in operation.request.unlogged
+        for name in names_in(field)
+        if re.search(r"secret|password|passphrase|bearer|token$", name)
     ]
     assert exposed == []

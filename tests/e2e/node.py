@@ -140,9 +140,11 @@ class NodeProcess:
         self.process = None
         return status
 
-    def storectl(self, *arguments: str, timeout: float = 120) -> "subprocess.CompletedProcess[str]":
-        """Run a storectl command against this node."""
-        command = (*arguments, "--state", str(self.state))
+    def storectl(
+        self, *arguments: str, timeout: float = 120, target: Sequence[str] = ()
+    ) -> "subprocess.CompletedProcess[str]":
+        """Run a storectl command against this node. `target` replaces the option --state."""
+        command = (*arguments, *(target or ("--state", str(self.state))))
         with tempfile.TemporaryDirectory() as directory:
             output, errors = Path(directory, "output"), Path(directory, "errors")
             status = self._run(command, os.environ, output, errors).wait(timeout)

@@ -27,6 +27,16 @@ _BATCH_BYTES = 512 << 10
 _LINGER_SECONDS = 0.1  # to let a batch grow, because each one takes the GIL from the event loop
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 0.25, 10.0
 _CLOSE_SECONDS = 2.0
+_OF_A_DELETION = (
+    "time",
+    "node_name",
+    "request_id",
+    "remote",
+    "account",
+    "user",
+    "access_key",
+    "bucket",
+)
 _encoder = msgspec.json.Encoder()
 
 
@@ -201,9 +211,17 @@ class AuditLog:
     def put(self, record: RequestRecord | AdminRecord) -> None:
         """Queues a record for each target."""
         if self.is_on:
-            line = _encoder.encode(record) + b"\n"
-            for queue in self._queues.values():
-                queue.put(line)
+            self._put_line(record)
+
+    def put_deletion(self, request: RequestRecord, key: str, version_id: str | None) -> None:
+        """Queues a record for one of the keys that a DeleteObjects has deleted."""
+        fields = {name: getattr(request, name) for name in _OF_A_DELETION}
+        self._put_line({"kind": "deletion", **fields, "key": key, "version_id": version_id})
+
+    def _put_line(self, record: object) -> None:
+        line = _encoder.encode(record) + b"\n"
+        for queue in self._queues.values():
+            queue.put(line)
 
     def list_problems(self) -> list[str]:
         """See CheckAuditLog."""

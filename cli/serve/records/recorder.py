@@ -25,6 +25,7 @@ from cluster.layout.names import name_of
 from cluster.node.coordinator import Coordinator
 from cluster.state.config import Config
 from s3.answered import Answered
+from s3.protocol.router import HEALTH
 
 _MAX_TEXT = 1024  # characters of a value that a client has chosen
 _POLLS = frozenset({GetFeed.action(), GetActivity.action()})  # a reader need not see its own polls
@@ -64,12 +65,16 @@ class Recorder:
         self._audit.close()
 
     def _on_request(self, event: Answered) -> None:
+        if event.operation == HEALTH.operation:
+            return
         now_ms = self._runtime.steady_ms()
         is_counted = self.activity.is_wanted(now_ms)
         if not (self.recent.is_wanted("request", now_ms) or is_counted or self._audit.is_on):
             return
         record = _describe_request(event, self._now(), self._node_name)
         self._audit.put(record)
+        for key, version_id in event.deleted if self._audit.is_on else ():
+            self._audit.put_deletion(record, key, version_id)
         self.recent.add("request", record, now_ms)
         if is_counted:
             self.activity.add(record, now_ms)
@@ -120,6 +125,7 @@ def _describe_request(event: Answered, time: datetime, node_name: str) -> Reques
         bucket=_clean(event.bucket),
         key=_clean(event.key),
         version_id=event.version_id,
+        copy_source=_clean(event.copy_source),
         status=event.status,
         code=event.code,
         reason=_clean(event.reason),

@@ -6,6 +6,7 @@ from functools import partial
 from starlette.requests import Request
 
 from cli.serve.web.application import head_of
+from cli.serve.web.audit import audit_of
 from cli.serve.web.connection import CONNECTION
 from cli.serve.web.cookies import SessionCookie
 from cluster.admin.api.base import AdminCaller, AdminError
@@ -51,6 +52,7 @@ class WebAuthenticator:
         else:
             raise AdminError(401, "use a bearer token, or AWS Signature Version 4")
         request.scope[CONNECTION].is_protected = True
+        audit_of(request).caller = caller.admin
         return caller
 
     async def verify_bearer(

@@ -10,6 +10,7 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from cli.serve.web.application import json_response, read_limited_body
+from cli.serve.web.audit import audit_of
 from cluster.admin.api.base import API_PREFIX, AdminError, AdminRequest
 from cluster.admin.encoding import decode_http_request
 from ext.site import AdminSite, WebCaller
@@ -32,12 +33,15 @@ async def _execute(
     site: AdminSite, kinds: Mapping[str, type[AdminRequest[Any]]], request: Request
 ) -> Response:
     kind = kinds["GET" if request.method == "HEAD" else request.method]
+    audit = audit_of(request)
+    audit.action, audit.is_change = kind.action(), kind.is_change()
     caller = await _authorize(site, kind, request)
     body = await read_limited_body(request)
     if kind.is_change():  # the client may have held its body back until after a revocation
         caller = await _authorize(site, kind, request)
     _verify_payload(caller, body)
     decoded = decode_http_request(kind, caller.head.parameters, body)
+    audit.is_published = True
     return json_response(await site.service.execute(decoded, caller.admin, caller.credential))
 
 

@@ -9,6 +9,7 @@ from starlette.routing import Route
 
 from cli.serve.web.application import head_of, json_response, read_limited_body
 from cli.serve.web.attempts import SignInAttempts
+from cli.serve.web.audit import audit_of
 from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.cookies import require_same_origin
 from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
@@ -48,11 +49,13 @@ class SessionRoutes:
         head = head_of(request)
         form = decode_http_request(StartSession, head.parameters, await read_limited_body(request))
         name = f"key/{form.access_key}" if form.access_key else f"user/{form.user}"
+        stranger, audit = AdminCaller("anonymous", name, remote=head.remote), audit_of(request)
+        audit.action, audit.caller = form.action(), stranger
         if wait := self._attempts.begin(name, head.remote, trio.current_time()):
             seconds = math.ceil(wait)
             error = {"error": f"too many attempts have failed: try again in {seconds} seconds"}
             return json_response(error, 429, {"retry-after": str(seconds)})
-        stranger = AdminCaller("anonymous", name, remote=head.remote)
+        audit.is_published = True
         with supervise_operation(form, stranger, self._service.emit):
             try:
                 credential = await self._verify(form)

@@ -10,6 +10,7 @@ from starlette.routing import BaseRoute
 from cli.serve.front_end import client_limits
 from cli.serve.machine import Machine
 from cli.serve.web.application import build_application
+from cli.serve.web.audit import publishing_calls
 from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.openapi import openapi_route
 from cli.serve.web.operations import operation_routes
@@ -57,7 +58,8 @@ class AdminListener:
             openapi_route([*(one.request for one in service.operations), *SESSION_REQUESTS]),
         ]
         routes += [route for one in extensions if one.routes for route in one.routes(self)]
-        self._server = WebServer(build_application(routes), _limits(config), certificate, self.emit)
+        application = publishing_calls(build_application(routes), self.emit)
+        self._server = WebServer(application, _limits(config), certificate, self.emit)
         self.serve, self.stop = self._server.serve, self._server.stop
         is_loopback = config.admin_listen.startswith(("127.", "[::1]:", "localhost:"))
         if certificate is None and not (is_loopback or config.trusted_proxies):

@@ -36,6 +36,7 @@ class RequestRecord(_Record, frozen=True, kw_only=True, tag="request"):
     bucket: str | None
     key: str | None
     version_id: str | None
+    copy_source: str | None  # the header x-amz-copy-source
     status: int
     code: str | None  # of an S3 error
     reason: str | None  # the cause of a status of 500 or above

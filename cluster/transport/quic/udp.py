@@ -152,13 +152,18 @@ class UdpSocket:
             self._has_queued = trio.Event()
 
 
-def _open(family: int) -> socket.socket:
-    opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+def enlarge_buffers(opened: socket.socket) -> None:
+    """Gives a socket buffers of BUFFER_BYTES, or as much as the kernel's limits allow."""
     for force, plain in ((_SO_RCVBUFFORCE, socket.SO_RCVBUF), (_SO_SNDBUFFORCE, socket.SO_SNDBUF)):
         try:
             opened.setsockopt(socket.SOL_SOCKET, force, BUFFER_BYTES)  # needs CAP_NET_ADMIN
         except OSError:
             opened.setsockopt(socket.SOL_SOCKET, plain, BUFFER_BYTES)
+
+
+def _open(family: int) -> socket.socket:
+    opened = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    enlarge_buffers(opened)
     if family == socket.AF_INET6:
         opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         opened.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)

@@ -1,0 +1,1 @@
+"""The commands for buckets, accounts, multipart uploads and share links."""

@@ -1,0 +1,1 @@
+"""The commands that observe a running cluster: `top`, `trace` and `doctor`."""

@@ -1,0 +1,31 @@
+"""Repeats the requests of a live command across a restart of its node, or a brief loss of the quorum."""
+
+import sys
+import time
+from pathlib import Path
+from typing import TypeVar
+
+from cli.client import call_node, describe_silence, send_request
+from cli.output.text import escaped
+from cluster.admin.api.base import AdminError, AdminRequest
+
+_R = TypeVar("_R")
+_RETRY_SECONDS = 1.0
+
+
+def poll_node(state: Path | None, request: AdminRequest[_R]) -> _R:
+    """Like call_node, but waits for a node that does not answer or is unavailable, and says so once."""
+    is_reported = False
+    while True:
+        try:
+            return send_request(state, request)
+        except OSError as error:
+            problem = describe_silence(state, error)
+        except AdminError as error:
+            if error.status != 503:
+                return call_node(state, request)  # which ends the command if it is refused again
+            problem = str(error)
+        if not is_reported:
+            is_reported = True
+            print(f"storectl: {escaped(problem)}; still trying", file=sys.stderr, flush=True)
+        time.sleep(_RETRY_SECONDS)  # noqa: TID251 - a command has no event loop

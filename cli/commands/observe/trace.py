@@ -1,0 +1,131 @@
+"""`storectl trace`: prints requests, admin operations and log events as they happen."""
+
+import math
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, get_args
+
+import click
+import msgspec
+from msgspec.structs import replace
+
+from cli.client import call_node
+from cli.commands.observe.polling import poll_node
+from cli.commands.options import STATE
+from cli.output.text import escaped, format_size
+from cluster.admin.api.feed import (
+    LOG_LEVELS,
+    AdminRecord,
+    FeedKind,
+    FeedRecord,
+    GetFeed,
+    RequestRecord,
+)
+
+_POLL_SECONDS = 0.5
+_RECENT, _PAGE = 100, 5000  # records
+
+
+@click.command("trace")
+@click.option(
+    "--kind",
+    "kinds",
+    multiple=True,
+    type=click.Choice(get_args(FeedKind)),
+    default=("request", "admin"),
+    show_default=True,
+    help="What to show. `admin` means changes and refusals. It can be repeated.",
+)
+@click.option(
+    "--node", default="", metavar="NODE", help="Only what this node has served or logged."
+)
+@click.option("--bucket", default="", help="Only requests to this bucket.")
+@click.option("--prefix", default="", help="Only requests for keys with this prefix.")
+@click.option("--operation", default="", help="Only this S3 operation, admin action or log event.")
+@click.option("--caller", default="", help="Only this user, account, access key or address.")
+@click.option("--errors", is_flag=True, help="Only failures, and log events from `warning` up.")
+@click.option(
+    "--slower-than",
+    "min_seconds",
+    type=click.FloatRange(0),
+    default=0.0,
+    metavar="SECONDS",
+    help="Only what took at least this long.",
+)
+@click.option(
+    "--level",
+    type=click.Choice(LOG_LEVELS),
+    default="debug",
+    help="The lowest level of log events.",
+)
+@click.option("--text", default="", help="Only records that contain this text in any field.")
+@click.option(
+    "--recent", is_flag=True, help="Begin with up to 100 records that the nodes still have."
+)
+@click.option("--count", type=click.IntRange(1), help="Exit after this many records.")
+@STATE
+@click.option("--json", "as_json", is_flag=True, help="Print each record as one line of JSON.")
+def trace(
+    *, recent: bool, count: int | None, state: Path | None, as_json: bool, **filters: Any
+) -> None:
+    """Show the requests of all nodes as they end, until Ctrl-C. Times are in UTC."""
+    request, left, unreachable = GetFeed(limit=_PAGE, **filters), count or math.inf, list[str]()
+    page = call_node(state, replace(request, limit=_RECENT if recent else 0))
+    _note("tracing; press Ctrl-C to stop")
+    with suppress(KeyboardInterrupt):
+        while True:
+            if page.unreachable != unreachable:
+                unreachable = page.unreachable
+                _note(
+                    f"no answer from {', '.join(unreachable)}"
+                    if unreachable
+                    else "all nodes answer"
+                )
+            if page.skipped:
+                _note(
+                    f"at least {page.skipped} records were skipped: use filters, or the audit log"
+                )
+            for record in page.records:
+                print(msgspec.json.encode(record).decode() if as_json else format_record(record))
+                if not (left := left - 1):
+                    return
+            sys.stdout.flush()
+            time.sleep(_POLL_SECONDS)  # noqa: TID251 - a command has no event loop
+            page = poll_node(state, replace(request, cursor=page.cursor))
+
+
+def format_record(record: FeedRecord) -> str:
+    """Returns one line for people, in which a client's text is escaped."""
+    match record:
+        case RequestRecord():
+            target = "/".join(name for name in (record.bucket, record.key) if name) or "-"
+            caller = record.user or record.account or "anonymous"
+            words = [
+                f"{record.status} {record.operation} {target}",
+                f"{caller}@{record.remote}",
+                f"{record.seconds * 1000:.1f} ms",
+                f"in {format_size(record.received_bytes)}" if record.received_bytes else "",
+                f"out {format_size(record.sent_bytes)}" if record.sent_bytes else "",
+                record.code or "",
+                record.reason or "",
+                "" if record.is_complete else "incomplete",
+            ]
+        case AdminRecord():
+            words = [
+                f"{record.status} {record.action} {record.request}",
+                record.caller + (f"@{record.remote}" if record.remote else ""),
+                f"via {record.via}" if record.via else "",
+            ]
+        case _:
+            words = [f"{record.level} {record.event}"]
+            words += [
+                f"{name}={value}" for name, value in record.fields.items() if value is not None
+            ]
+    moment = record.time.time().isoformat("milliseconds")
+    return escaped("  ".join([moment, record.node_name, *filter(None, words)]))
+
+
+def _note(text: str) -> None:
+    print(f"storectl: {escaped(text)}", file=sys.stderr, flush=True)

@@ -1,0 +1,1 @@
+"""The checks of `storectl doctor`, which each node runs on its own machine."""

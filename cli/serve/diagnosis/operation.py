@@ -1,0 +1,158 @@
+"""Handles GetDiagnosis: each node examines itself, and the node that was asked compares them."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import get_args
+
+import trio
+from msgspec.structs import replace
+
+from cli.serve.diagnosis.machine import (
+    check_certificates,
+    check_limits,
+    describe_system,
+    inspect_drive_directory,
+)
+from cli.serve.diagnosis.mounts import InspectedDrive, check_mounts, parse_mounts
+from cli.serve.records.audit import CheckAuditLog
+from cluster.admin.api.diagnosis import CheckName, CheckResult, Diagnosis, GetDiagnosis, NodeSystem
+from cluster.admin.api.status import ClusterStatus
+from cluster.admin.handlers.status import describe_cluster
+from cluster.admin.service import AdminContext, AdminOperation
+from cluster.drives.drive import ANSWERING, Drive
+from cluster.layout.names import name_of
+from cluster.node.running import Node, find_state_directory
+from cluster.node.space_warnings import describe_unequal
+from cluster.state.config import Config, expand_drives
+
+_DISK_SECONDS = 2.0
+_SKEW_MS = 1000
+_ALL_IS_WELL: dict[CheckName, str] = {
+    "nodes": "all nodes answer, and run the same version",
+    "health": "all drives are in service",
+    "clocks": "the clocks agree within a second",
+    "limits": "the limits of the operating system are high enough",
+    "mounts": "each drive has a suitable file system of its own",
+    "certificates": "no certificate is missing or about to expire",
+    "drives": "the drives of each set have the same size",
+    "backup": "the current secrets of the cluster have been backed up",
+    "audit": "no audit log fails or has lost records",
+}
+
+
+def diagnosis_operation(find_config: Callable[[], Config]) -> AdminOperation[GetDiagnosis]:
+    """Returns the operation for a node whose settings in force `find_config` returns."""
+
+    async def diagnose(context: AdminContext, request: GetDiagnosis) -> Diagnosis:
+        node = context.node
+        answers, silent = await context.ask_nodes(request, partial(_examine, node, find_config()))
+        findings = [finding for answer in answers.values() for finding in answer.findings]
+        systems = [system for answer in answers.values() for system in answer.nodes]
+        if context.caller.via:
+            return Diagnosis(findings, systems)
+        findings += [*compare_systems(systems, silent), *await _examine_cluster(node)]
+        ordered = []
+        for check in get_args(CheckName):
+            found = [finding for finding in findings if finding.check == check]
+            ordered += found or [CheckResult(check, "ok", _ALL_IS_WELL[check])]
+        return Diagnosis(ordered, systems)
+
+    return AdminOperation(GetDiagnosis, diagnose)
+
+
+async def _examine(node: Node, config: Config) -> Diagnosis:
+    core = node.core
+    name, directories = name_of(core.layout, core.me), await _inspect_drives(node)
+
+    def examine_machine() -> Diagnosis:
+        state = find_state_directory(config, expand_drives(config.drives))
+        system = describe_system(name, state)
+        mounts = parse_mounts(Path("/proc/self/mountinfo").read_text(errors="replace"))
+        findings = [
+            *check_limits(config, system.open_files),
+            *check_mounts(mounts, directories),
+            *check_certificates(config, state, core.runtime.wall_ms()),
+        ]
+        return Diagnosis(findings, [system])
+
+    found = await trio.to_thread.run_sync(examine_machine, abandon_on_cancel=True)
+    answers = (await core.ask_processes(CheckAuditLog())).values()
+    problems = dict.fromkeys(problem for answer in answers for problem in answer)
+    findings = [*found.findings, *(CheckResult("audit", "error", problem) for problem in problems)]
+    return Diagnosis([replace(finding, node_name=name) for finding in findings], found.nodes)
+
+
+async def _inspect_drives(node: Node) -> list[InspectedDrive]:
+    """Inspects the drives in service. One that hangs or fails is left out, because the check "health" reports it."""
+    found: list[InspectedDrive] = []
+
+    async def inspect(drive: Drive) -> None:
+        with suppress(OSError):
+            work = partial(inspect_drive_directory, (await drive.status()).path)
+            found.append(await trio.to_thread.run_sync(work, abandon_on_cancel=True))
+
+    with trio.move_on_after(_DISK_SECONDS):
+        async with trio.open_nursery() as nursery:
+            for drive in node.drives:
+                if drive.state in ANSWERING:
+                    nursery.start_soon(inspect, drive)
+    return sorted(found, key=lambda directory: directory.path)
+
+
+def compare_systems(systems: Sequence[NodeSystem], silent: Sequence[str]) -> Iterator[CheckResult]:
+    """Yields what only a comparison of all nodes can show. `silent` names those that did not answer. Pure."""
+    for name in silent:
+        yield CheckResult(
+            "nodes", "error", "it does not answer, so nothing was checked on it", name
+        )
+    if len({system.version for system in systems}) > 1:
+        listed = ", ".join(f"{system.node_name} has {system.version}" for system in systems)
+        yield CheckResult("nodes", "warning", f"the versions differ ({listed}): finish the upgrade")
+    backups = {system.backup for system in systems}
+    if "current" not in backups:
+        problem = (
+            "the master key was replaced after the last backup"
+            if "outdated" in backups
+            else "no node that answers knows of a backup of the cluster's secrets"
+        )
+        advice = "run `storectl cluster backup FILE`, and keep the file elsewhere"
+        yield CheckResult("backup", "warning", f"{problem}: {advice}")
+
+
+async def _examine_cluster(node: Node) -> list[CheckResult]:
+    """Sorts the warnings of the cluster's status into the checks, and adds those about clocks."""
+    drives = await node.core.drive_statuses()
+    status, by_id = await describe_cluster(node), {one.drive: one for one in drives}
+    sets = [
+        [by_id[one.drive] for one in some.positions if one.drive in by_id]
+        for some in node.layout.sets
+    ]
+    findings = [
+        CheckResult("drives", "warning", text) for text in map(describe_unequal, sets) if text
+    ]
+    findings += [
+        CheckResult("clocks", "error", text) for text in node.core.clock_watch.problems().values()
+    ]
+    sorted_out = {finding.message for finding in findings}
+    findings += [
+        CheckResult("health", "warning", text) for text in status.warnings if text not in sorted_out
+    ]
+    return [*check_service(status), *findings]
+
+
+def check_service(status: ClusterStatus) -> Iterator[CheckResult]:
+    """Yields what makes requests fail now, and the clocks that differ from that of the answering node. Pure."""
+    if not status.has_quorum:
+        yield CheckResult("health", "error", f"a quorum is lost: {status.reason}")
+    if status.unreadable.objects:
+        yield CheckResult(
+            "health", "error", "some objects are unreadable: `storectl heal status` lists them"
+        )
+    asked = next((one.name for one in status.nodes if one.is_asked), "the node that was asked")
+    for member in status.nodes:
+        if abs(ahead_ms := member.clock_ahead_ms or 0) > _SKEW_MS:
+            offset = f"{abs(ahead_ms) / 1000:.1f} s {'ahead of' if ahead_ms > 0 else 'behind'}"
+            problem = f"its clock is {offset} that of {asked}: synchronize the machines with NTP"
+            yield CheckResult("clocks", "warning", problem, member.name)

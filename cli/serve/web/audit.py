@@ -1,0 +1,70 @@
+"""Publishes AdminCall for the requests to the admin listener that no admin operation has published.
+
+These are the refused ones, and those to other routes that need a credential, such as /metrics or an extension's.
+Public files are left out, and so are S3 requests, which have their own event.
+"""
+
+from functools import partial
+
+import attrs
+import trio
+from starlette.requests import Request
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from cluster.admin.api.base import API_PREFIX, AdminCaller
+from cluster.admin.service import AdminCall
+from cluster.base.supervision import Emit
+from s3.answered import NO_RESPONSE
+
+_AUDIT = "storectl.audit"  # the key of the CallAudit in the ASGI scope
+_REFUSALS = frozenset({401, 403, 429})
+_MAX_PATH = 200
+
+
+@attrs.define
+class CallAudit:
+    """What is known about a request so far. Its route fills it in."""
+
+    action: str
+    is_change: bool
+    caller: AdminCaller | None = None
+    is_published: bool = False  # by the operation itself
+
+
+def audit_of(request: Request) -> CallAudit:
+    """Returns the audit of a request to the admin listener."""
+    audit: CallAudit = request.scope[_AUDIT]
+    return audit
+
+
+def publishing_calls(app: ASGIApp, emit: Emit) -> ASGIApp:
+    """Wraps the application of the admin listener."""
+    return partial(_answer, app, emit)
+
+
+async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send: Send) -> None:
+    route = f"{scope['method']} {scope['raw_path'][:_MAX_PATH].decode('latin-1')}"
+    audit = scope[_AUDIT] = CallAudit(route, scope["method"] not in {"GET", "HEAD"})
+    status, began = NO_RESPONSE, trio.current_time()
+
+    async def send_and_note(message: Message) -> None:
+        nonlocal status
+        status = message.get("status", status)
+        await send(message)
+
+    try:
+        await app(scope, receive, send_and_note)
+    finally:
+        is_named = audit.action != route
+        is_s3 = audit.caller is not None and scope["path"] == f"{API_PREFIX}/s3"
+        if (audit.caller or is_named or status in _REFUSALS) and not (audit.is_published or is_s3):
+            remote, _ = scope.get("client") or ("", 0)
+            emit(
+                AdminCall(
+                    action=audit.action,
+                    is_change=audit.is_change,
+                    caller=audit.caller or AdminCaller("anonymous", "", remote=remote),
+                    status=status,
+                    seconds=trio.current_time() - began,
+                )
+            )
