@@ -49,7 +49,8 @@ async def until(condition):
 
 
 @SIZES
-async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks):
+async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks, monkeypatch):
+    monkeypatch.setattr("tests.drives.memory.drive._RECONCILE_SECONDS", 0.05)
     shard = header()
     async with bench.open() as drive:
         assert await drive.stat_shard(shard.data_id, 0) is None
@@ -59,6 +60,7 @@ async def test_a_closed_shard_can_be_read_also_after_a_crash(bench, blocks):
         assert await read(drive, shard, blocks) == blocks
         assert await read(drive, shard, blocks, len(blocks) - 1) == blocks[-1:]
         assert await drive.read_digests(shard, len(blocks)) == digests
+        await until(lambda: drive.stat_shard(shard.data_id, 0))  # the reconciler restores its row
         assert await drive.stat_shard(shard.data_id, 0) == sum(map(len, blocks))
         assert await drive.stat_shard(shard.data_id, 1) is None
         assert (await drive.status()).missing_shards == 0

@@ -113,7 +113,7 @@ async def test_a_commit_that_fails_without_the_drives_fault_costs_it_a_new_start
 
         drive.directory.writer.apply = fail
         with pytest.raises(DriveError):
-            await stage(drive, header(1), LARGE)
+            await stage(drive, header(1), [b"stored in the index"])
         assert drive.state is DriveState.MISSING
         bugs = [event for event in bench.runtime.events if isinstance(event, TaskFailed)]
         assert len(bugs) == isinstance(error, KeyError)
