@@ -12,6 +12,7 @@ from cli.target import remote_options
 # The module and the name of each group of commands.
 _GROUPS = {
     "account": ("cli.commands.data.buckets", "account"),
+    "apply": ("cli.commands.declared", "apply_command"),
     "bucket": ("cli.commands.data.buckets", "bucket"),
     "chaos": ("cli.chaos.commands", "chaos"),
     "cluster": ("cli.commands.cluster", "cluster_group"),
@@ -20,6 +21,7 @@ _GROUPS = {
     "doctor": ("cli.commands.observe.doctor", "doctor"),
     "drive": ("cli.commands.drives", "drive"),
     "encryption-key": ("cli.commands.access", "encryption_key"),
+    "export": ("cli.commands.declared", "export_command"),
     "group": ("cli.commands.groups", "group"),
     "heal": ("cli.commands.healing", "heal"),
     "key": ("cli.commands.access", "key"),

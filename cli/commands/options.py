@@ -10,6 +10,7 @@ import click
 
 from cli import exits
 from cli.exits import fail
+from cli.output.text import parse_size
 from cli.target import choose_state, is_remote, remote_options
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -36,7 +37,6 @@ TARGET_NODE = click.option(
     "--node", default="", metavar="NODE", help="Act on this node instead of the one that is asked."
 )
 
-_SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
 _TIME_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
@@ -126,7 +126,7 @@ def _parse_duration(
 def _parse_size(_context: click.Context, _option: click.Parameter, text: str | None) -> int:
     if text is None:
         return 0
-    found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,3})?)([KMGTP]?)(?:i?B)?", text, re.IGNORECASE)
-    if found is None:
-        raise click.BadParameter(f"{text!r} is not a size such as 500, 10G or 1.5TiB")
-    return int(float(found[1]) * (1 << _SIZE_SHIFTS[found[2].upper()]))
+    try:
+        return parse_size(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error

@@ -1,7 +1,9 @@
 """Formats single values for people, and makes untrusted text safe for terminals and logs."""
 
+import re
 from datetime import UTC, datetime
 
+_SIZE_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
 _DURATION_UNITS = ((86_400, "day"), (3600, "hour"), (60, "minute"))
 
 
@@ -24,6 +26,14 @@ def format_size(count: int | None) -> str:
             return f"{size:.0f} {unit}" if unit == "B" else f"{size:.1f} {unit}"
         size /= 1024
     return f"{size:.1f} PiB"
+
+
+def parse_size(text: str) -> int:
+    """Parses a number of bytes with an optional binary unit, such as "1.5 GiB" or "10G". Raises ValueError."""
+    found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,3})?) ?([KMGTP]?)(?:i?B)?", text, re.IGNORECASE)
+    if found is None:
+        raise ValueError(f"{text!r} is not a size such as 500, 10G or 1.5TiB")
+    return int(float(found[1]) * (1 << _SIZE_SHIFTS[found[2].upper()]))
 
 
 def format_duration(seconds: float) -> str:

@@ -34,8 +34,8 @@ _CLOSE_SECONDS = 2.0  # how long shutdown waits for a stalled reader
 _MAX_FEED_TEXT = 8192  # characters of a field in the live feed
 # All other events have the level "info". docs/reference/log-events.md describes them.
 _ERRORS = frozenset({
-    "AuditRecordsLost", "AuditTargetFails", "BeyondRepair", "bug", "CertificateRefused", "DriveHeldOut",
-    "DriveNotOpened", "DriveTakenOut", "LayoutInDoubt", "ReloadRefused", "ResponseBroken", "stop_hangs",
+    "AuditRecordsLost", "AuditTargetFails", "BeyondRepair", "bug", "CertificateRefused", "DeclarationRefused",
+    "DriveHeldOut", "DriveNotOpened", "DriveTakenOut", "LayoutInDoubt", "ReloadRefused", "ResponseBroken", "stop_hangs",
     "storage_process_ended",
 })  # fmt: skip
 _WARNINGS = frozenset({

@@ -49,6 +49,7 @@ from s3.http.server import HttpServer, ServerSettings
 from s3.protocol.messages import Handler
 
 if TYPE_CHECKING:
+    from cli.serve.declaration import DeclarationApplier
     from cli.serve.web.site import AdminListener
 
 _STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -119,6 +120,7 @@ class _Running:
         self._front_end: FrontEnd | None = None
         self._s3_servers: list[FrontEnd | GatewayPool] = []
         self._admin_listener: AdminListener | None = None
+        self._applier: DeclarationApplier | None = None
         self._is_stopping = trio.Event()
         self._systemd = ServiceManager(os.environ)
         self._stage = "starting"  # the status for systemd; empty while the node accepts clients
@@ -144,6 +146,8 @@ class _Running:
                 await self._front_end.configure(config)
             if self._admin_listener is not None:
                 self._admin_listener.configure(config)
+            if self._applier is not None:
+                self._applier.apply_again()
             self._emit(outcome)
 
     async def stop_at(self, signals: AsyncIterator[int]) -> None:
@@ -208,8 +212,9 @@ class _Running:
             admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
         )
         self._s3_servers = self._make_s3_servers(node, front_end)
-        async with trio.open_nursery() as nursery:
+        async with trio.open_nursery() as nursery, trio.open_nursery() as applying:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
+            await self._start_applier(applying)
             for server in self._s3_servers:
                 copies = [trio.SocketListener(listener.socket.dup()) for listener in listeners]
                 await nursery.start(server.serve, copies)
@@ -220,11 +225,22 @@ class _Running:
                 listener.socket.close()
             tune_garbage_collector()
             await self._is_stopping.wait()
+            applying.cancel_scope.cancel()
             for one in (admin, self._admin_listener, *self._s3_servers):
                 if one is not None:
                     one.stop()
             # The drives stay open for the uploads of other nodes that are in flight.
             await node.core.maintenance.drain(self._config.stop_seconds)
+
+    async def _start_applier(self, nursery: trio.Nursery) -> None:
+        """Starts applying `apply.file` if that is set, and waits for the first outcome."""
+        if not self._config.apply_file:
+            return
+        from cli.serve.declaration import DeclarationApplier  # noqa: PLC0415 - other nodes need not load it
+
+        self._applier = DeclarationApplier(Path(self._config.apply_file), self._state, self._emit)
+        nursery.start_soon(keep_all_running, {"declaration": self._applier.run}, self._emit)
+        await self._applier.wait_settled()
 
     async def _start_admin_listener(
         self, service: AdminService, front_end: FrontEnd, nursery: trio.Nursery

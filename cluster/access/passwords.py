@@ -61,12 +61,20 @@ class Passwords:
 
         An unknown user, and one without a password, cost the same read and the same hash as a wrong password.
         """
+        user = await self._find(name, password)
+        return None if user is None or user.disabled else user
+
+    async def is_current(self, name: str, password: str) -> bool:
+        """Returns whether a user has this password, even if the user is disabled."""
+        return await self._find(name, password) is not None
+
+    async def _find(self, name: str, password: str) -> User | None:
         if not is_name(name) or len(password) > MAX_PASSWORD_LENGTH:
             return None
         async with self._admit():
             found = await read_record(self._editor.table, user_name(name), User)
             user, hashed = None if found is None else found[0], ""
-            if user is not None and user.password and not user.disabled:
+            if user is not None and user.password:
                 with suppress(SealedError):  # the master key has been replaced
                     hashed = self._editor.vault.unseal(user.password).secret_key
             async with self._hashing:

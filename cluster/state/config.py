@@ -283,6 +283,11 @@ class Config:
         "errors",
         "Which requests are logged. `errors` means those with status 500 or above.",
     )
+    apply_file: str = _setting(
+        "apply.file",
+        "",
+        "A file for `storectl apply`, which the node applies when it starts, and at SIGHUP.",
+    )
     audit_file: str = _setting(
         "audit.file", "", "A file that gets a line of JSON for every request and admin operation."
     )

@@ -1,6 +1,6 @@
 """Messages about users, access keys, policies and encryption keys. A secret is returned only when it is created."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -178,6 +178,20 @@ class EnableAccessKey(AdminRequest[None], frozen=True):
 
     route = "POST /key/enable"
     key: Name
+
+
+class CompareSecret(AdminRequest[bool], frozen=True):
+    """Returns whether an access key, a user's password or a provider's client secret has this value.
+
+    `storectl apply` uses it to leave unchanged secrets alone. It changes nothing, and is a POST only to keep the secret
+    out of the URL. Its attempts are not limited, so allow it only to those who may also set the secrets.
+    """
+
+    route = "POST /secret/compare"
+    unlogged = frozenset({"secret"})
+    kind: Literal["key", "password", "provider"]
+    name: Name
+    secret: str
 
 
 class ReplaceMasterKey(AdminRequest[NewKeyPair | None], frozen=True):

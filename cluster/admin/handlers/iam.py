@@ -1,12 +1,13 @@
 """Handles the operations on users, access keys, policies and encryption keys."""
 
+import hmac
 import math
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import attrs
 
-from cluster.access.records import AccessKey
+from cluster.access.records import AccessKey, key_name
 from cluster.admin.api import iam as api
 from cluster.admin.api.buckets import SetUserQuota
 from cluster.admin.handlers.buckets import add_up_usage, quota_fields, set_user_quota
@@ -98,6 +99,21 @@ async def _switch_key(
     await context.node.directory.set_key_disabled(request.key, disabled=disabled)
 
 
+async def _compare_secret(context: AdminContext, request: api.CompareSecret) -> bool:
+    editor, name = context.node.directory.editor, request.name
+    if request.kind == "password":
+        return await context.node.core.passwords.is_current(name, request.secret)
+    if request.kind == "key":
+        sealed = (await editor.read(key_name(name), AccessKey))[0].sealed
+    else:
+        providers = await context.node.directory.providers()
+        sealed = next((one.client_secret for one in providers if one.name == name), b"")
+    if not (sealed and editor.vault.can_open(sealed)):
+        return not request.secret and not sealed
+    stored = editor.vault.unseal(sealed).secret_key
+    return hmac.compare_digest(stored.encode(), request.secret.encode(errors="surrogatepass"))
+
+
 async def _replace_master_key(
     context: AdminContext, _: api.ReplaceMasterKey
 ) -> api.NewKeyPair | None:
@@ -144,6 +160,7 @@ IAM_OPERATIONS = (
     AdminOperation(api.RemoveAccessKey, _remove_key),
     AdminOperation(api.DisableAccessKey, _switch_key),
     AdminOperation(api.EnableAccessKey, _switch_key),
+    AdminOperation(api.CompareSecret, _compare_secret),
     AdminOperation(api.ReplaceMasterKey, _replace_master_key),
     AdminOperation(api.ListEncryptionKeys, _list_encryption_keys),
     AdminOperation(api.CreateEncryptionKey, _create_encryption_key),

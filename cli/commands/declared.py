@@ -1,0 +1,103 @@
+"""The commands `storectl apply` and `storectl export`."""
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from itertools import groupby
+from pathlib import Path
+
+import click
+
+from cli import exits
+from cli.client import describe_silence, exit_status_of
+from cli.commands.options import JSON, STATE, YES, confirm
+from cli.declared.files import format_yaml, read_declaration
+from cli.declared.model import Declaration
+from cli.declared.planning import export_declaration, plan_declaration
+from cli.declared.steps import PlanStep
+from cli.exits import fail
+from cli.output.console import print_json
+from cli.output.text import escaped, plural
+from cli.s3_client import S3Refusal
+from cluster.admin.api.base import AdminError
+from cluster.base.errors import ConfigError
+
+_COLOURS = {"+": "green", "-": "red"}
+_EXPORT_HEADER = """\
+# Secrets are not exported. To create a key in another store, give it `secret: {env: NAME}` or `secret: {file: PATH}`.
+# The same holds for the `password` of a user and the `client_secret` of a provider.
+"""
+
+
+@click.command("apply")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.option(
+    "--dry-run", "is_dry_run", is_flag=True, help="Show the changes, and do not make them."
+)
+@click.option(
+    "--prune",
+    "prunes",
+    is_flag=True,
+    help="Delete what a section of FILE does not list. A bucket is deleted only if it is empty.",
+)
+@YES
+@JSON
+@STATE
+def apply_command(
+    file: Path, is_dry_run: bool, prunes: bool, yes: bool, as_json: bool, state: Path | None
+) -> None:
+    """Bring buckets, users, groups, keys, policies and quotas to what a YAML file declares.
+
+    It shows the differences, and then makes the changes. What FILE does not mention stays as it is, and a second run
+    changes nothing. `storectl export` writes such a file.
+    """
+    with exit_on_refusal(state):
+        declaration = read_declaration(file)
+        if declaration == Declaration():
+            fail(f"{file} declares nothing; `storectl export` writes an example", exits.USAGE)
+        steps = plan_declaration(state, declaration, file.parent, prunes=prunes)
+    if as_json:
+        fields = ("verb", "subject", "details")
+        print_json([{name: getattr(step, name) for name in fields} for step in steps])
+    else:
+        _print_steps(steps)
+    if not is_dry_run:
+        if any(step.verb == "delete" for step in steps):
+            confirm(yes=yes)
+        for done, step in enumerate(steps):
+            advice = f"\n{done} of {plural(len(steps), 'change')} were made. Run the command again to make the others."
+            with exit_on_refusal(state, f"{step.subject}: ", advice):
+                step.run()
+    if not as_json:
+        outcome = "to make" if is_dry_run else "made"
+        print(f"{plural(len(steps), 'change')} {outcome}" if steps else "nothing to change")
+
+
+@click.command("export")
+@STATE
+def export_command(state: Path | None) -> None:
+    """Print the buckets, users, groups, keys, policies and quotas as a file for `storectl apply`, without secrets."""
+    with exit_on_refusal(state):
+        declaration = export_declaration(state)
+    sys.stdout.write(_EXPORT_HEADER + format_yaml(declaration))
+
+
+def _print_steps(steps: Sequence[PlanStep]) -> None:
+    for subject, of_subject in groupby(steps, key=lambda step: step.subject):
+        first, *others = of_subject
+        click.secho(escaped(f"{first.verb} {subject}"), bold=True)
+        for line in (line for step in (first, *others) for line in step.details):
+            click.secho(f"    {escaped(line)}", fg=_COLOURS.get(line[0]))
+
+
+@contextmanager
+def exit_on_refusal(state: Path | None, before: str = "", after: str = "") -> Iterator[None]:
+    """Ends the command if a declaration is invalid or a request fails. The texts surround the message."""
+    try:
+        yield
+    except ConfigError as error:
+        fail(f"{before}{error}{after}", exits.CONFIG)
+    except (AdminError, S3Refusal) as error:
+        fail(f"{before}{error}{after}", exit_status_of(error.status))
+    except OSError as error:
+        fail(f"{describe_silence(state, error)}{after}", exits.UNREACHABLE)

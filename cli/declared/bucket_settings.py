@@ -1,0 +1,154 @@
+"""Converts the settings of a bucket between their declared form and the documents of S3."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import attrs
+
+from cli.declared.model import DeclaredEncryption, DeclaredLock, JsonObject
+from s3.buckets.cors import cors_xml, parse_cors
+from s3.buckets.encryption import BucketEncryption, bucket_encryption_xml, parse_bucket_encryption
+from s3.buckets.lifecycle import lifecycle_xml, parse_lifecycle
+from s3.objects.lock import LockDefaults, defaults_xml, parse_defaults
+from s3.objects.tags import MAX_BUCKET_TAGS, parse_tagging, tagging_xml
+from s3.protocol.documents import SCHEMAS, ElementSchema, parse_document
+from s3.protocol.xml import Element, document, element
+
+_NUMBERS = frozenset({
+    "Days", "DaysAfterInitiation", "MaxAgeSeconds", "NewerNoncurrentVersions", "NoncurrentDays",
+    "ObjectSizeGreaterThan", "ObjectSizeLessThan",
+})  # fmt: skip
+_BLOCK = "PublicAccessBlockConfiguration"
+
+
+@attrs.frozen
+class BucketSetting:
+    """One sub-resource of a bucket.
+
+    Attributes:
+        query: Its name in a URL.
+        format: Makes its document from a declared value.
+        parse: Makes the declared value from a document, or None if that sets nothing. It raises S3Error for an invalid
+            one. Documents with the same meaning give equal values.
+    """
+
+    query: str
+    format: Callable[[Any], bytes]
+    parse: Callable[[bytes], Any]
+
+
+def _format_versioning(status: str) -> bytes:
+    return document("VersioningConfiguration", element("Status", status.title()))
+
+
+def _parse_versioning(body: bytes) -> str | None:
+    return (parse_document(body, "VersioningConfiguration").get("Status") or "").lower() or None
+
+
+def _format_lock(lock: DeclaredLock) -> bytes:
+    has_rule = lock.mode or lock.days or lock.years
+    defaults = LockDefaults(True, lock.mode or ("?" if has_rule else ""), lock.days, lock.years)
+    return document("ObjectLockConfiguration", defaults_xml(defaults))
+
+
+def _parse_lock(body: bytes) -> DeclaredLock:
+    found: Any = parse_defaults(body)
+    return DeclaredLock(mode=found.mode, days=found.days, years=found.years)
+
+
+def _format_encryption(declared: DeclaredEncryption) -> bytes:
+    rule = BucketEncryption(declared.algorithm, declared.key, declared.bucket_key, declared.blocked)
+    return document("ServerSideEncryptionConfiguration", bucket_encryption_xml(rule))
+
+
+def _parse_encryption(body: bytes) -> DeclaredEncryption:
+    rule: Any = parse_bucket_encryption(body)
+    return DeclaredEncryption(
+        algorithm=rule.algorithm, key=rule.key_id, bucket_key=rule.bucket_key, blocked=rule.blocked
+    )
+
+
+def _format_ownership(ownership: str) -> bytes:
+    return document("OwnershipControls", _content_of({"Rule": {"ObjectOwnership": ownership}}))
+
+
+def _parse_ownership(body: bytes) -> str | None:
+    return parse_document(body, "OwnershipControls").child("Rule").get("ObjectOwnership")
+
+
+def _parse_block(body: bytes) -> dict[str, bool]:
+    root = parse_document(body, _BLOCK)
+    return {name: root.get(name) == "true" for name in SCHEMAS[_BLOCK].children}
+
+
+def _rules(query: str, root: str, rule: str, normalize: Callable[[bytes], str]) -> BucketSetting:
+    """Returns a setting that is a list of rules. `normalize` validates a document, and formats its content anew."""
+
+    def format_rules(rules: Sequence[JsonObject]) -> bytes:
+        return document(root, _content_of({f"{rule}s": list(rules)}))
+
+    def parse_rules(body: bytes) -> tuple[JsonObject, ...]:
+        found = parse_document(document(root, normalize(body)), root)
+        return tuple(_value_of(found, SCHEMAS[root])[f"{rule}s"])
+
+    return BucketSetting(query, format_rules, parse_rules)
+
+
+def _content_of(fields: Mapping[str, Any]) -> str:
+    """Formats the AWS CLI's form of a document as XML. A list such as Tags becomes one Tag element for each item."""
+    content = ""
+    for name, value in fields.items():
+        is_list = isinstance(value, list)
+        tag = name.removesuffix("s") if is_list else name
+        for item in value if is_list else [value]:
+            content += (
+                f"<{tag}>{_content_of(item)}</{tag}>"
+                if isinstance(item, dict)
+                else element(tag, item)
+            )
+    return content
+
+
+def _value_of(node: Element, schema: ElementSchema) -> Any:
+    """The inverse of `_content_of`."""
+    if not schema.children:
+        if node.name == "ExpiredObjectDeleteMarker":
+            return node.text == "true"
+        return int(node.text) if node.name in _NUMBERS else node.text
+    fields: dict[str, Any] = {}
+    for child in node.children:
+        inner = schema.children[child.name]
+        if inner.repeats:
+            fields.setdefault(f"{child.name}s", []).append(_value_of(child, inner))
+        else:
+            fields[child.name] = _value_of(child, inner)
+    return fields
+
+
+# By their fields in DeclaredBucket, in the order in which they are written. Object Lock needs versioning, and a public
+# access block decides whether a policy is accepted.
+BUCKET_SETTINGS: Mapping[str, BucketSetting] = {
+    "versioning": BucketSetting("versioning", _format_versioning, _parse_versioning),
+    "object_lock": BucketSetting("object-lock", _format_lock, _parse_lock),
+    "encryption": BucketSetting("encryption", _format_encryption, _parse_encryption),
+    "ownership": BucketSetting("ownershipControls", _format_ownership, _parse_ownership),
+    "tags": BucketSetting(
+        "tagging",
+        lambda tags: document("Tagging", tagging_xml(tags)),
+        lambda body: parse_tagging(body, MAX_BUCKET_TAGS) or None,
+    ),
+    "lifecycle": _rules(
+        "lifecycle",
+        "LifecycleConfiguration",
+        "Rule",
+        lambda body: lifecycle_xml(parse_lifecycle(body)),
+    ),
+    "cors": _rules(
+        "cors", "CORSConfiguration", "CORSRule", lambda body: cors_xml(parse_cors(body))
+    ),
+    "public_access_block": BucketSetting(
+        "publicAccessBlock", lambda block: document(_BLOCK, _content_of(block)), _parse_block
+    ),
+    "policy": BucketSetting("policy", lambda policy: json.dumps(policy).encode(), json.loads),
+}

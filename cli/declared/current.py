@@ -1,0 +1,110 @@
+"""Reads what a store has, in the form of a declaration in which every field is set, except for the secrets.
+
+All functions raise AdminError, S3Refusal or OSError.
+"""
+
+import json
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from msgspec import UNSET
+
+from cli.client import send_request
+from cli.declared.bucket_settings import BUCKET_SETTINGS
+from cli.declared.model import (
+    DeclaredAccount,
+    DeclaredBucket,
+    DeclaredGroup,
+    DeclaredKey,
+    DeclaredProvider,
+    DeclaredQuota,
+    DeclaredUser,
+    JsonObject,
+)
+from cli.s3_client import S3Refusal, send_s3
+from cluster.admin.api import buckets, groups, iam, providers
+
+
+def read_encryption_keys(state: Path | None) -> tuple[str, ...]:
+    """Returns the names of the encryption keys."""
+    return tuple(one.encryption_key for one in send_request(state, iam.ListEncryptionKeys()))
+
+
+def read_policies(state: Path | None) -> dict[str, JsonObject]:
+    """Returns the policies that are not built in."""
+    names = [one.policy for one in send_request(state, iam.ListPolicies()) if not one.built_in]
+    return {name: json.loads(send_request(state, iam.GetPolicy(name)).document) for name in names}
+
+
+def read_accounts(state: Path | None) -> dict[str, DeclaredAccount]:
+    """Returns all accounts, including `root`."""
+    found = send_request(state, buckets.ListAccounts())
+    return {one.account: DeclaredAccount(quota=_quota_of(one)) for one in found}
+
+
+def read_groups(state: Path | None) -> dict[str, DeclaredGroup]:
+    """Returns the groups."""
+    return {
+        one.group: DeclaredGroup(policies=tuple(sorted(one.policies)), disabled=one.disabled)
+        for one in send_request(state, groups.ListGroups())
+    }
+
+
+def read_users(state: Path | None) -> dict[str, DeclaredUser]:
+    """Returns the users with their keys. The password is None if a user has none, and otherwise UNSET."""
+    keys: dict[str, dict[str, DeclaredKey | None]] = {}
+    for key in send_request(state, iam.ListAccessKeys()):
+        keys.setdefault(key.user, {})[key.access_key] = DeclaredKey(
+            expires=datetime.fromtimestamp(key.expires_ms / 1000, UTC) if key.expires_ms else None,
+            policy=json.loads(key.policy or "null"),
+            disabled=key.disabled,
+        )
+    return {
+        one.user: DeclaredUser(
+            account=one.account,
+            policies=tuple(sorted(one.policies)),
+            groups=tuple(sorted(one.groups)),
+            disabled=one.disabled,
+            quota=_quota_of(one),
+            password=UNSET if one.has_password else None,
+            keys=keys.get(one.user, {}),
+        )
+        for one in send_request(state, iam.ListUsers())
+    }
+
+
+def read_providers(state: Path | None) -> dict[str, DeclaredProvider]:
+    """Returns the OpenID Connect providers."""
+    found = send_request(state, providers.ListProviders())
+    return {one.provider: DeclaredProvider(settings=one.settings) for one in found}
+
+
+def read_buckets(state: Path | None) -> dict[str, DeclaredBucket]:
+    """Returns the buckets with only their accounts and quotas. `read_settings` costs a request for each setting."""
+    return {
+        one.bucket: DeclaredBucket(account=one.account, quota=_quota_of(one))
+        for one in send_request(state, buckets.ListAllBuckets())
+    }
+
+
+def read_settings(state: Path | None, bucket: str, names: Iterable[str]) -> dict[str, Any]:
+    """Returns the named settings of a bucket. Those that it does not have are None."""
+    found = dict.fromkeys(names)
+    for name in found:
+        setting = BUCKET_SETTINGS[name]
+        try:
+            found[name] = setting.parse(
+                send_s3(state, "GET", bucket, query={setting.query: ""}).body
+            )
+        except S3Refusal as error:
+            if error.status != 404:
+                raise
+    return found
+
+
+def _quota_of(usage: buckets.QuotaUsage) -> DeclaredQuota | None:
+    if not (usage.quota_bytes or usage.quota_objects):
+        return None
+    return DeclaredQuota(bytes=usage.quota_bytes or 0, objects=usage.quota_objects or 0)

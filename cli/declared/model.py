@@ -1,0 +1,124 @@
+"""The contents of a declaration file. docs/how-to/declare-buckets-and-users.md describes each field.
+
+A field that the file omits is UNSET, and is left as it is in the store. A field that is null is removed.
+"""
+
+from datetime import datetime
+from typing import Annotated, Any, Literal
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from cluster.admin.api.providers import ProviderSettings
+
+JsonObject = dict[str, Any]  # a policy, or a rule in the JSON form of the AWS CLI
+
+
+class _Declared(
+    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
+):
+    pass
+
+
+class SecretSource(_Declared, frozen=True):
+    """The environment variable or the file that holds a secret."""
+
+    env: str = ""
+    file: str = ""
+
+    def __post_init__(self) -> None:
+        if bool(self.env) == bool(self.file):
+            raise ValueError("a secret needs either `env` or `file`")
+
+
+class DeclaredQuota(_Declared, frozen=True):
+    """The limits of a quota, where 0 is no limit. `bytes` may be a text such as "10G"."""
+
+    bytes: Annotated[int, msgspec.Meta(ge=0)] | str = 0
+    objects: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+class DeclaredAccount(_Declared, frozen=True):
+    """An account."""
+
+    quota: DeclaredQuota | UnsetType | None = UNSET
+
+
+class DeclaredGroup(_Declared, frozen=True):
+    """A group. Its members are declared by the `groups` of users."""
+
+    policies: tuple[str, ...] | UnsetType = UNSET
+    disabled: bool | UnsetType = UNSET
+
+
+class DeclaredKey(_Declared, frozen=True):
+    """An access key. Only one that exists already may be declared without its secret."""
+
+    secret: SecretSource | UnsetType = UNSET
+    expires: Annotated[datetime, msgspec.Meta(tz=True)] | UnsetType | None = UNSET
+    policy: JsonObject | UnsetType | None = UNSET
+    disabled: bool | UnsetType = UNSET
+
+
+class DeclaredUser(_Declared, frozen=True):
+    """A user, with its access keys by id."""
+
+    account: str | UnsetType = UNSET
+    policies: tuple[str, ...] | UnsetType = UNSET
+    groups: tuple[str, ...] | UnsetType = UNSET
+    disabled: bool | UnsetType = UNSET
+    quota: DeclaredQuota | UnsetType | None = UNSET
+    password: SecretSource | UnsetType | None = UNSET
+    keys: dict[str, DeclaredKey | None] | UnsetType = UNSET
+
+
+class DeclaredProvider(_Declared, frozen=True):
+    """An OpenID Connect provider. It is always replaced as a whole."""
+
+    settings: ProviderSettings
+    client_secret: SecretSource | UnsetType = UNSET
+
+
+class DeclaredLock(_Declared, frozen=True):
+    """Object Lock, with the default retention if it has a mode."""
+
+    mode: Literal["", "GOVERNANCE", "COMPLIANCE"] = ""
+    days: int = 0
+    years: int = 0
+
+
+class DeclaredEncryption(_Declared, frozen=True):
+    """The default encryption of a bucket."""
+
+    algorithm: Literal["", "AES256", "aws:kms"] = ""
+    key: str = ""
+    bucket_key: bool = False
+    blocked: tuple[str, ...] = ()
+
+
+class DeclaredBucket(_Declared, frozen=True):
+    """A bucket. Versioning and Object Lock cannot be removed, so they cannot be null."""
+
+    account: str | UnsetType = UNSET
+    quota: DeclaredQuota | UnsetType | None = UNSET
+    versioning: Literal["enabled", "suspended"] | UnsetType = UNSET
+    object_lock: DeclaredLock | UnsetType = UNSET
+    encryption: DeclaredEncryption | UnsetType | None = UNSET
+    ownership: str | UnsetType | None = UNSET
+    tags: dict[str, str] | UnsetType | None = UNSET
+    lifecycle: tuple[JsonObject, ...] | UnsetType | None = UNSET
+    cors: tuple[JsonObject, ...] | UnsetType | None = UNSET
+    public_access_block: dict[str, bool] | UnsetType | None = UNSET
+    policy: JsonObject | UnsetType | None = UNSET
+
+
+class Declaration(_Declared, frozen=True):
+    """A whole file. An entry without fields, which YAML reads as null, only has to exist."""
+
+    encryption_keys: tuple[str, ...] | UnsetType = UNSET
+    policies: dict[str, JsonObject] | UnsetType = UNSET
+    accounts: dict[str, DeclaredAccount | None] | UnsetType = UNSET
+    groups: dict[str, DeclaredGroup | None] | UnsetType = UNSET
+    users: dict[str, DeclaredUser | None] | UnsetType = UNSET
+    oidc_providers: dict[str, DeclaredProvider] | UnsetType = UNSET
+    buckets: dict[str, DeclaredBucket | None] | UnsetType = UNSET

@@ -1,0 +1,75 @@
+"""Plans a whole declaration, and exports the state of a store as one.
+
+Both are clients of the ordinary admin and S3 operations, so each step is authorized and audited like any other. They
+block, and raise AdminError, S3Refusal or OSError if a request fails.
+"""
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from msgspec import UNSET
+
+from cli.declared import current, identities
+from cli.declared.bucket_settings import BUCKET_SETTINGS
+from cli.declared.buckets import plan_buckets
+from cli.declared.model import Declaration
+from cli.declared.steps import DeclarationPlan, PlanStep
+from cluster.base.ids import DEFAULT_ACCOUNT
+
+# In an order in which everything exists before it is referred to.
+_PLANNERS: dict[str, Any] = {
+    "encryption_keys": identities.plan_encryption_keys,
+    "policies": identities.plan_policies,
+    "accounts": identities.plan_accounts,
+    "groups": identities.plan_groups,
+    "users": identities.plan_users,
+    "oidc_providers": identities.plan_providers,
+    "buckets": plan_buckets,
+}
+
+
+def plan_declaration(
+    state: Path | None, declaration: Declaration, directory: Path, *, prunes: bool = False
+) -> list[PlanStep]:
+    """Returns the steps that bring a store to the declared state, and changes nothing. Raises ConfigError.
+
+    For the arguments, see DeclarationPlan. Sections that the declaration omits are neither read nor pruned.
+    """
+    plan = DeclarationPlan(state, directory, prunes)
+    for section, planner in _PLANNERS.items():
+        if (declared := getattr(declaration, section)) is not UNSET:
+            planner(plan, declared)
+    return plan.steps
+
+
+def export_declaration(state: Path | None) -> Declaration:
+    """Returns the state of a store without its secrets, and without the fields that have their default values."""
+    buckets = {
+        name: msgspec.structs.replace(bucket, **current.read_settings(state, name, BUCKET_SETTINGS))
+        for name, bucket in current.read_buckets(state).items()
+    }
+    accounts = current.read_accounts(state)
+    if not accounts[DEFAULT_ACCOUNT].quota:
+        del accounts[DEFAULT_ACCOUNT]
+    return Declaration(
+        encryption_keys=current.read_encryption_keys(state),
+        policies=current.read_policies(state),
+        accounts=_without_defaults(accounts),
+        groups=_without_defaults(current.read_groups(state)),
+        users=_without_defaults(current.read_users(state)),
+        oidc_providers=current.read_providers(state),
+        buckets=_without_defaults(buckets),
+    )
+
+
+def _without_defaults(entries: dict[str, Any]) -> dict[str, Any]:
+    shortened = {}
+    for name, entry in entries.items():
+        fields = {field: value or UNSET for field, value in msgspec.structs.asdict(entry).items()}
+        if fields.get("account") == DEFAULT_ACCOUNT:
+            fields["account"] = UNSET
+        if fields.get("keys"):
+            fields["keys"] = _without_defaults(entry.keys)
+        shortened[name] = type(entry)(**fields)
+    return shortened

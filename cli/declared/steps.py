@@ -1,0 +1,144 @@
+"""The steps that bring a store to its declared state, and how they are shown."""
+
+import difflib
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal, TypeVar
+
+import attrs
+from msgspec import UNSET, UnsetType
+
+from cli.client import send_request
+from cli.declared.files import format_yaml, resolve_secret
+from cli.declared.model import DeclaredQuota, SecretSource
+from cli.output.text import parse_size
+from cluster.admin.api.base import AdminRequest
+from cluster.admin.api.iam import CompareSecret
+from cluster.base.errors import ConfigError
+
+_T = TypeVar("_T")
+Verb = Literal["create", "change", "delete"]
+
+
+@attrs.frozen
+class PlanStep:
+    """One change, which is a single admin or S3 operation.
+
+    Attributes:
+        subject: What is changed, such as "user ann".
+        details: The lines of a diff. They never contain a secret.
+        run: Makes the change. It raises AdminError, S3Refusal or OSError.
+    """
+
+    verb: Verb
+    subject: str
+    details: tuple[str, ...]
+    run: Callable[[], object] = attrs.field(repr=False)
+
+
+@attrs.define
+class DeclarationPlan:
+    """The steps that are being collected for the node at `state`, or for the remote endpoint if that is None.
+
+    Attributes:
+        directory: That of the file, in which the relative paths of secrets begin.
+        prunes: Whether entries that a section does not list are deleted.
+        changes: The steps that create and change, in an order in which everything exists before it is referred to.
+        deletions: The steps that delete, in the same order. They must run last, and in reverse.
+    """
+
+    state: Path | None
+    directory: Path
+    prunes: bool
+    changes: list[PlanStep] = attrs.field(factory=list)
+    deletions: list[PlanStep] = attrs.field(factory=list)
+
+    @property
+    def steps(self) -> list[PlanStep]:
+        """All steps in the order in which they must run."""
+        return [*self.changes, *reversed(self.deletions)]
+
+    def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
+        """Adds a step that is an admin operation."""
+        step = PlanStep(verb, subject, details, partial(send_request, self.state, request))
+        (self.deletions if verb == "delete" else self.changes).append(step)
+
+    def pruned(self, found: Iterable[str], declared: Iterable[str]) -> list[str]:
+        """Returns the names to delete."""
+        return sorted({*found} - {*declared}) if self.prunes else []
+
+    def secret(self, source: SecretSource) -> str:
+        """Returns a secret. Raises ConfigError."""
+        return resolve_secret(source, self.directory)
+
+    def has_secret(
+        self, kind: Literal["key", "password", "provider"], name: str, secret: str
+    ) -> bool:
+        """Returns whether the store has this secret already. Writing it again would end the sessions that rest on it."""
+        return send_request(self.state, CompareSecret(kind, name, secret))
+
+    def set_quota(
+        self,
+        subject: str,
+        old: DeclaredQuota | UnsetType | None,
+        new: DeclaredQuota | UnsetType | None,
+        make_request: Callable[[int, int], AdminRequest[None]],
+    ) -> None:
+        """Adds the step that changes a quota, if that is necessary. Raises ConfigError."""
+        if new is UNSET:
+            return
+        try:
+            size, objects = (parse_size(str(new.bytes)), new.objects) if new else (0, 0)
+        except ValueError as error:
+            raise ConfigError(f"{subject}: {error}") from error
+        wanted = DeclaredQuota(bytes=size, objects=objects) if size or objects else None
+        if wanted != (old or None):
+            self.add("change", subject, make_request(size, objects), *diff("quota", old, wanted))
+
+    def set_names(
+        self,
+        subject: str,
+        noun: str,
+        old: Iterable[str] | UnsetType,
+        new: Iterable[str] | UnsetType,
+        attach: Callable[[str], AdminRequest[None]],
+        detach: Callable[[str], AdminRequest[None]],
+    ) -> None:
+        """Adds the steps that change a set of policies or groups. It attaches first, so that no Deny lapses between."""
+        if new is UNSET:
+            return
+        before, after = {*(old or ())}, {*new}
+        for name in sorted(after - before):
+            self.add("change", subject, attach(name), f"+ {noun} {name}")
+        for name in sorted(before - after):
+            self.add("change", subject, detach(name), f"- {noun} {name}")
+
+    def set_disabled(
+        self,
+        subject: str,
+        old: bool | UnsetType,
+        new: bool | UnsetType,
+        disable: AdminRequest[None],
+        enable: AdminRequest[None],
+    ) -> None:
+        """Adds the step that disables or enables something, if that is necessary."""
+        if new is not UNSET and new != bool(old):
+            self.add(
+                "change", subject, disable if new else enable, f"{'+' if new else '-'} disabled"
+            )
+
+
+def given(value: _T | UnsetType, default: _T) -> _T:
+    """Returns a declared value, or `default` if the file omits it."""
+    return default if value is UNSET else value
+
+
+def diff(name: str, old: object, new: object) -> list[str]:
+    """Returns the lines of two values in YAML, marked with "- ", "+ " or two spaces. None and UNSET have no lines."""
+    before, after = (
+        [] if value is None or value is UNSET else format_yaml({name: value}).splitlines()
+        for value in (old, new)
+    )
+    lines = list(difflib.unified_diff(before, after, lineterm="", n=4))[2:]
+    return [f"{line[0]} {line[1:]}" for line in lines if not line.startswith("@@")]

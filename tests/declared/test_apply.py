@@ -1,0 +1,200 @@
+"""`storectl apply`, `storectl export` and `apply.file` against real nodes, beginning with the commands of the guide."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.e2e.client import Client
+from tests.e2e.forking import ROOT
+from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
+
+pytestmark = pytest.mark.e2e
+GUIDE = (ROOT / "docs/how-to/declare-buckets-and-users.md").read_text()
+EXAMPLE = re.search(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)[1]
+READING = {"Statement": [{"Effect": "Allow", "Action": "s3:GetObject", "Resource": "*"}]}
+SECRET = {"file": "secret"}
+EVERY_FIELD = {
+    "encryption_keys": ["kek"],
+    "policies": {"reading": READING},
+    "accounts": {"tenant": {"quota": {"bytes": 1 << 30, "objects": 9}}},
+    "groups": {"staff": {"policies": ["reading", "writeonly"], "disabled": True}},
+    "users": {
+        "bob": {
+            "account": "tenant",
+            "policies": ["reading"],
+            "disabled": True,
+            "quota": {"objects": 5},
+            "keys": {
+                "bob-key": {"expires": "2099-01-01T00:00:00Z", "policy": READING, "disabled": True}
+            },
+        },
+        "eve": {"groups": ["staff"]},
+    },
+    "buckets": {
+        "bobs": {
+            "account": "tenant",
+            "quota": {"bytes": 1000},
+            "versioning": "enabled",
+            "object_lock": {"mode": "COMPLIANCE", "years": 1},
+            "encryption": {"algorithm": "aws:kms", "key": "kek", "blocked": ["SSE-C"]},
+            "ownership": "BucketOwnerEnforced",
+            "tags": {"a": "b"},
+            "lifecycle": [
+                {
+                    "ID": "some",
+                    "Filter": {"And": {"Prefix": "p", "Tags": [{"Key": "k", "Value": "1"}]}},
+                    "Status": "Enabled",
+                    "Expiration": {"Days": 3},
+                }
+            ],
+            "cors": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"], "MaxAgeSeconds": 9}],
+            "public_access_block": {
+                "BlockPublicAcls": True,
+                "IgnorePublicAcls": False,
+                "BlockPublicPolicy": True,
+                "RestrictPublicBuckets": False,
+            },
+            "policy": {
+                "Statement": {
+                    "Effect": "Deny",
+                    "Principal": {"AWS": "arn:aws:iam::tenant:user/bob"},
+                    "Action": "s3:DeleteObject",
+                    "Resource": "arn:aws:s3:::bobs/*",
+                }
+            },
+        }
+    },
+}
+
+
+@pytest.fixture
+def node(tmp_path):
+    with running_node(tmp_path, drives=1) as started:
+        yield started
+
+
+def apply(node, declaration, *options, status=0):
+    """Returns the steps as "verb subject", or the message of a failure."""
+    file = node.root / "declared.yaml"
+    file.write_text(declaration if isinstance(declaration, str) else json.dumps(declaration))
+    done = node.storectl("apply", str(file), "--json", *options)
+    assert done.returncode == status, done.stderr
+    assert "hush" not in done.stdout + done.stderr + node.log.read_text()
+    if status:
+        return done.stderr
+    return [f"{step['verb']} {step['subject']}" for step in json.loads(done.stdout)]
+
+
+def export(node):
+    return yaml.safe_load(node.storectl("export").stdout)
+
+
+def status_of(node, access_key, secret, method, path):
+    with closing(Client(node.endpoint, access_key, secret)) as client:
+        return client.ask(method, path)[0]
+
+
+def test_the_commands_of_the_guide_work(node):
+    (node.root / "store.yaml").write_text(EXAMPLE)
+    commands = re.findall(r"^    \$ (.*)$", GUIDE, re.MULTILINE)
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    done = subprocess.run(
+        ["bash", "-ec", "\n".join([*commands, "echo $GALLERY_SECRET"])],
+        cwd=node.root,
+        env=os.environ | {"PATH": path, "STORECTL_STATE": str(node.state)},
+        capture_output=True,
+        text=True,
+        timeout=300,
+        check=False,
+    )
+    assert done.returncode == 0, done.stderr
+    *_, outcome, secret = done.stdout.splitlines()
+    assert outcome == "nothing to change"
+    assert "create bucket photos\n    + quota:\n" in done.stdout
+    assert status_of(node, "gallery-key", secret, "PUT", "/photos/a") == 200
+    assert status_of(node, "gallery-key", secret, "PUT", "/scratch/a") == 403
+
+
+def test_every_field_is_applied_exported_changed_and_pruned(node):
+    (node.root / "secret").write_text("hush-the-first\n")
+    declared = json.loads(json.dumps(EVERY_FIELD))
+    bob, bucket = declared["users"]["bob"], declared["buckets"]["bobs"]
+    bob["password"] = bob["keys"]["bob-key"]["secret"] = SECRET
+    settings = {"issuer": "http://127.0.0.1:1", "client_id": "console", "policy_claim": "groups"}
+    declared["oidc_providers"] = {"sso": {"settings": settings, "client_secret": SECRET}}
+    assert apply(node, declared, "--dry-run") == apply(node, declared) != []
+    assert apply(node, declared) == []
+    exported = export(node)
+    assert apply(node, exported, "--prune") == []
+    assert exported.pop("oidc_providers")["sso"]["settings"].items() >= settings.items()
+    assert exported == EVERY_FIELD
+
+    (node.root / "secret").write_text("hush-the-second")
+    assert apply(node, declared) == ["change user bob", "change key bob-key", "change provider sso"]
+    bob |= {"disabled": False, "policies": ["readwrite"], "quota": None, "password": None}
+    bob["keys"]["bob-key"] |= {"disabled": False, "expires": None, "policy": None}
+    kept = {name: bucket[name] for name in ("account", "versioning", "object_lock")}
+    bucket |= dict.fromkeys(bucket.keys() - kept.keys())
+    apply(node, declared)
+    assert apply(node, declared) == []
+    assert export(node)["buckets"] == {"bobs": kept}
+    assert status_of(node, "bob-key", "hush-the-second", "PUT", "/bobs/object") == 200
+
+    empty = {section: {} for section in declared} | {"encryption_keys": []}
+    assert apply(node, empty) == apply(node, {"encryption_keys": []}, "--prune") == []
+    assert "--yes" in apply(node, empty, "--prune", status=2)
+    assert "BucketNotEmpty" in apply(node, empty, "--prune", "--yes", status=1)
+    remaining = {name: empty[name] for name in empty.keys() - {"buckets", "accounts"}}
+    apply(node, remaining, "--prune", "--yes")
+    assert [name for name, found in export(node).items() if found] == [
+        "encryption_keys",
+        "accounts",
+        "buckets",
+    ]
+
+
+def test_an_invalid_file_changes_nothing(node):
+    for text, message in {
+        "users: {ann: {polices: []}}": "unknown field `polices`",
+        "users:\n  ann:\n  ann:": "line 4: ann is declared twice",
+        "users: {ann: {keys: {k: }}}": "needs a `secret`",
+        "users: {ann: {keys: {k: {secret: hush-in-the-file}}}}": "Expected `object`",
+        "users: {ann: {password: {env: NOT_SET_ANYWHERE}}}": "$NOT_SET_ANYWHERE",
+        "policies: {p: {Statement: []}}": "policy p: the policy is invalid",
+        "buckets: {bkt: {quota: {bytes: much}}}": "is not a size",
+        "buckets: {bkt: {object_lock: {days: 1}}}": "bucket bkt: object_lock",
+        "buckets: {bkt: {lifecycle: [{Status: Enabled, Transitions: [{Days: 1}]}]}}": "Transition",
+    }.items():
+        assert message in apply(node, f"groups: {{first: }}\n{text}", status=3)
+    assert not any(export(node).values())
+
+
+def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_path):
+    file = tmp_path / "store.yaml"
+    file.write_text(EXAMPLE)
+    (tmp_path / "ann.password").write_text("hush-hush")
+    settings = NO_RESERVE | {"STORECTL_APPLY_FILE": str(file), "GALLERY_SECRET": "hush-hush"}
+    node = NodeProcess(tmp_path, 1, "root-key", "root-secret-key", ("--workers", "2"), settings)
+    node.drive(1).mkdir()
+    node.start()
+    try:
+        assert status_of(node, "gallery-key", "hush-hush", "PUT", "/photos/a") == 200
+        node.stop()
+        file.write_text("buckets: [")
+        node.start()
+        node.wait_logged("DeclarationRefused")
+        assert status_of(node, "gallery-key", "hush-hush", "GET", "/photos/a") == 200
+        file.write_text("buckets: {later: }")
+        node.process.send_signal(signal.SIGHUP)
+        node.wait_logged("DeclarationApplied")
+        assert status_of(node, node.access_key, node.secret_key, "HEAD", "/later") == 200
+    finally:
+        node.kill()
