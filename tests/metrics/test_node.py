@@ -1,0 +1,266 @@
+"""Every metric of a single node changes when the thing that it counts happens, whichever process does the work."""
+
+import contextlib
+import http.client
+import importlib.metadata
+import os
+import platform
+import signal
+import socket
+import time
+from urllib.parse import urlsplit
+
+import pytest
+
+from cli.chaos import faults
+from cli.client import call_node
+from cluster.admin.api.traffic import GetGrowth
+from cluster.base.meters import METERS
+from cluster.base.supervision import TaskFailed
+from ext.api import connect_consumers
+from ext.metrics.extension import setup_metrics
+from s3.service import Failure
+from tests.e2e.client import Client
+from tests.e2e.node import NO_RESERVE, NodeProcess
+from tests.e2e.test_expiry import RULES
+from tests.e2e.test_gateways import gateways_of
+from tests.metrics.scraping import (
+    ADMIN_LISTENER,
+    CLUSTER_FAMILIES,
+    Scraper,
+    becomes,
+    fetch,
+    rises,
+)
+from tests.s3.http.test_tls import make_files
+
+MIB = 1 << 20
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+SETTINGS = {
+    "STORECTL_ADMIN_METRICS_PUBLIC": "true",
+    "STORECTL_DRIVE_READ_GRACE_SECONDS": "1",
+    "STORECTL_NODE_WORKERS": "3",  # so that only gateways serve clients
+    "STORECTL_S3_LIFECYCLE_DAY_SECONDS": "1",
+    "STORECTL_S3_MAX_CONNECTIONS_PER_ADDRESS": "10",
+    "STORECTL_S3_UPLOAD_DAYS": "10000",
+    "STORECTL_S3_UPLOAD_PAUSE_SECONDS": "3",
+}
+ABORT_RULE = RULES.replace(
+    b"</Rule>",
+    b"<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation>"
+    b"</AbortIncompleteMultipartUpload></Rule>",
+)
+
+
+@contextlib.contextmanager
+def connected(node):
+    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        yield client
+
+
+def ask(node, *request, status=200, **options):
+    with connected(node) as client:
+        answer = client.ask(*request, **options)
+    assert answer[0] == status, answer
+    return answer[2]
+
+
+@pytest.mark.e2e
+def test_every_metric_of_a_node_changes(tmp_path):
+    certificate = make_files(tmp_path)
+    tls = {
+        "STORECTL_S3_TLS_CERTIFICATE": str(tmp_path / "cert.pem"),
+        "STORECTL_S3_TLS_KEY": str(tmp_path / "key.pem"),
+    }
+    audit = {"STORECTL_AUDIT_FILE": str(tmp_path / "audit.jsonl")}
+    settings = NO_RESERVE | ADMIN_LISTENER | SETTINGS | tls | audit
+    node = NodeProcess(
+        tmp_path, 3, "AKMETRICS", "a-secret-for-metrics", ("--erasure=2+1",), settings
+    )
+    for number in 1, 2, 3:
+        node.drive(number).mkdir()
+    started, metrics = time.time(), Scraper(node)
+    node.start()
+    try:
+        version = importlib.metadata.version("storectl")
+        labels = {"python": platform.python_version(), "cluster_id": node.status()["cluster"]}
+        metrics.has("build_info", 1, version=version, **labels)
+        metrics.has(
+            "node_start_timestamp_seconds", pytest.approx(started, abs=time.time() - started)
+        )
+        metrics.has(
+            "tls_certificate_expiry_timestamp_seconds", certificate.not_valid_after_utc.timestamp()
+        )
+        for step in (
+            serve_requests,
+            fill_buckets,
+            misbehave,
+            damage_shards,
+            administer,
+            kill_gateways,
+        ):
+            step(node, metrics)
+        metrics.lint()
+        lose_the_quorum(node, metrics)
+    finally:
+        node.kill()
+    assert len(METERS) >= 66
+    assert METERS.keys() - metrics.checked == CLUSTER_FAMILIES | {"internal_errors_total"}
+
+
+def serve_requests(node, metrics):
+    put, get = {"operation": "PutObject"}, {"operation": "GetObject"}
+    with metrics.expecting(rises("cluster_buckets", 1), rises("metadata_commit_duration_seconds")):
+        ask(node, "PUT", "/photos")
+    with metrics.expecting(
+        rises("s3_requests_total", 1, status="200", **put),
+        rises("s3_received_bytes_total", 16 * MIB, **put),
+        rises("s3_upload_size_bytes", 1),
+        rises("s3_accepted_connections_total", 1),
+        rises("bucket_received_bytes_total", 16 * MIB, bucket="photos"),
+        rises("erasure_encoded_bytes_total", 16 * MIB),
+        rises("shard_written_bytes_total", 24 * MIB),
+        rises("rpc_requests_total", method="Submit"),
+        rises("process_cpu_seconds_total"),
+        rises("process_resident_memory_bytes"),
+        rises("process_threads"),
+    ):
+        ask(node, "PUT", "/photos/large", os.urandom(16 * MIB))
+    with metrics.expecting(
+        rises("s3_request_duration_seconds", 5, **get),
+        rises("s3_time_to_first_byte_seconds", 5, **get),
+        rises("s3_sent_bytes_total", 500, **get),
+        rises("bucket_requests_total", 5, bucket="photos"),
+        rises("bucket_sent_bytes_total", 500, bucket="photos"),
+        rises("metadata_query_duration_seconds"),
+        rises("audit_records_total", result="delivered"),
+    ):
+        for _ in range(5):
+            ask(node, "GET", "/photos/large", headers={"range": "bytes=0-99"}, status=206)
+    with metrics.expecting(rises("s3_errors_total", 1, code="NoSuchBucket")):
+        ask(node, "GET", "/invented/key", status=404)
+    assert "invented" not in metrics.text()
+    with metrics.expecting(
+        rises("health_checks_total", 1, status="200"), rises("s3_requests_total", 0)
+    ):
+        assert fetch(node.endpoint, "/-/live")[0] == 200
+    public = b'{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::photos"}}'
+    ask(node, "PUT", "/photos", public, "policy", status=204)
+    with metrics.expecting(rises("s3_anonymous_requests_total", 1)):
+        assert fetch(node.endpoint, "/photos")[0] == 200
+
+
+def fill_buckets(node, metrics):
+    bucket = {"bucket": "drafts"}
+    ask(node, "PUT", "/drafts")
+    ask(node, "PUT", "/drafts", VERSIONING, "versioning")
+    with metrics.expecting(
+        rises("cluster_objects", 1),
+        rises("cluster_stored_bytes", 30),
+        becomes("bucket_objects", 1, **bucket),
+        becomes("bucket_versions", 3, **bucket),
+        becomes("bucket_delete_markers", 1, **bucket),
+        becomes("bucket_multipart_uploads", 1, **bucket),
+        becomes("bucket_stored_bytes", 30, **bucket),
+        becomes("bucket_quota_bytes", MIB, **bucket),
+        becomes("bucket_quota_objects", 50, **bucket),
+    ):
+        for key in "aab":
+            ask(node, "PUT", f"/drafts/{key}", bytes(10))
+        ask(node, "DELETE", "/drafts/b", status=204)
+        ask(node, "POST", "/drafts/c", b"", "uploads")
+        quota = node.storectl("bucket", "quota", "drafts", "--bytes=1MiB", "--objects=50")
+        assert quota.returncode == 0, quota.stderr
+    (today,) = call_node(node.state, GetGrowth("drafts"))
+    assert (today.objects, today.bytes) == (1, 30)
+    with metrics.expecting(
+        rises("lifecycle_expired_versions_total", 1),
+        rises("lifecycle_aborted_uploads_total", 1),
+        rises("shard_collected_bytes_total", 3 * MIB),
+        rises("event_loop_lag_seconds"),
+    ):
+        ask(node, "PUT", "/photos/tmp/old", bytes(2 * MIB))
+        ask(node, "POST", "/photos/tmp/abandoned", b"", "uploads")
+        ask(node, "PUT", "/photos", ABORT_RULE, "lifecycle")
+
+
+def misbehave(node, metrics):
+    with metrics.expecting(rises("s3_incomplete_responses_total", 1)), connected(node) as client:
+        with metrics.expecting(becomes("s3_requests_in_flight", 1), rises("buffer_used_bytes")):
+            client.begin("GET", "/photos/large", b"", 0)  # and never reads it
+        metrics.has("s3_connections", 1)
+    cancelled = rises("s3_requests_total", 1, status="499")
+    with connected(node) as client, metrics.expecting(rises("s3_slow_clients_total", 1), cancelled):
+        client.begin("PUT", "/photos/stalled", bytes(MIB), 1000)
+    url = urlsplit(node.endpoint)
+    with contextlib.ExitStack() as stack, metrics.expecting(rises("s3_refused_connections_total")):
+        for _ in range(12):
+            stack.enter_context(socket.create_connection((url.hostname, url.port)))
+    metrics.has("s3_connections", 0)
+    metrics.has("s3_requests_in_flight", 0)
+
+
+def damage_shards(node, metrics):
+    def damage(*offsets_mib):
+        for path, offset in zip(node.root.glob("drive*/shards/*/*"), offsets_mib, strict=True):
+            with path.open("r+b") as file:
+                file.seek(offset * MIB)
+                file.write(b"\xff" * 100)
+
+    with metrics.expecting(rises("scrub_verified_bytes_total")):
+        assert node.storectl("scrub", "start").returncode == 0
+    with metrics.expecting(becomes("background_work_paused", 1)):
+        assert node.storectl("heal", "pause").returncode == 0
+    with metrics.expecting(
+        rises("shard_read_failures_total"), rises("erasure_reconstructed_bytes_total")
+    ):
+        damage(1, 3, 5)
+        assert len(ask(node, "GET", "/photos/large")) == 16 * MIB
+    with metrics.expecting(
+        rises("s3_broken_responses_total", 1), rises("s3_incomplete_responses_total", 1)
+    ):
+        damage(7, 7, 7)
+        with pytest.raises(http.client.IncompleteRead):
+            ask(node, "GET", "/photos/large")
+
+
+def administer(node, metrics):
+    with metrics.expecting(
+        becomes("node_clock_trusted", 0),
+        rises("admin_operations_total", 1, action="admin:InjectClockError", status="200"),
+    ):
+        faults.shift_clock(node.state, 10**10)
+    with metrics.expecting(becomes("node_clock_trusted", 1)):
+        faults.shift_clock(node.state, 0)
+
+
+def kill_gateways(node, metrics):
+    """Counters keep what dead gateways had counted, and their successors add to it."""
+    counters = "s3_requests_total", "s3_request_duration_seconds"
+    with metrics.expecting(
+        rises("gateway_restarts_total", 3), *(rises(name, 1) for name in counters)
+    ):
+        first, *others = gateways_of(node)
+        with metrics.expecting(becomes("processes", 3)):
+            os.kill(first, signal.SIGSTOP)
+        for pid in first, *others:
+            os.kill(pid, signal.SIGKILL)
+        metrics.has("processes", 4)
+        ask(node, "HEAD", "/photos")
+
+
+def lose_the_quorum(node, metrics):
+    with metrics.expecting(becomes("node_ready", 0), becomes("cluster_objects", None)):
+        faults.kill_drive(node.drive(1))
+        faults.kill_drive(node.drive(2))
+
+
+def test_bugs_are_counted():
+    publish, bugs = (
+        connect_consumers(lambda _: None, [setup_metrics()]),
+        METERS["internal_errors_total"],
+    )
+    (before,) = bugs.series.get((), [0])
+    publish(TaskFailed(task="a task", error=ValueError()))
+    publish(Failure(request_id="1", error=ValueError()))
+    assert bugs.series[()] == [before + 2]
