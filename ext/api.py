@@ -35,6 +35,7 @@ class Extension:
             block. See cluster.base.events.
         queries: For a class of questions, the function that answers one in every process, given the coordinator of
             that process. It must not block. The storage process asks with `node.core.ask_processes`.
+        requires: The names of other extensions without which the node must not start.
         task: Runs in the storage process for as long as the node serves, and is restarted if it raises. It gets the
             node, and a function that publishes an event.
     """
@@ -46,6 +47,7 @@ class Extension:
     queries: Mapping[type[ProcessQuery[Any]], Callable[[Coordinator, Any], Any]] = attrs.field(
         factory=dict
     )
+    requires: Sequence[str] = ()
     task: Callable[[Node, Emit], Awaitable[None]] | None = None
 
 

@@ -37,7 +37,11 @@ def load_extensions(
     names = [*(name for name in BUILT_IN_EXTENSIONS if name not in disabled), *names]
     for name in settings.keys() - set(names):
         raise ConfigError(f"[ext.{name}] would have no effect: add {name!r} to node.extensions")
-    return {name: _load(name, settings.get(name, {})) for name in dict.fromkeys(names)}
+    loaded = {name: _load(name, settings.get(name, {})) for name in dict.fromkeys(names)}
+    for name, extension in loaded.items():
+        for missing in sorted(set(extension.requires) - loaded.keys()):
+            raise ConfigError(f"the extension {name!r} needs {missing!r}, which is not enabled")
+    return loaded
 
 
 def _find(name: str) -> EntryPoint:

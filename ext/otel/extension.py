@@ -37,7 +37,7 @@ def setup_otel(settings: OtelSettings) -> Extension:
             f"the extension 'otel' needs {error.name}: install storectl with `pip install 'storectl[otel]'`"
         ) from error
     spans = RequestSpans(settings.url_for("traces"), settings.sample_ratio)
+    if not settings.metrics_seconds:
+        return Extension(consumers={Answered: spans.add})
     metrics = MetricsExport(settings.url_for("metrics"), settings.metrics_seconds)
-    return Extension(
-        consumers={Answered: spans.add}, task=metrics.run if settings.metrics_seconds else None
-    )
+    return Extension(consumers={Answered: spans.add}, requires=["metrics"], task=metrics.run)

@@ -35,6 +35,7 @@ class FuzzedStore:
 
     async def handle(self, head, body):
         response = await self._gateway.handle(head, body)
+        response.end(received=0, sent=0, is_complete=True)
         assert response.status < 400 or len(response.body) <= MAX_ERROR_BYTES
         return response
 

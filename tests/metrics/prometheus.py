@@ -74,7 +74,7 @@ def running_prometheus(root: Path, admin_urls: Sequence[str], token: str) -> Ite
     config = re.sub(
         r"targets: .*", f"targets: {targets}", (MONITORING / "prometheus.yml").read_text()
     )
-    (root / "prometheus.yml").write_text(config.replace("interval: 15s", "interval: 2s"))
+    (root / "prometheus.yml").write_text(config.replace("interval: 15s", "interval: 3s"))
     rules = (MONITORING / "alerts.yml").read_text()
     (root / "alerts.yml").write_text(re.sub(r"for: \w+", "for: 0s", rules))
     (root / "storectl.token").write_text(token)

@@ -121,3 +121,9 @@ def check_metrics(metrics):
 def test_bad_settings_are_refused(settings):
     with pytest.raises(ConfigError, match=r"\[ext\.otel\]"):
         load_extensions(["otel"], {"otel": settings})
+
+
+def test_metrics_cannot_be_exported_if_nothing_counts_them():
+    with pytest.raises(ConfigError, match="'otel' needs 'metrics'"):
+        load_extensions(["otel"], {}, disabled=["metrics"])
+    assert "otel" in load_extensions(["otel"], {"otel": {"metrics_seconds": 0}}, ["metrics"])
