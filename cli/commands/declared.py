@@ -1,26 +1,30 @@
-"""The commands `storectl apply` and `storectl export`."""
+"""The commands `storectl apply` and `storectl export`.
+
+They import cli.declared only when they run, because it loads the server's parsers, for which the help need not wait.
+"""
+# ruff: noqa: PLC0415
 
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from cli import exits
 from cli.client import describe_silence, exit_status_of
 from cli.commands.options import JSON, STATE, YES, confirm
-from cli.declared.files import format_yaml, read_declaration
-from cli.declared.model import Declaration
-from cli.declared.planning import export_declaration, plan_declaration
-from cli.declared.steps import PlanStep
 from cli.exits import fail
 from cli.output.console import print_json
 from cli.output.text import escaped, plural
 from cli.s3_client import S3Refusal
 from cluster.admin.api.base import AdminError
 from cluster.base.errors import ConfigError
+
+if TYPE_CHECKING:
+    from cli.declared.steps import PlanStep
 
 _COLOURS = {"+": "green", "-": "red"}
 _EXPORT_HEADER = """\
@@ -51,6 +55,10 @@ def apply_command(
     It shows the differences, and then makes the changes. What FILE does not mention stays as it is, and a second run
     changes nothing. `storectl export` writes such a file.
     """
+    from cli.declared.files import read_declaration
+    from cli.declared.model import Declaration
+    from cli.declared.planning import plan_declaration
+
     with exit_on_refusal(state):
         declaration = read_declaration(file)
         if declaration == Declaration():
@@ -77,12 +85,15 @@ def apply_command(
 @STATE
 def export_command(state: Path | None) -> None:
     """Print the buckets, users, groups, keys, policies and quotas as a file for `storectl apply`, without secrets."""
+    from cli.declared.files import format_yaml
+    from cli.declared.planning import export_declaration
+
     with exit_on_refusal(state):
         declaration = export_declaration(state)
     sys.stdout.write(_EXPORT_HEADER + format_yaml(declaration))
 
 
-def _print_steps(steps: Sequence[PlanStep]) -> None:
+def _print_steps(steps: Sequence["PlanStep"]) -> None:
     for subject, of_subject in groupby(steps, key=lambda step: step.subject):
         first, *others = of_subject
         click.secho(escaped(f"{first.verb} {subject}"), bold=True)

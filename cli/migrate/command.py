@@ -1,31 +1,20 @@
 """The command line of `storectl migrate`."""
 
 import os
-import ssl
-import time
 from collections.abc import Sequence
-from contextlib import aclosing
 from pathlib import Path
 from typing import Any, TextIO
 
 import click
-import trio
 
 from cli import exits
 from cli.commands.options import JSON
 from cli.exits import fail
-from cli.migrate.buckets import list_bucket_names, migrate_bucket
-from cli.migrate.context import Migration
-from cli.migrate.output import print_report, show_progress
-from cli.migrate.report import MigrationReport
-from cli.output.console import paragraph, print_json
 from cli.profiles import normalize_url
 from cluster.base.errors import ConfigError
-from s3.remote import RemoteError, RemoteS3
 
 _READABLE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
-_RESUME = "Run the same command again to continue."
 
 
 @click.command("migrate")
@@ -120,71 +109,25 @@ def migrate_command(
     Run the command again to resume it, or to catch up with SOURCE. It ends with a report, and exits with status 1 if
     something was not carried over.
     """
-    tls = _tls_context(trust)
+    # Other commands, and the help, need not wait for Trio.
+    from cli.migrate.context import Migration  # noqa: PLC0415
+    from cli.migrate.report import MigrationReport  # noqa: PLC0415
+    from cli.migrate.run import open_server, run_migration  # noqa: PLC0415
+
+    source, target = _url(source), _url(target)
+    if source == target:
+        fail("SOURCE and TARGET are the same server", exits.USAGE)
     source_secret = _secret(
         source_secret_file, "--source-secret-file", "STORECTL_SOURCE_SECRET_KEY"
     )
     secret = _secret(secret_file, "--secret-file", "STORECTL_SECRET_KEY")
     run = Migration(
-        source=RemoteS3(_url(source), source_access_key, source_secret, _now, tls=tls),
-        target=RemoteS3(_url(target), access_key, secret, _now, tls=tls),
+        source=open_server(source, source_access_key, source_secret, trust),
+        target=open_server(target, access_key, secret, trust),
         report=MigrationReport(findings, version_ids),
         **options,
     )
-    if run.source.url == run.target.url:
-        fail("SOURCE and TARGET are the same server", exits.USAGE)
-    interruption = _run_to_end(run, buckets)
-    is_complete = run.report.is_complete and interruption is None
-    if as_json:
-        groups = list(run.report.groups.values())
-        print_json({"is_complete": is_complete, "counts": run.report.counts, "findings": groups})
-    else:
-        print_report(run.report, is_dry_run=run.is_dry_run)
-        if is_complete and not run.is_dry_run:
-            paragraph("Everything was carried over.")
-    if interruption is not None:
-        fail(*interruption)
-    raise SystemExit(exits.OK if is_complete else exits.FAILED)
-
-
-def _run_to_end(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
-    """Runs a migration. Returns a message and an exit status if it ends early."""
-    interruption = None
-    try:
-        interruption = trio.run(_migrate, run, buckets)
-    except* KeyboardInterrupt:
-        interruption = f"the migration was interrupted. {_RESUME}", exits.FAILED
-    return interruption
-
-
-async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
-    async with aclosing(run.source), aclosing(run.target):
-        try:
-            await _check_credentials(run.target)
-            if buckets:
-                await _check_credentials(run.source)
-            names = buckets or await list_bucket_names(run.source)
-        except RemoteError as error:
-            fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
-        interruption = None
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(show_progress, run, names)
-            try:
-                for name in names:
-                    await migrate_bucket(run, name)
-            except RemoteError as error:
-                interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
-            nursery.cancel_scope.cancel()
-    return interruption
-
-
-async def _check_credentials(server: RemoteS3) -> None:
-    """Raises RemoteError at once for a wrong URL or key. The key need not be allowed to list the buckets."""
-    try:
-        await list_bucket_names(server)
-    except RemoteError as error:
-        if error.code != "AccessDenied":
-            raise
+    run_migration(run, buckets, as_json=as_json)
 
 
 def _url(text: str) -> str:
@@ -199,17 +142,3 @@ def _secret(path: Path | None, flag: str, variable: str) -> str:
     if not secret:
         fail(f"give the secret key by {flag} FILE or {variable}", exits.USAGE)
     return secret
-
-
-def _tls_context(authorities: Sequence[Path]) -> ssl.SSLContext:
-    context = ssl.create_default_context()
-    for path in authorities:
-        try:
-            context.load_verify_locations(path)
-        except OSError as error:
-            fail(f"{path} has no certificate in PEM format: {error}", exits.CONFIG)
-    return context
-
-
-def _now() -> float:
-    return time.time()  # noqa: TID251 - the real clock enters here

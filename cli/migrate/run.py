@@ -1,0 +1,87 @@
+"""Runs a migration from its first request to its report."""
+
+import ssl
+import time
+from collections.abc import Sequence
+from contextlib import aclosing
+from pathlib import Path
+from typing import NoReturn
+
+import trio
+
+from cli import exits
+from cli.exits import fail
+from cli.migrate.buckets import list_bucket_names, migrate_bucket
+from cli.migrate.context import Migration
+from cli.migrate.output import print_report, show_progress
+from cli.output.console import paragraph, print_json
+from s3.remote import RemoteError, RemoteS3
+
+_RESUME = "Run the same command again to continue."
+
+
+def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Path]) -> RemoteS3:
+    """Returns the client of a server. Ends the command if a file in `authorities` has no certificate."""
+    tls = ssl.create_default_context()
+    for path in authorities:
+        try:
+            tls.load_verify_locations(path)
+        except OSError as error:
+            fail(f"{path} has no certificate in PEM format: {error}", exits.CONFIG)
+    return RemoteS3(url, access_key, secret, time.time, tls=tls)  # noqa: TID251 - the real clock enters here
+
+
+def run_migration(run: Migration, buckets: Sequence[str], *, as_json: bool) -> NoReturn:
+    """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
+    interruption = _run_to_end(run, buckets)
+    is_complete = run.report.is_complete and interruption is None
+    if as_json:
+        groups = list(run.report.groups.values())
+        print_json({"is_complete": is_complete, "counts": run.report.counts, "findings": groups})
+    else:
+        print_report(run.report, is_dry_run=run.is_dry_run)
+        if is_complete and not run.is_dry_run:
+            paragraph("Everything was carried over.")
+    if interruption is not None:
+        fail(*interruption)
+    raise SystemExit(exits.OK if is_complete else exits.FAILED)
+
+
+def _run_to_end(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
+    """Runs a migration. Returns a message and an exit status if it ends early."""
+    interruption = None
+    try:
+        interruption = trio.run(_migrate, run, buckets)
+    except* KeyboardInterrupt:
+        interruption = f"the migration was interrupted. {_RESUME}", exits.FAILED
+    return interruption
+
+
+async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
+    async with aclosing(run.source), aclosing(run.target):
+        try:
+            await _check_credentials(run.target)
+            if buckets:
+                await _check_credentials(run.source)
+            names = buckets or await list_bucket_names(run.source)
+        except RemoteError as error:
+            fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+        interruption = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(show_progress, run, names)
+            try:
+                for name in names:
+                    await migrate_bucket(run, name)
+            except RemoteError as error:
+                interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
+            nursery.cancel_scope.cancel()
+    return interruption
+
+
+async def _check_credentials(server: RemoteS3) -> None:
+    """Raises RemoteError at once for a wrong URL or key. The key need not be allowed to list the buckets."""
+    try:
+        await list_bucket_names(server)
+    except RemoteError as error:
+        if error.code != "AccessDenied":
+            raise
