@@ -77,7 +77,7 @@ class AccessWorld(ClusterWorld):
         core = self.processes[node].core
         core.vault.open(MASTER_KEY)
         if not self._push:
-            core.directory._notify = notify_no_peers
+            core.directory.editor = attrs.evolve(core.directory.editor, notify=notify_no_peers)
         if self._mutate is not None:
             self._mutate(core)
         self.access[node] = core
