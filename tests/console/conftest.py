@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.console.driver import Console, running_browser
+from tests.console.driver import DESKTOP, Console, running_browser
 
 
 @pytest.fixture(scope="module")
@@ -14,7 +14,7 @@ def browser():
 @pytest.fixture
 def console(browser, request):
     """A new browser profile. Any error in its JavaScript console, or a violation of the CSP, fails the test."""
-    with browser.new_context(viewport={"width": 1360, "height": 860}, locale="en-GB") as context:
+    with browser.new_context(viewport=DESKTOP, locale="en-GB") as context:
         console = Console(context.new_page())
         yield console
         console.save_picture(f"end-of-{request.node.name}")

@@ -13,10 +13,13 @@ from tests.e2e.node import NodeProcess
 from tests.programs import require
 
 ADMIN_LISTENER = ("--admin-listen=127.0.0.1:0",)
+DESKTOP = {"width": 1360, "height": 860}
 PHONE = {"width": 390, "height": 844}
 _TIMEOUT_MS = 60_000  # the machine may be very busy
 # Chromium logs each response with an error status. All but these statuses point to a bug.
-_ORDINARY_FAILURE = re.compile(r"Failed to load resource: (.*status of (40[0-49]|429|503)|net::)")
+_ORDINARY_FAILURE = re.compile(
+    r"Failed to load resource: (.*status of (40[0-49]|412|429|503)|net::)"
+)
 _RULES_BY_THEME = {
     "light": ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"],
     "dark": ["color-contrast"],  # only the colours differ

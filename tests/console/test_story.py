@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import urllib.request
 
 import pytest
 from playwright.sync_api import expect
@@ -13,6 +14,7 @@ from tests.e2e.node import NO_RESERVE, lose_directory
 pytestmark = pytest.mark.e2e
 
 OBJECTS = {f"/photos/{number}.jpg": os.urandom(100_000) for number in range(12)}
+SHARED = os.urandom(300_000)
 
 
 @pytest.fixture
@@ -36,10 +38,29 @@ def test_an_operator_repairs_a_drive_and_follows_an_outage(console, cluster):
     expect(figure(console, "Stored")).to_contain_text("12 objects in 1 bucket")
     console.check("overview")
 
+    link = upload_and_share(console)
     replace_a_failed_drive(console, cluster)
+    with urllib.request.urlopen(link) as response:
+        assert response.read() == SHARED
     add_and_retire_a_spare(console, cluster)
     prepare_a_node_for_a_stop(console)
     lose_nodes(console, cluster)
+
+
+def upload_and_share(console):
+    page = console.page
+    console.visit("/objects/photos")
+    with page.expect_file_chooser() as chooser:
+        console.press("Upload files")
+    chooser.value.set_files({"name": "scan.pdf", "mimeType": "application/pdf", "buffer": SHARED})
+    page.get_by_role("link", name="scan.pdf").click()
+    page.get_by_role("radio", name="Shards").check()
+    expect(page.locator(".shards li", has_text="store2")).to_have_count(2)
+    console.press("Share")
+    link = page.get_by_role("textbox", name="Link").input_value()
+    console.visit("/buckets")
+    console.press("Close the uploads")
+    return link
 
 
 def replace_a_failed_drive(console, cluster):

@@ -22,6 +22,26 @@ export const ROUTES = [
     action: "admin:GetClusterStatus",
     load: () => import("./nodes/page.js"),
   },
+  { path: "/buckets", title: "Buckets", icon: "bucket", load: () => import("./buckets/page.js") },
+  {
+    path: "/buckets/:bucket/:tab",
+    title: "Bucket",
+    under: "/buckets",
+    load: () => import("./buckets/bucket.js"),
+  },
+  {
+    path: "/objects/:bucket",
+    title: "Objects",
+    under: "/buckets",
+    load: () => import("./objects/page.js"),
+  },
+  { path: "/access", title: "Access", icon: "key", load: () => import("./access/page.js") },
+  {
+    path: "/access/:tab",
+    title: "Access",
+    under: "/access",
+    load: () => import("./access/page.js"),
+  },
   {
     path: "/logs",
     title: "Logs",

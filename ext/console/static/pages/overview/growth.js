@@ -11,9 +11,9 @@ const POLL_SECONDS = 60;
 const TREND_DAYS = 30;
 const DAY_MS = 86_400_000;
 
-/** Returns the card with the size of the store on each of the last 90 days. */
-export function growthCard(signal) {
-  const load = () => api.get("/growth", { days: 90 }, { signal });
+/** Returns the card with the size of the store, or of one bucket, on each of the last 90 days. */
+export function growthCard(signal, bucket) {
+  const load = () => api.get("/growth", { days: 90, bucket }, { signal });
   return card(
     { title: "Growth", kind: "growth" },
     live(signal, load, drawGrowth, { seconds: POLL_SECONDS }),
@@ -22,8 +22,7 @@ export function growthCard(signal) {
 
 function drawGrowth(points) {
   if (points.length < 2) {
-    const text =
-      "The size of the store is recorded once a day. The chart begins on the second day.";
+    const text = "The size is recorded once a day. The chart begins on the second day.";
     return emptyState({ icon: "clock", title: "No history yet", text });
   }
   const series = [{ label: "Stored", tone: "info", value: (point) => point.bytes }];

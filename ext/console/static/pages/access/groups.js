@@ -1,0 +1,91 @@
+// Groups, whose policies apply to all their members.
+
+import { api } from "../../lib/api.js";
+import { may } from "../../lib/session.js";
+import { menu } from "../../ui/button.js";
+import { editDialog, removeDialog } from "../../ui/edit.js";
+import { filteredTable } from "../../ui/filtered-table.js";
+import { field } from "../../ui/form.js";
+import {
+  addButton,
+  editNames,
+  editPolicies,
+  listIfAllowed,
+  nameCell,
+  nameChoices,
+  nameList,
+  nothingYet,
+  policyNames,
+  switchItem,
+} from "./lists.js";
+
+/** Loads the tab. */
+export async function groupsTab(signal) {
+  return {
+    description: "The policies of a group apply to all its members.",
+    actions: addButton("admin:AddGroup", "Add group", addGroup),
+    content: filteredTable({
+      label: "Groups",
+      rows: await api.get("/groups", {}, { signal }),
+      text: ({ group, policies, members }) => [group, ...policies, ...members].join(" "),
+      empty: nothingYet(
+        "user",
+        "There are no groups yet",
+        "A group gives several users the same permissions.",
+      ),
+      columns: [
+        { title: "Group", cell: ({ group, disabled }) => nameCell(group, disabled) },
+        { title: "Policies", cell: ({ policies }) => nameList(policies) },
+        { title: "Members", wide: true, cell: ({ members }) => nameList(members) },
+        { title: "Actions", actions: true, cell: actions },
+      ],
+    }),
+  };
+}
+
+function actions(row) {
+  const { group } = row;
+  const remove = () =>
+    removeDialog({
+      title: `Delete ${group}?`,
+      text: "Only a group without members can be deleted.",
+      action: () => api.post("/group/remove", { group }),
+    });
+  return menu(`Actions for ${group}`, [
+    may("admin:AddGroupMember") && {
+      label: "Members",
+      icon: "user",
+      onclick: () => editMembers(row),
+    },
+    may("admin:AttachGroupPolicy") && {
+      label: "Policies",
+      icon: "policy",
+      onclick: () => editPolicies("group", row),
+    },
+    switchItem("group", group, row.disabled),
+    may("admin:RemoveGroup") && { label: "Delete", icon: "trash", kind: "danger", onclick: remove },
+  ]);
+}
+
+async function addGroup() {
+  const policies = nameChoices("Policies", await policyNames());
+  return editDialog({
+    title: "Add a group",
+    body: [field("Name", { name: "group", required: true }), policies],
+    submit: "Add group",
+    done: "The group is added.",
+    action: ({ group }) => api.post("/group/add", { group, policies: policies.chosen() }),
+  });
+}
+
+async function editMembers({ group, members }) {
+  const change = (verb) => (user) => api.post(`/group/${verb}-member`, { group, user });
+  return editNames({
+    title: `Members of ${group}`,
+    legend: "Users",
+    all: (await listIfAllowed("admin:ListUsers", "/users")).map(({ user }) => user),
+    current: members,
+    add: change("add"),
+    remove: change("remove"),
+  });
+}

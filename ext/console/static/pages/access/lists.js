@@ -1,0 +1,100 @@
+// What the tabs of the access page share: their lists, and the editing of sets of names.
+
+import { api } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { may } from "../../lib/session.js";
+import { button } from "../../ui/button.js";
+import { editDialog, report } from "../../ui/edit.js";
+import { checkbox } from "../../ui/form.js";
+import { badge, card } from "../../ui/layout.js";
+import { emptyState } from "../../ui/states.js";
+
+/** Returns the result of an operation that lists something, or an empty list without its `action`. */
+export async function listIfAllowed(action, path, signal) {
+  return may(action) ? api.get(path, {}, { signal }) : [];
+}
+
+/** Returns the names of the policies that the caller may know of. */
+export async function policyNames() {
+  return (await listIfAllowed("admin:ListPolicies", "/policies")).map(({ policy }) => policy);
+}
+
+/** Returns the main button of a tab, if the caller is allowed its action. */
+export function addButton(action, label, onclick) {
+  return may(action) && button(label, { icon: "plus", kind: "primary", onclick });
+}
+
+/** Returns what a tab shows instead of an empty table. */
+export function nothingYet(icon, title, text) {
+  return card({}, emptyState({ icon, title, text, tone: "info" }));
+}
+
+/** Returns a name, marked if it is disabled. */
+export function nameCell(name, isDisabled) {
+  return h("span.row", h("strong", name), isDisabled && badge("warning", "Disabled"));
+}
+
+/** Returns a set of names, such as policies. */
+export function nameList(names) {
+  if (!names.length) return h("span.muted", "None");
+  return h(
+    "span.names",
+    names.map((name) => badge("neutral", name)),
+  );
+}
+
+/** Returns the menu item that disables or enables a "user", "group" or "key". */
+export function switchItem(kind, name, isDisabled) {
+  const label = isDisabled ? "Enable" : "Disable";
+  const action = `admin:${label}${{ user: "User", group: "Group", key: "AccessKey" }[kind]}`;
+  async function onclick() {
+    await api.post(`/${kind}/${label.toLowerCase()}`, { [kind]: name });
+    report(`The ${kind} ${name} is ${label.toLowerCase()}d.`);
+  }
+  return may(action) && { label, icon: isDisabled ? "play" : "pause", onclick };
+}
+
+/** Returns a checkbox for each name. The method `chosen()` of the element returns the checked ones. */
+export function nameChoices(legend, names, checked = []) {
+  const box = (name) => checkbox(name, { value: name, checked: checked.includes(name) });
+  const element = h(
+    "fieldset.choices",
+    h("legend", legend),
+    names.length ? h("div.name-choices", names.map(box)) : h("p.muted", "There are none."),
+  );
+  const chosen = () => [...element.querySelectorAll(":checked")].map(({ value }) => value);
+  return Object.assign(element, { chosen });
+}
+
+/** Opens a form that changes the set `current`, by calling `add` and `remove` with single names. */
+export function editNames({ title, legend, all, current, add, remove }) {
+  const choices = nameChoices(legend, [...new Set([...all, ...current])], current);
+  const present = new Set(current);
+  async function action() {
+    const wanted = choices.chosen();
+    // Adding comes first, so that administrators who replace their own policy can finish.
+    for (const name of wanted.filter((one) => !present.has(one))) {
+      await add(name);
+      present.add(name);
+    }
+    for (const name of [...present].filter((one) => !wanted.includes(one))) {
+      await remove(name);
+      present.delete(name);
+    }
+  }
+  return editDialog({ title, body: choices, action });
+}
+
+/** Opens the form for the policies of the "user" or "group" that `holder` describes. */
+export async function editPolicies(kind, holder) {
+  const change = (verb) => (policy) =>
+    api.post(`/${kind}/${verb}`, { [kind]: holder[kind], policy });
+  return editNames({
+    title: `Policies of ${holder[kind]}`,
+    legend: "Attached policies",
+    all: await policyNames(),
+    current: holder.policies,
+    add: change("attach"),
+    remove: change("detach"),
+  });
+}

@@ -1,0 +1,21 @@
+// The tabs of a bucket other than its objects.
+
+import { ApiError } from "../../lib/api.js";
+import { bucketHeader } from "./header.js";
+import { lifecycleTab } from "./lifecycle.js";
+import { permissionsTab } from "./permissions.js";
+import { settingsTab } from "./settings.js";
+import { usageTab } from "./usage.js";
+
+const TABS = {
+  usage: usageTab,
+  permissions: permissionsTab,
+  lifecycle: lifecycleTab,
+  settings: settingsTab,
+};
+
+/** Renders the page. */
+export function render({ params: { bucket, tab }, signal }) {
+  if (!Object.hasOwn(TABS, tab)) throw new ApiError(404, "A bucket has no such tab.");
+  return Promise.all([bucketHeader(bucket, tab, signal), TABS[tab](bucket, signal)]);
+}

@@ -1,0 +1,129 @@
+// Who may use a bucket: its policy, the blocking of public access, its ACL, and CORS.
+
+import { h } from "../../lib/dom.js";
+import { textOf, xml } from "../../lib/s3.js";
+import { button } from "../../ui/button.js";
+import { editDialog, removeDialog, report } from "../../ui/edit.js";
+import { badge, card } from "../../ui/layout.js";
+import { policyEditor, policyText } from "../access/policy-editor.js";
+import { BUCKET_TEMPLATES } from "../access/policy-templates.js";
+import { readPublicGrants, readSetting, settingCard, writeSetting } from "./configuration.js";
+import { corsCard } from "./cors.js";
+
+const BLOCKS = [
+  "BlockPublicAcls",
+  "IgnorePublicAcls",
+  "BlockPublicPolicy",
+  "RestrictPublicBuckets",
+];
+
+/** Returns the content of the tab. */
+export function permissionsTab(bucket, signal) {
+  return Promise.all([
+    settingCard(
+      "Bucket policy",
+      "Allows or denies requests, in addition to the policies of users.",
+      () => policy(bucket, signal),
+    ),
+    aclCard(bucket, signal),
+    settingCard(
+      "Block public access",
+      "Overrides any policy or ACL that would make the bucket or its objects public.",
+      () => block(bucket, signal),
+    ),
+    corsCard(bucket, signal),
+  ]);
+}
+
+async function policy(bucket, signal) {
+  const document = (await readSetting(bucket, "policy", signal))?.text;
+  const edit = () =>
+    editDialog({
+      title: `Policy of ${bucket}`,
+      kind: "wide",
+      body: policyEditor({ document, bucket, templates: BUCKET_TEMPLATES }),
+      action: (values) => writeSetting(bucket, "policy", values.document),
+    });
+  const remove = () =>
+    removeDialog({
+      title: "Delete the bucket policy?",
+      text: "What it allows and what it denies both end at once.",
+      action: () => writeSetting(bucket, "policy", null),
+    });
+  if (!document) {
+    return {
+      content: h(
+        "p.muted",
+        "There is no bucket policy, so the policies of the account's users decide.",
+      ),
+      actions: button("Add a policy", { icon: "plus", onclick: edit }),
+    };
+  }
+  return {
+    content: policyText(document),
+    actions: [
+      button("Edit the policy", { icon: "edit", onclick: edit }),
+      button("Delete the policy", {
+        icon: "trash",
+        iconOnly: true,
+        kind: "danger",
+        onclick: remove,
+      }),
+    ],
+  };
+}
+
+// ACLs are a legacy of S3, so they appear only if they are a reason for concern.
+async function aclCard(bucket, signal) {
+  const grants = await readPublicGrants(bucket, signal).catch(() => []);
+  if (!grants.length) return null;
+  const onclick = () =>
+    removeDialog({
+      title: "Make the ACL private?",
+      text: "This removes all grants of the bucket's ACL, including those to other accounts.",
+      submit: "Make private",
+      action: () => writeSetting(bucket, "acl", "", { "x-amz-acl": "private" }),
+    });
+  return card(
+    { title: "Access control list", actions: button("Make private", { onclick }) },
+    h("p", badge("warning", "Public"), ` The ACL grants ${grants.join(", ")} to everyone.`),
+  );
+}
+
+async function block(bucket, signal) {
+  const root = (await readSetting(bucket, "publicAccessBlock", signal))?.xml;
+  const active = BLOCKS.filter((name) => textOf(root, name) === "true");
+  const write = (body) => writeSetting(bucket, "publicAccessBlock", body);
+  async function turnOn() {
+    await write(
+      xml(
+        "PublicAccessBlockConfiguration",
+        BLOCKS.map((name) => xml(name, true)),
+      ),
+    );
+    report("Public access is blocked.");
+  }
+  const turnOff = () =>
+    removeDialog({
+      title: "Stop blocking public access?",
+      text: "Any public policy or ACL of this bucket and its objects takes effect at once.",
+      submit: "Stop blocking",
+      action: () => write(null),
+    });
+  const isComplete = active.length === BLOCKS.length;
+  const partly = active.length
+    ? [badge("info", "Partly"), ` ${active.join(", ")}`]
+    : [badge("neutral", "Off"), " A policy or an ACL can make objects public."];
+  return {
+    content: h(
+      "p",
+      isComplete
+        ? [badge("ok", "On"), " Every request needs credentials or a share link."]
+        : partly,
+    ),
+    actions: [
+      !isComplete && button("Block public access", { icon: "lock", onclick: turnOn }),
+      active.length > 0 && button("Stop blocking", { onclick: turnOff }),
+    ],
+  };
+}

@@ -1,0 +1,53 @@
+// The card of a setting that is a list of rules, which S3 can only replace as a whole.
+
+import { h } from "../../lib/dom.js";
+import { children, xml } from "../../lib/s3.js";
+import { button, menu } from "../../ui/button.js";
+import { editDialog, removeDialog } from "../../ui/edit.js";
+import { table } from "../../ui/table.js";
+import { readSetting, settingCard, writeSetting } from "./configuration.js";
+
+/**
+ * Returns the card. `setting` is the sub-resource, and `root` and `element` name its XML elements.
+ *
+ * Rules are the elements of the response, so those that are not edited are written back unchanged.
+ * `columns` describe them. `form(rule)` returns the inputs for one, which is undefined if it is new,
+ * and `build(values, rule)` returns its new XML.
+ */
+export function rulesCard(bucket, signal, kind) {
+  const { title, description, setting, root, element, columns, empty, form, build } = kind;
+  return settingCard(title, description, async () => {
+    const rules = children((await readSetting(bucket, setting, signal))?.xml, element);
+    const save = (changed) =>
+      writeSetting(bucket, setting, changed.length ? xml(root, changed) : null);
+    const edit = (rule) =>
+      editDialog({
+        title: rule ? "Edit the rule" : "Add a rule",
+        body: form(rule),
+        action: (values) => {
+          const built = build(values, rule);
+          return save(rule ? rules.with(rules.indexOf(rule), built) : [...rules, built]);
+        },
+      });
+    const remove = (rule) =>
+      removeDialog({
+        title: "Delete this rule?",
+        text: "It stops applying at once.",
+        action: () => save(rules.filter((other) => other !== rule)),
+      });
+    const actions = (rule) =>
+      menu(`Actions for rule ${rules.indexOf(rule) + 1}`, [
+        { label: "Edit", icon: "edit", onclick: () => edit(rule) },
+        { label: "Delete", icon: "trash", kind: "danger", onclick: () => remove(rule) },
+      ]);
+    return {
+      actions: button("Add a rule", { icon: "plus", onclick: () => edit() }),
+      content: table({
+        label: title,
+        rows: rules,
+        empty: h("p.muted", empty),
+        columns: [...columns, { title: "Actions", actions: true, cell: actions }],
+      }),
+    };
+  });
+}

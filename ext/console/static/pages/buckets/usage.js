@@ -1,0 +1,36 @@
+// What a bucket holds, and how it has grown.
+
+import { api } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { formatBytes, formatCount } from "../../lib/format.js";
+import { may } from "../../lib/session.js";
+import { card, stat } from "../../ui/layout.js";
+import { live } from "../../ui/states.js";
+import { growthCard } from "../overview/growth.js";
+
+const POLL_SECONDS = 10;
+
+/** Returns the content of the tab. */
+export function usageTab(bucket, signal) {
+  const load = () => api.get("/buckets/usage", { bucket }, { signal });
+  return [
+    live(signal, load, draw, { seconds: POLL_SECONDS }),
+    may("admin:GetGrowth") && growthCard(signal, bucket),
+  ];
+}
+
+function draw([usage]) {
+  const figure = (label, value, detail) => card({}, stat(label, value, h("p.muted.small", detail)));
+  return h(
+    "div.columns",
+    { style: { "--column": "10rem" } },
+    figure("Size", formatBytes(usage.bytes), "of all versions"),
+    figure("Objects", formatCount(usage.objects), "that are not deleted"),
+    figure(
+      "Old versions",
+      formatCount(usage.versions - usage.objects),
+      `and ${formatCount(usage.delete_markers)} delete markers`,
+    ),
+    figure("Incomplete uploads", formatCount(usage.uploads), "that are still open"),
+  );
+}

@@ -1,0 +1,125 @@
+// The panel of one object: its preview and properties, its versions, its tags and its shards.
+
+import { fill, h } from "../../lib/dom.js";
+import { formatBytes, formatCount, formatTime } from "../../lib/format.js";
+import { s3 } from "../../lib/s3.js";
+import { may } from "../../lib/session.js";
+import { button, copyButton } from "../../ui/button.js";
+import { openDialog } from "../../ui/dialog.js";
+import { segmented } from "../../ui/form.js";
+import { facts } from "../../ui/layout.js";
+import { emptyState, errorState, loadingState } from "../../ui/states.js";
+import { downloadObject } from "./download.js";
+import { baseName, keyText } from "./names.js";
+import { preview } from "./preview.js";
+import { confirmRemoval } from "./removal.js";
+import { shards } from "./shards.js";
+import { openShareDialog } from "./share.js";
+import { tags } from "./tags.js";
+import { versions } from "./versions.js";
+
+const SECTIONS = { Overview: overview, Versions: versions, Tags: tags, Shards: shards };
+const ENCRYPTIONS = {
+  AES256: "With the cluster's key (SSE-S3)",
+  "aws:kms": "With a named key (SSE-KMS)",
+};
+
+/** Opens the panel, and resolves when it is closed. `onChange` is called when the object changes. */
+export function openDetails(bucket, key, onChange) {
+  const content = h("div.stack");
+  let loading = new AbortController();
+  async function show(name) {
+    loading.abort();
+    loading = new AbortController();
+    const signal = AbortSignal.any([dialog.signal, loading.signal]);
+    const changed = () => Promise.all([onChange(), show(name)]);
+    fill(content, loadingState());
+    const section = await SECTIONS[name]({ bucket, key, signal, changed }).catch(
+      (error) => signal.aborted || failure(error, () => show(name)),
+    );
+    if (!signal.aborted) fill(content, section);
+  }
+  async function remove() {
+    if (await confirmRemoval(bucket, [{ key }])) dialog.close();
+    await onChange();
+  }
+  const names = Object.keys(SECTIONS).filter(
+    (name) => name !== "Shards" || may("admin:InspectObject"),
+  );
+  const dialog = openDialog({
+    kind: "drawer object-details",
+    title: keyText(baseName(key)),
+    body: [
+      h(
+        "div.actions",
+        button("Download", {
+          icon: "download",
+          kind: "primary",
+          onclick: () => downloadObject(bucket, key),
+        }),
+        button("Share", { icon: "link", onclick: () => openShareDialog(bucket, key) }),
+        button("Delete", { icon: "trash", kind: "danger", onclick: remove }),
+      ),
+      segmented("Section", {
+        options: names.map((name) => [name, name]),
+        value: names[0],
+        onchange: show,
+      }),
+      content,
+    ],
+  });
+  show(names[0]);
+  return dialog.closed;
+}
+
+function failure(error, retry) {
+  if (error.status !== 404) return errorState(error, retry);
+  const text = "If the bucket keeps versions, you can restore it under Versions.";
+  return emptyState({ icon: "trash", title: "This object does not exist", text });
+}
+
+async function overview({ bucket, key, signal }) {
+  const { headers } = await s3("HEAD", { bucket, key, signal }).catch(async (error) => {
+    // The response to a HEAD has no body that could explain the error.
+    await s3("GET", { bucket, key, signal, headers: { Range: "bytes=0-0" } });
+    throw error;
+  });
+  const [size, type] = [Number(headers["content-length"]), headers["x-stored-content-type"]];
+  const content = await preview({ bucket, key, size, type, etag: headers.etag }, signal);
+  const uri = `s3://${bucket}/${key}`;
+  const copy = copyButton(uri, { label: "Copy the S3 URI", iconOnly: true, kind: "quiet small" });
+  return [
+    content,
+    facts([
+      ["Location", h("div.with-action", keyText(uri), copy)],
+      [
+        "Size",
+        [formatBytes(size), size >= 1024 && h("span.muted", ` (${formatCount(size)} bytes)`)],
+      ],
+      ["Modified", formatTime(Date.parse(headers["last-modified"]))],
+      ["Content type", keyText(type)],
+      ["ETag", h("span.mono", headers.etag.replaceAll('"', ""))],
+      ...protection(headers),
+      ...metadata(headers),
+    ]),
+  ];
+}
+
+function protection(headers) {
+  const encryption = headers["x-amz-server-side-encryption"];
+  const retainUntil = Date.parse(headers["x-amz-object-lock-retain-until-date"]);
+  const mode = headers["x-amz-object-lock-mode"]?.toLowerCase();
+  const expiry = Date.parse(/expiry-date="([^"]*)"/.exec(headers["x-amz-expiration"])?.[1]);
+  return [
+    encryption && ["Encrypted", ENCRYPTIONS[encryption] ?? encryption],
+    retainUntil && ["Locked until", `${formatTime(retainUntil)} (${mode} mode)`],
+    headers["x-amz-object-lock-legal-hold"] === "ON" && ["Legal hold", "On"],
+    expiry && ["Expires", formatTime(expiry)],
+  ];
+}
+
+function metadata(headers) {
+  return Object.entries(headers)
+    .filter(([name]) => /^x-(amz-meta-|stored-(?!content-type))/.test(name))
+    .map(([name, value]) => [keyText(name.replace("x-stored-", "")), value && keyText(value)]);
+}

@@ -1,0 +1,65 @@
+// Lists objects and versions. Keys are requested URL-encoded, because XML cannot hold all of them.
+
+import { children, s3, textOf } from "../../lib/s3.js";
+
+/**
+ * Returns a page of `entries` under a prefix, and the `next` cursor, which is null after the last.
+ * An entry has a `key`, and either `isDirectory` or a `size` and a `modified` time.
+ */
+export async function listObjects({ bucket, prefix, delimiter, limit, cursor, signal }) {
+  const query = { "list-type": 2, "continuation-token": cursor };
+  const root = await list({ bucket, prefix, delimiter, limit, signal }, query);
+  return {
+    entries: [...directories(root), ...children(root, "Contents").map(toEntry)],
+    next: textOf(root, "NextContinuationToken"),
+  };
+}
+
+/** Like `listObjects`, but with an entry for each version: `versionId`, `isLatest`, `isDeleted`. */
+export async function listVersions({ cursor, ...options }) {
+  const query = { versions: "", "key-marker": cursor?.key, "version-id-marker": cursor?.versionId };
+  const root = await list(options, query);
+  const versions = children(root, "Version", "DeleteMarker").map((node) => ({
+    ...toEntry(node),
+    versionId: textOf(node, "VersionId"),
+    isLatest: textOf(node, "IsLatest") === "true",
+    isDeleted: node.localName === "DeleteMarker",
+  }));
+  const key = textOf(root, "NextKeyMarker");
+  return {
+    entries: [...directories(root), ...versions],
+    next: key && { key: decodeURIComponent(key), versionId: textOf(root, "NextVersionIdMarker") },
+  };
+}
+
+/** Like `listObjects`, but includes the keys whose newest version is a delete marker. */
+export async function listWithDeleted(options) {
+  const { entries, next } = await listVersions(options);
+  return {
+    entries: entries
+      .filter((entry) => entry.isDirectory || entry.isLatest)
+      .map(({ versionId, ...entry }) => entry),
+    next: next && { key: next.key }, // skips the older versions of the last key
+  };
+}
+
+async function list({ bucket, prefix, delimiter, limit, signal }, more) {
+  const query = { ...more, prefix, delimiter, "max-keys": limit, "encoding-type": "url" };
+  return (await s3("GET", { bucket, query, signal })).xml;
+}
+
+function directories(root) {
+  return children(root, "CommonPrefixes").map((node) => ({
+    key: decodeURIComponent(textOf(node, "Prefix")),
+    isDirectory: true,
+  }));
+}
+
+function toEntry(node) {
+  const size = textOf(node, "Size");
+  return {
+    key: decodeURIComponent(textOf(node, "Key")),
+    size: size && Number(size),
+    modified: Date.parse(textOf(node, "LastModified")),
+  };
+}

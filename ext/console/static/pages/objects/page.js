@@ -1,0 +1,369 @@
+// The objects of a bucket, one directory and one page at a time.
+
+import { fill, h } from "../../lib/dom.js";
+import { formatBytes, formatCount, plural } from "../../lib/format.js";
+import { debounce } from "../../lib/poll.js";
+import { href, navigate, rememberQuery } from "../../lib/router.js";
+import { s3 } from "../../lib/s3.js";
+import { button, menu } from "../../ui/button.js";
+import { formDialog } from "../../ui/dialog.js";
+import { checkbox, field, searchField } from "../../ui/form.js";
+import { icon } from "../../ui/icons.js";
+import { badge } from "../../ui/layout.js";
+import { emptyState, errorState } from "../../ui/states.js";
+import { table } from "../../ui/table.js";
+import { hiddenText, timeAgo } from "../../ui/text.js";
+import { bucketHeader } from "../buckets/header.js";
+import { openDetails } from "./details.js";
+import { downloadArchive, downloadObject } from "./download.js";
+import { acceptDrops, pickFiles } from "./files.js";
+import { listObjects, listWithDeleted } from "./listing.js";
+import { keyLabel, keyText } from "./names.js";
+import { iconFor } from "./preview.js";
+import { confirmRemoval } from "./removal.js";
+import { openShareDialog } from "./share.js";
+import { enqueueUploads, uploadEvents } from "./uploads.js";
+
+const PAGE_SIZE = 100;
+const UPLOAD_RELOAD_MS = 700;
+
+/** Renders the page. The query has the `prefix`, the text to `find`, `deleted`, and an open `key`. */
+export async function render({ params: { bucket }, query, signal }) {
+  const directory = new Directory(bucket, query, signal);
+  const [header] = await Promise.all([bucketHeader(bucket, "objects", signal), directory.load()]);
+  if (query.key) setTimeout(() => signal.aborted || directory.open(query.key));
+  return [header, directory.element];
+}
+
+class Directory {
+  #cursors = [null]; // of the pages up to the current one
+  #page = { entries: [], next: null };
+  #selected = new Set();
+  #loading = new AbortController();
+  #content = h("div.stack");
+  #selection = h("div.selection", { hidden: true });
+
+  constructor(bucket, { prefix = "", find = "", deleted }, signal) {
+    Object.assign(this, { bucket, prefix, find, signal, showsDeleted: Boolean(deleted) });
+    this.element = h(
+      "div.stack.directory",
+      h("div.row.spread", this.#path(), this.#actions()),
+      h("div.directory-tools", this.#filters(), this.#selection),
+      this.#content,
+    );
+    acceptDrops(signal, keyText(`${bucket}/${prefix}`), (files) => this.#upload(files));
+    this.#reloadAfterUploads();
+  }
+
+  /** Reads and shows the current page. */
+  async load() {
+    this.#loading.abort();
+    this.#loading = new AbortController();
+    const signal = AbortSignal.any([this.signal, this.#loading.signal]);
+    try {
+      this.#page = await (this.showsDeleted ? listWithDeleted : listObjects)({
+        bucket: this.bucket,
+        prefix: this.prefix + this.find,
+        delimiter: "/",
+        limit: PAGE_SIZE,
+        cursor: this.#cursors.at(-1),
+        signal,
+      });
+    } catch (error) {
+      if (signal.aborted) return;
+      if (error.code === "NoSuchBucket" && !this.element.isConnected) throw error;
+      this.#select([]);
+      return fill(
+        this.#content,
+        h(
+          "div.card",
+          errorState(error, () => this.load()),
+        ),
+      );
+    }
+    // An empty object that is named like the directory only keeps the directory in existence.
+    const isShown = ({ key, size }) => key !== this.prefix || size > 0;
+    this.#page.entries = this.#page.entries.filter(isShown);
+    fill(this.#content, this.#table(), this.#pager());
+    this.#select(this.#page.entries.map(({ key }) => key).filter((key) => this.#selected.has(key)));
+  }
+
+  /** Opens the details of an object. */
+  async open(key) {
+    this.#remember(key);
+    await openDetails(this.bucket, key, () => this.load());
+    if (!this.signal.aborted) this.#remember();
+  }
+
+  #remember(key) {
+    rememberQuery({ prefix: this.prefix, find: this.find, deleted: this.#deleted, key });
+  }
+
+  get #deleted() {
+    return this.showsDeleted ? "1" : "";
+  }
+
+  #link(query) {
+    return href(`/objects/${this.bucket}`, { deleted: this.#deleted, ...query });
+  }
+
+  #path() {
+    const segments = this.prefix.split("/").slice(0, -1);
+    const step = (label, depth) => {
+      const prefix = segments
+        .slice(0, depth)
+        .map((segment) => `${segment}/`)
+        .join("");
+      const current = depth === segments.length ? "location" : null;
+      return h("li", h("a", { href: this.#link({ prefix }), "aria-current": current }, label));
+    };
+    const labels = [[icon("bucket"), " ", this.bucket], ...segments.map(keyText)];
+    return h("nav.path", { "aria-label": "Directory" }, h("ol", labels.map(step)));
+  }
+
+  #actions() {
+    const { bucket, prefix } = this;
+    const pick = (options) => async () => this.#upload(await pickFiles(options));
+    return h(
+      "div.actions",
+      button("Upload files", { icon: "upload", kind: "primary", onclick: pick() }),
+      button("Upload directory", { icon: "directory", onclick: pick({ directory: true }) }),
+      menu(
+        "More actions for this directory",
+        [
+          { label: "New directory", icon: "plus", onclick: () => this.#createDirectory() },
+          {
+            label: "Download as ZIP",
+            icon: "download",
+            onclick: () => downloadArchive(bucket, prefix),
+          },
+          { label: "Refresh", icon: "refresh", onclick: () => this.load() },
+        ],
+        { icon: "more", iconOnly: true },
+      ),
+    );
+  }
+
+  #filters() {
+    const restart = () => {
+      if (this.signal.aborted) return;
+      this.#cursors = [null];
+      this.#remember();
+      this.load();
+    };
+    const restartSoon = debounce(restart);
+    const oninput = ({ target }) => {
+      this.find = target.value;
+      restartSoon();
+    };
+    const onchange = ({ target }) => {
+      this.showsDeleted = target.checked;
+      restart();
+    };
+    return h(
+      "div.row.spread",
+      searchField("Find names that begin with…", { value: this.find, oninput }),
+      checkbox("Show deleted objects", { checked: this.showsDeleted, onchange }),
+    );
+  }
+
+  #table() {
+    const { entries } = this.#page;
+    const selectAll = ({ target }) =>
+      this.#select(target.checked ? entries.map(({ key }) => key) : []);
+    const all = h("input", { type: "checkbox", "aria-label": "Select all", onchange: selectAll });
+    return table({
+      label: "Objects",
+      rows: entries,
+      empty: h("div.card", this.#emptyState()),
+      columns: [
+        {
+          title: "Select",
+          actions: true,
+          header: [all, hiddenText("Select")],
+          cell: (entry) => this.#box(entry),
+        },
+        { title: "Name", wide: true, cell: (entry) => this.#name(entry) },
+        { title: "Size", numeric: true, cell: ({ size }) => size != null && formatBytes(size) },
+        { title: "Modified", numeric: true, cell: ({ modified }) => modified && timeAgo(modified) },
+        { title: "Actions", actions: true, cell: (entry) => this.#menu(entry) },
+      ],
+    });
+  }
+
+  #emptyState() {
+    if (this.find || this.#cursors.length > 1) {
+      const text = "The search compares the beginning of names, and is case-sensitive.";
+      return emptyState({ icon: "search", title: "No more names match", text });
+    }
+    return emptyState({
+      icon: "upload",
+      tone: "info",
+      title: this.prefix ? "This directory is empty" : "This bucket is empty",
+      text: "Drop files or directories of any size here to upload them.",
+    });
+  }
+
+  #relativeName({ key, isDirectory }) {
+    return key.slice(this.prefix.length, isDirectory ? -1 : undefined);
+  }
+
+  #box(entry) {
+    const onchange = ({ target }) => {
+      this.#selected[target.checked ? "add" : "delete"](entry.key);
+      this.#select([...this.#selected]);
+    };
+    const label = `Select ${keyLabel(this.#relativeName(entry))}`;
+    return h("input", { type: "checkbox", "aria-label": label, onchange });
+  }
+
+  #name(entry) {
+    const { key, isDirectory } = entry;
+    const onclick = (event) => {
+      if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+      event.preventDefault();
+      this.open(key);
+    };
+    const link = isDirectory
+      ? { href: this.#link({ prefix: key }), class: "is-directory" }
+      : { href: this.#link({ prefix: this.prefix, key }), onclick };
+    return h(
+      "a.entry",
+      link,
+      icon(isDirectory ? "directory" : iconFor(key)),
+      keyText(this.#relativeName(entry)),
+      isDirectory && hiddenText(" (directory)"),
+      entry.isDeleted && badge("neutral", "Deleted"),
+    );
+  }
+
+  #menu(entry) {
+    const { bucket } = this;
+    const { key, isDirectory } = entry;
+    const isObject = !isDirectory && !entry.isDeleted;
+    return menu(`Actions for ${keyLabel(this.#relativeName(entry))}`, [
+      !isDirectory && { label: "Details", icon: "info", onclick: () => this.open(key) },
+      isObject && {
+        label: "Download",
+        icon: "download",
+        onclick: () => downloadObject(bucket, key),
+      },
+      isObject && { label: "Share", icon: "link", onclick: () => openShareDialog(bucket, key) },
+      isDirectory && {
+        label: "Download as ZIP",
+        icon: "download",
+        onclick: () => downloadArchive(bucket, key),
+      },
+      { label: "Delete", icon: "trash", kind: "danger", onclick: () => this.#remove([entry]) },
+    ]);
+  }
+
+  #pager() {
+    const { entries, next } = this.#page;
+    const number = this.#cursors.length;
+    const counts = [
+      [entries.filter((entry) => entry.isDirectory).length, "directory", "directories"],
+      [entries.filter((entry) => !entry.isDirectory).length, "object"],
+    ];
+    const summary = counts
+      .filter(([count]) => count)
+      .map((count) => plural(...count))
+      .join(" and ");
+    if (number === 1 && !next) return h("p.muted.small", { role: "status" }, summary);
+    const turn = (label, cursors, disabled) => {
+      const onclick = async () => {
+        this.#cursors = cursors;
+        await this.load();
+        const buttons = [...this.#content.querySelectorAll(".pager button:enabled")];
+        (buttons.find((one) => one.textContent === label) ?? buttons[0])?.focus({
+          preventScroll: true,
+        });
+        this.element.scrollIntoView({ block: "start" });
+      };
+      return button(label, { disabled, onclick });
+    };
+    return h(
+      "nav.pager.row.spread",
+      { "aria-label": "Pages" },
+      h(
+        "p.muted.small",
+        { role: "status" },
+        `Page ${formatCount(number)}: ${summary || "nothing"}`,
+      ),
+      h(
+        "div.actions",
+        turn("Previous", this.#cursors.slice(0, -1), number === 1),
+        turn("Next", [...this.#cursors, next], !next),
+      ),
+    );
+  }
+
+  #select(keys) {
+    this.#selected = new Set(keys);
+    const { entries } = this.#page;
+    const chosen = entries.filter(({ key }) => this.#selected.has(key));
+    const [all, ...boxes] = this.#content.querySelectorAll("input[type=checkbox]");
+    boxes.forEach((box, index) => (box.checked = this.#selected.has(entries[index]?.key)));
+    if (all) {
+      all.checked = chosen.length === entries.length;
+      all.indeterminate = chosen.length > 0 && !all.checked;
+    }
+    const names = chosen.map(({ key }) => key.slice(this.prefix.length));
+    const download = () => downloadArchive(this.bucket, this.prefix, names);
+    this.#selection.hidden = !chosen.length;
+    fill(
+      this.#selection,
+      h("strong", { role: "status" }, `${formatCount(chosen.length)} selected`),
+      button("Download as ZIP", { icon: "download", kind: "small", onclick: download }),
+      button("Delete", {
+        icon: "trash",
+        kind: "small danger",
+        onclick: () => this.#remove(chosen),
+      }),
+      button("Clear the selection", {
+        icon: "close",
+        iconOnly: true,
+        kind: "quiet small",
+        onclick: () => this.#select([]),
+      }),
+    );
+  }
+
+  async #remove(entries) {
+    await confirmRemoval(this.bucket, entries);
+    await this.load(); // even a cancelled removal may have deleted some objects
+  }
+
+  #upload(files) {
+    enqueueUploads(
+      files.map(({ path, file }) => ({ bucket: this.bucket, key: this.prefix + path, file })),
+    );
+  }
+
+  #reloadAfterUploads() {
+    let timer = null;
+    const reload = () => {
+      timer = null;
+      this.load();
+    };
+    const onStored = ({ detail: { bucket, key } }) => {
+      if (bucket !== this.bucket || !key.startsWith(this.prefix)) return;
+      timer ??= setTimeout(reload, UPLOAD_RELOAD_MS);
+    };
+    uploadEvents.addEventListener("stored", onStored, { signal: this.signal });
+  }
+
+  #createDirectory() {
+    const hint = "S3 has no directories. This stores an empty object whose key ends with a slash.";
+    return formDialog({
+      title: "New directory",
+      body: field("Name", { name: "name", required: true, hint }),
+      submit: "Create",
+      action: async ({ name }) => {
+        const key = `${this.prefix}${name.replace(/\/$/, "")}/`;
+        await s3("PUT", { bucket: this.bucket, key, body: new Blob() });
+        navigate(`/objects/${this.bucket}`, { prefix: key });
+      },
+    });
+  }
+}

@@ -1,0 +1,135 @@
+// Deletes objects and whole directories, a page of keys at a time.
+
+import { ApiError } from "../../lib/api.js";
+import { fill, h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { children, s3, textOf, xml } from "../../lib/s3.js";
+import { confirmDialog } from "../../ui/dialog.js";
+import { checkbox } from "../../ui/form.js";
+import { meter } from "../../ui/layout.js";
+import { toast } from "../../ui/toast.js";
+import { readVersioning } from "../buckets/configuration.js";
+import { listObjects, listVersions } from "./listing.js";
+import { baseName, keyLabel, keyText } from "./names.js";
+
+const MOST_NAMED = 5;
+const NOT_IN_XML = /[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]/;
+
+/** Asks, and then deletes the entries of a listing. Resolves to true if all of them are gone. */
+export async function confirmRemoval(bucket, entries) {
+  const versioning = await readVersioning(bucket).catch(() => "");
+  const removal = new Removal(bucket);
+  const name = ({ key, isDirectory }) =>
+    h("li", keyText(baseName(key)), isDirectory && h("span.muted", " and everything in it"));
+  const unnamed = entries.length - MOST_NAMED;
+  const consequence = {
+    Enabled: "The bucket keeps versions, so deleted objects can be restored.",
+    Suspended: "Versioning is suspended. What was written since then cannot be restored.",
+  };
+  const isDone = await confirmDialog({
+    title: entries.length > 1 ? `Delete ${plural(entries.length, "item")}?` : "Delete this item?",
+    body: [
+      h(
+        "ul.doomed",
+        entries.slice(0, MOST_NAMED).map(name),
+        unnamed > 0 && h("li.muted", `and ${unnamed} more`),
+      ),
+      h("p", consequence[versioning] ?? "This cannot be undone."),
+      versioning &&
+        checkbox("Delete all versions, too", {
+          name: "withVersions",
+          hint: "This cannot be undone.",
+        }),
+      removal.element,
+    ],
+    submit: "Delete",
+    action: ({ withVersions }) => removal.run(entries, { withVersions }),
+  });
+  removal.cancel();
+  if (removal.count) toast(`Deleted ${removal.summary}.`);
+  return isDone;
+}
+
+/** A deletion of many objects, with an `element` that shows its progress. */
+export class Removal {
+  element = h("div.stack", { hidden: true });
+  count = 0;
+  #noun = "object";
+  #refused = [0, null]; // how many keys were refused, and why the first one was
+  #canceller = new AbortController();
+
+  constructor(bucket) {
+    this.bucket = bucket;
+  }
+
+  /** What has been deleted so far, such as "12 objects". */
+  get summary() {
+    return plural(this.count, this.#noun);
+  }
+
+  /** Deletes the entries. It goes on if single keys are refused, and then fails at the end. */
+  async run(entries, { withVersions }) {
+    [this.#noun, this.#refused] = [withVersions ? "version" : "object", [0, null]];
+    const needsListing = (entry) => entry.isDirectory || withVersions;
+    this.element.hidden = false;
+    try {
+      await this.#delete(entries.filter((entry) => !needsListing(entry) && !entry.isDeleted));
+      for (const entry of entries.filter(needsListing)) {
+        await this.#deleteListed(entry, withVersions ? listVersions : listObjects);
+      }
+    } finally {
+      this.element.hidden = true;
+    }
+    const [count, reason] = this.#refused;
+    if (count)
+      throw new ApiError(409, `${plural(count, this.#noun)} could not be deleted. ${reason}`);
+  }
+
+  /** Stops the deletion. What has been deleted stays deleted. */
+  cancel() {
+    this.#canceller.abort();
+  }
+
+  async #deleteListed({ key, isDirectory }, list) {
+    const { signal } = this.#canceller;
+    let cursor = null;
+    do {
+      const { entries, next } = await list({ bucket: this.bucket, prefix: key, cursor, signal });
+      await this.#delete(entries.filter((entry) => isDirectory || entry.key === key));
+      cursor = isDirectory || next?.key === key ? next : null;
+    } while (cursor);
+  }
+
+  async #delete(entries) {
+    const { bucket } = this;
+    const { signal } = this.#canceller;
+    fill(
+      this.element,
+      meter(null, { label: "Deleting" }),
+      h("p.muted", `Deleted ${this.summary} so far.`),
+    );
+    for (const { key, versionId } of entries.filter(({ key }) => NOT_IN_XML.test(key))) {
+      try {
+        await s3("DELETE", { bucket, key, query: { versionId }, signal });
+        this.count++;
+      } catch (error) {
+        if (error.status !== 403) throw error;
+        this.#refuse(key, error.message);
+      }
+    }
+    const batch = entries.filter(({ key }) => !NOT_IN_XML.test(key));
+    if (!batch.length) return;
+    const object = ({ key, versionId }) =>
+      xml("Object", xml("Key", key), xml("VersionId", versionId));
+    const body = xml("Delete", xml("Quiet", true), batch.map(object));
+    const response = await s3("POST", { bucket, query: { delete: "" }, body, signal });
+    const errors = children(response.xml, "Error");
+    for (const error of errors) this.#refuse(textOf(error, "Key"), textOf(error, "Message"));
+    this.count += batch.length - errors.length;
+  }
+
+  #refuse(key, message) {
+    const [count, reason] = this.#refused;
+    this.#refused = [count + 1, reason ?? `${keyLabel(key)}: ${message}`];
+  }
+}

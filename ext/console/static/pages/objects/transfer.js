@@ -1,0 +1,146 @@
+// Uploads one file, in parts if it is large. The browser reads each part from the disk as it sends it.
+
+import { ApiError } from "../../lib/api.js";
+import { s3, xml } from "../../lib/s3.js";
+
+const MIN_PART_BYTES = 16 * 1024 ** 2;
+const MAX_PARTS = 10000;
+const RETRY_SECONDS = [1, 3, 8];
+// Browsers open six connections to a server. The others are left for the rest of the console.
+export const CONNECTIONS = 4;
+
+let freeConnections = CONNECTIONS;
+const waiting = [];
+
+/** The upload of a file. After a failure, `run` continues with the parts that are missing. */
+export class Transfer {
+  /** Whether an existing object may be replaced. If not, `run` fails with status 412. */
+  replaces = false;
+  #uploadId = null;
+  #etags = [];
+  #sent = new Map(); // bytes, by the index of the part
+
+  constructor({ bucket, key, file }) {
+    Object.assign(this, { bucket, key, file });
+  }
+
+  /** The number of bytes that have been sent. */
+  get sentBytes() {
+    return [...this.#sent.values()].reduce((sum, bytes) => sum + bytes, 0);
+  }
+
+  /** Uploads the file, until `signal` aborts. */
+  async run(signal) {
+    const { file } = this;
+    const type = { "Content-Type": file.type || "application/octet-stream" };
+    const condition = this.replaces ? {} : { "If-None-Match": "*" };
+    if (file.size <= MIN_PART_BYTES) {
+      return this.#send(0, file, { headers: { ...type, ...condition }, signal });
+    }
+    if (!this.replaces) await this.#requireAbsent(signal);
+    try {
+      this.#uploadId ??= await createUpload(this.bucket, this.key, type);
+      await this.#sendParts(signal);
+      const options = { headers: condition, signal };
+      await completeUpload(this.bucket, this.key, this.#uploadId, this.#etags, options);
+    } catch (error) {
+      if (error.code === "NoSuchUpload") this.#forget();
+      throw error;
+    }
+  }
+
+  /** Frees the parts that have been stored. If that fails, the cluster expires them later. */
+  async abandon() {
+    const uploadId = this.#uploadId;
+    this.#forget();
+    if (uploadId) await abortUpload(this.bucket, this.key, uploadId);
+  }
+
+  #forget() {
+    [this.#uploadId, this.#etags] = [null, []];
+    this.#sent.clear();
+  }
+
+  // Only the completion decides. This spares the user from uploading gigabytes in vain.
+  async #requireAbsent(signal) {
+    const found = await s3("HEAD", { bucket: this.bucket, key: this.key, signal }).catch(
+      () => null,
+    );
+    signal.throwIfAborted();
+    if (found) throw new ApiError(412, "An object with this key exists.");
+  }
+
+  async #sendParts(signal) {
+    const { file } = this;
+    const partBytes = Math.max(MIN_PART_BYTES, Math.ceil(file.size / MAX_PARTS));
+    const indexes = Array(Math.ceil(file.size / partBytes)).keys(); // shared by the workers
+    let failure = null;
+    const work = async () => {
+      for (const index of indexes) {
+        if (failure) return;
+        const part = file.slice(index * partBytes, (index + 1) * partBytes);
+        const query = { uploadId: this.#uploadId, partNumber: index + 1 };
+        this.#etags[index] ??= await this.#send(index, part, { query, signal });
+      }
+    };
+    const start = () => work().catch((error) => (failure ??= error));
+    await Promise.all(Array.from({ length: CONNECTIONS }, start));
+    if (failure) throw failure;
+  }
+
+  async #send(index, body, options) {
+    const onProgress = (bytes) => this.#sent.set(index, bytes);
+    const request = { ...options, bucket: this.bucket, key: this.key, body, onProgress };
+    for (let attempt = 0; ; attempt++) {
+      try {
+        const response = await withConnection(() => s3("PUT", request));
+        onProgress(body.size);
+        return response.headers.etag;
+      } catch (error) {
+        onProgress(0);
+        if (error.status === 0) await requireReadable(body);
+        if (![0, 502, 503, 504].includes(error.status) || !RETRY_SECONDS[attempt]) throw error;
+        await new Promise((resolve) => setTimeout(resolve, RETRY_SECONDS[attempt] * 1000));
+      }
+    }
+  }
+}
+
+/** Starts a multipart upload with these headers, and returns its id. */
+export async function createUpload(bucket, key, headers) {
+  const response = await s3("POST", { bucket, key, query: { uploads: "" }, headers });
+  // The response repeats the key, which can make it invalid XML.
+  return /<UploadId>([^<]*)/.exec(response.text)[1];
+}
+
+/** Completes a multipart upload whose parts have these ETags. `options` are those of `s3`. */
+export function completeUpload(bucket, key, uploadId, etags, options) {
+  const part = (etag, index) => xml("Part", xml("PartNumber", index + 1), xml("ETag", etag));
+  const body = xml("CompleteMultipartUpload", etags.map(part));
+  return s3("POST", { ...options, bucket, key, query: { uploadId }, body });
+}
+
+/** Aborts a multipart upload, and ignores errors. */
+export function abortUpload(bucket, key, uploadId) {
+  return s3("DELETE", { bucket, key, query: { uploadId } }).catch(() => null);
+}
+
+// A browser reports a file that it cannot read like a network error.
+async function requireReadable(blob) {
+  try {
+    await blob.slice(0, 1).arrayBuffer();
+  } catch {
+    throw new ApiError(400, "The file has changed, or cannot be read. Choose it again.");
+  }
+}
+
+async function withConnection(request) {
+  if (freeConnections) freeConnections--;
+  else await new Promise((resolve) => waiting.push(resolve));
+  try {
+    return await request();
+  } finally {
+    if (waiting.length) waiting.shift()();
+    else freeConnections++;
+  }
+}

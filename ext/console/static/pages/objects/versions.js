@@ -1,0 +1,130 @@
+// The versions of an object, which can be downloaded, restored and deleted.
+
+import { fill, h } from "../../lib/dom.js";
+import { formatBytes, formatTime } from "../../lib/format.js";
+import { s3, textOf } from "../../lib/s3.js";
+import { button, menu } from "../../ui/button.js";
+import { confirmDialog } from "../../ui/dialog.js";
+import { badge } from "../../ui/layout.js";
+import { emptyState } from "../../ui/states.js";
+import { toast } from "../../ui/toast.js";
+import { downloadObject } from "./download.js";
+import { listVersions } from "./listing.js";
+import { readTags } from "./tags.js";
+import { abortUpload, completeUpload, createUpload } from "./transfer.js";
+
+const PAGE_SIZE = 50;
+const MAX_COPY_BYTES = 5 * 1024 ** 3; // of one CopyObject
+const COPY_PART_BYTES = 1024 ** 3;
+// CopyObject keeps the metadata and the tags of its source, but not these properties.
+const NOT_COPIED = /^x-amz-(server-side-encryption(-aws-kms-key-id)?|storage-class)$/;
+
+/** Renders the section. `changed` must be called after a change. */
+export async function versions({ bucket, key, signal, changed }) {
+  const [list, more] = [h("ol.versions"), h("div")];
+  async function load(cursor) {
+    const { entries, next } = await listVersions({
+      bucket,
+      prefix: key,
+      limit: PAGE_SIZE,
+      cursor,
+      signal,
+    });
+    const own = entries.filter((entry) => entry.key === key);
+    list.append(...own.map((version) => row(bucket, version, changed)));
+    fill(more, next?.key === key && button("Show older versions", { onclick: () => load(next) }));
+    return own;
+  }
+  const found = await load();
+  if (!found.length) return emptyState({ icon: "history", title: "This object has no versions" });
+  const isUnversioned = found.length === 1 && found[0].versionId === "null";
+  const hint =
+    "Turn on versioning in the bucket's settings to keep what is overwritten or deleted.";
+  return [list, more, isUnversioned && h("p.hint", hint)];
+}
+
+function row(bucket, version, changed) {
+  const { key, versionId, isLatest, isDeleted } = version;
+  const time = formatTime(version.modified);
+  const erase = () => s3("DELETE", { bucket, key, query: { versionId } });
+  async function restore() {
+    await (isDeleted ? erase() : copyToTop(bucket, version));
+    toast(isDeleted ? "The deletion is undone." : `Restored the version of ${time}.`);
+    await changed();
+  }
+  async function remove() {
+    const body = `The version of ${time} will be deleted for good.`;
+    if (
+      await confirmDialog({ title: "Delete this version?", body, submit: "Delete", action: erase })
+    ) {
+      await changed();
+    }
+  }
+  return h(
+    "li",
+    h(
+      "div",
+      h(
+        "p.row",
+        h("strong", time),
+        isLatest && !isDeleted && badge("ok", "Current"),
+        isDeleted && badge("neutral", "Deleted"),
+      ),
+      h(
+        "p.muted.small",
+        !isDeleted && `${formatBytes(version.size)} · `,
+        h("span.mono", versionId),
+      ),
+    ),
+    isLatest === isDeleted &&
+      button(isDeleted ? "Undo" : "Restore", { icon: "history", kind: "small", onclick: restore }),
+    menu(`Actions for the version of ${time}`, [
+      !isDeleted && {
+        label: "Download",
+        icon: "download",
+        onclick: () => downloadObject(bucket, key, versionId),
+      },
+      { label: "Delete for good", icon: "trash", kind: "danger", onclick: remove },
+    ]),
+  );
+}
+
+// Restores a version by copying it within the cluster, so that the newer ones are kept.
+async function copyToTop(bucket, { key, versionId, size }) {
+  const stored = Object.entries((await s3("HEAD", { bucket, key, query: { versionId } })).headers);
+  const pick = (pattern) =>
+    Object.fromEntries(
+      stored
+        .filter(([name]) => pattern.test(name))
+        .map(([name, value]) => [name.replace("x-stored-", ""), value]),
+    );
+  const source = {
+    "x-amz-copy-source": `${bucket}/${encodeURIComponent(key)}?versionId=${versionId}`,
+  };
+  if (size <= MAX_COPY_BYTES) {
+    return s3("PUT", { bucket, key, headers: { ...source, ...pick(NOT_COPIED) } });
+  }
+  const properties = { ...pick(NOT_COPIED), ...pick(/^x-(amz-meta|stored)-/) };
+  if (stored.some(([name]) => name === "x-amz-tagging-count")) {
+    properties["x-amz-tagging"] = await encodedTags(bucket, key, versionId);
+  }
+  const [uploadId, etags] = [await createUpload(bucket, key, properties), []];
+  try {
+    for (let start = 0; start < size; start += COPY_PART_BYTES) {
+      const range = `bytes=${start}-${Math.min(size, start + COPY_PART_BYTES) - 1}`;
+      const query = { uploadId, partNumber: etags.length + 1 };
+      const headers = { ...source, "x-amz-copy-source-range": range };
+      etags.push(textOf((await s3("PUT", { bucket, key, query, headers })).xml, "ETag"));
+    }
+    await completeUpload(bucket, key, uploadId, etags);
+  } catch (error) {
+    await abortUpload(bucket, key, uploadId);
+    throw error;
+  }
+}
+
+async function encodedTags(bucket, key, versionId) {
+  return (await readTags({ bucket, key, versionId }))
+    .map((pair) => pair.map(encodeURIComponent).join("="))
+    .join("&");
+}

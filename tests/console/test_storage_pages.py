@@ -1,0 +1,334 @@
+"""The pages for buckets, objects and access, in a real browser against a real node."""
+
+import base64
+import random
+import urllib.request
+import zipfile
+
+import pytest
+from playwright.sync_api import expect
+
+from cli.client import send_request
+from cli.s3_client import S3Refusal, send_s3
+from cluster.admin.api import iam
+from cluster.admin.api.buckets import SetBucketQuota
+from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
+from tests.e2e.node import running_node
+
+pytestmark = pytest.mark.e2e
+MARKUP = "<img src=x onerror=console.error('ran')>"
+SCRIPT = b"<script>console.error('ran')</script>"
+PIXEL = base64.b64decode(
+    "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNkYPhfDwAChwGA60e6kgAAAABJRU5ErkJggg=="
+)
+VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with running_node(tmp_path_factory.mktemp("node"), arguments=ADMIN_LISTENER) as node:
+        yield node
+
+
+@pytest.fixture(scope="module")
+def tab(browser):
+    with browser.new_context(viewport=DESKTOP, locale="en-GB") as context:
+        yield Console(context.new_page())
+
+
+@pytest.fixture
+def console(tab, node):
+    """A tab in which root is signed in. The tests share it, because a new one costs more than most of them."""
+    if not tab.page.locator(".account strong", has_text="root").count():
+        tab.page.context.clear_cookies()
+        tab.page.goto("about:blank")
+        tab.sign_in(node)
+    yield tab
+    problems, tab.problems = tab.problems, []
+    assert not problems, "\n".join(problems)
+
+
+@pytest.fixture
+def page(console):
+    return console.page
+
+
+def fill_bucket(node, bucket, objects, **headers):
+    send_s3(node.state, "PUT", bucket)
+    for key, body in objects.items():
+        send_s3(node.state, "PUT", bucket, key, body=body, headers=headers)
+
+
+def read(node, bucket, key="", **query):
+    return send_s3(node.state, "GET", bucket, key, query=query)
+
+
+def choose(page, subject, item):
+    page.get_by_role("button", name=f"Actions for {subject}").click()
+    page.get_by_role("menuitem", name=item, exact=True).click()
+
+
+def submit(console, label):
+    """Presses the button of the open dialog, and waits until that has closed."""
+    dialog = console.page.get_by_role("dialog").last.element_handle()
+    console.press(label)
+    dialog.wait_for_element_state("hidden")
+
+
+def type_into_form(page, *values):
+    """Fills in the inputs from the focused one on and submits them, by keyboard alone."""
+    for number, value in enumerate(values, 1):
+        page.keyboard.insert_text(value)
+        page.keyboard.press("Tab" if number < len(values) else "Enter")
+
+
+def pick(console, button, files):
+    with console.page.expect_file_chooser() as chooser:
+        console.press(button)
+    chooser.value.set_files(files)
+
+
+def drop(page, path):
+    """Drops a file or a directory as the operating system would, which a synthetic event cannot do."""
+    session = page.context.new_cdp_session(page)
+    data = {"items": [], "files": [str(path)], "dragOperationsMask": 1}
+    for kind in ("dragEnter", "dragOver", "drop"):
+        session.send("Input.dispatchDragEvent", {"type": kind, "x": 600, "y": 300, "data": data})
+    session.detach()
+
+
+def download(page, start):
+    with page.expect_download() as started:
+        start()
+    return started.value
+
+
+def test_files_are_uploaded_and_never_replaced_without_asking(console, page, node, tmp_path):
+    console.visit("/buckets")
+    page.get_by_role("button", name="Create bucket").first.click()
+    page.get_by_label("Name").fill("uploads")
+    page.get_by_label("Keep versions").check()
+    console.press("Create bucket")
+    expect(page.get_by_text("This bucket is empty")).to_be_visible()
+
+    files = {"tree/large.bin": random.Random(1).randbytes(17 << 20), "tree/a/100% #1.png": PIXEL}
+    for name, content in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(content)
+    pick(console, "Upload directory", tmp_path / "tree")
+    expect(page.get_by_role("heading", name="2 files uploaded")).to_be_visible()
+    assert {name: read(node, "uploads", name).body for name in files} == files
+    assert read(node, "uploads", "tree/large.bin").headers["etag"].endswith('-2"')
+
+    changed = tmp_path / "changed/tree"
+    (changed / "empty").mkdir(parents=True)
+    (changed / "large.bin").write_bytes(b"dropped")
+    drop(page, changed)
+    expect(page.get_by_text("An object with this name exists.")).to_be_visible()
+    assert read(node, "uploads", "tree/large.bin").body == files["tree/large.bin"]
+    console.press("Replace large.bin")
+    expect(page.get_by_role("heading", name="2 files uploaded")).to_be_visible()
+    assert read(node, "uploads", "tree/large.bin").body == b"dropped"
+    page.get_by_role("link", name="tree (directory)").click()
+    expect(page.get_by_role("link", name="empty (directory)")).to_be_visible()
+    console.check("objects")
+    console.press("Close the uploads")
+
+    page.get_by_role("link", name="large.bin").click()
+    page.get_by_role("radio", name="Versions").check()
+    console.press("Restore")
+    expect(page.locator(".versions li")).to_have_count(3)
+    assert read(node, "uploads", "tree/large.bin").body == files["tree/large.bin"]
+
+
+def test_a_refused_upload_says_why_and_can_be_retried(console, page, node, tmp_path):
+    fill_bucket(node, "small", {})
+    send_request(node.state, SetBucketQuota("small", bytes=1000))
+    console.visit("/objects/small")
+    content = bytes(8 << 20)  # more than the sockets hold when the node refuses it
+    (tmp_path / "big").write_bytes(content)
+    pick(console, "Upload files", tmp_path / "big")
+    expect(page.locator(".uploads")).to_contain_text("may hold 1000 bytes")
+    send_request(node.state, SetBucketQuota("small"))
+    console.press("Retry big")
+    expect(page.get_by_role("link", name="big")).to_be_visible()
+    assert read(node, "small", "big").body == content
+    console.press("Close the uploads")
+
+
+def test_hostile_names_are_shown_read_and_deleted_as_they_are(console, page, node):
+    shown = {
+        "..": "..",
+        "%2e%2e #?&key=+": "%2e%2e #?&key=+",
+        "\x01\r\n": "U+0001U+000DU+000A",
+        " a\u202egnp.exe": "␣aU+202Egnp.exe",
+        MARKUP: MARKUP,
+        "é" * 510: "é" * 510,
+    }
+    objects = {f"..//{name}": name.encode() for name in shown}
+    fill_bucket(node, "hostile", objects | {"kept": b""})
+    console.visit("/objects/hostile")
+    page.get_by_role("link", name=".. (directory)").click()
+    page.get_by_role("link", name="empty name (directory)").click()
+    expect(page.locator("a.entry")).to_have_text([shown[name] for name in sorted(shown)])
+    for index, name in enumerate(sorted(shown)):
+        page.locator("a.entry").nth(index).click()
+        if name == "..":
+            page.reload()  # the address opens the same object again
+            console.press("Share")
+            # The browser must not resolve the dots.
+            link = page.get_by_role("textbox", name="Link").input_value()
+            with urllib.request.urlopen(
+                page.evaluate("link => new URL(link).href", link)
+            ) as answer:
+                assert answer.read() == b".."
+            page.keyboard.press("Escape")
+        saved = download(page, lambda: console.press("Download"))
+        assert saved.path().read_bytes() == name.encode()
+        page.keyboard.press("Escape")
+
+    page.get_by_role("checkbox", name="Select all").check()
+    with zipfile.ZipFile(
+        download(page, lambda: console.press("Download as ZIP")).path()
+    ) as archive:
+        assert sorted(map(archive.read, archive.namelist())) == sorted(objects.values())
+    console.press("Delete")
+    submit(console, "Delete")
+    assert [key.text for key in read(node, "hostile").xml().iter("Key")] == ["kept"]
+
+
+def test_objects_never_run_in_the_origin_of_the_console(console, page, node):
+    drawing = b'<svg xmlns="http://www.w3.org/2000/svg">%b</svg>' % SCRIPT
+    objects = {"page.html": SCRIPT, "drawing.svg": drawing, "fake.png": SCRIPT, "real.png": PIXEL}
+    fill_bucket(node, "active", objects, **{"content-type": "text/html"})
+    for key in ("page.html", "drawing.svg"):
+        console.visit(f"/objects/active?key={key}")
+        expect(page.locator("pre.preview")).to_have_text(objects[key].decode())
+    console.visit("/objects/active?key=fake.png")
+    expect(page.get_by_text("The browser cannot show this content")).to_be_visible()
+    console.visit("/objects/active?key=real.png")
+    expect(page.locator(".preview img")).to_have_js_property("naturalWidth", 1)
+    console.check("object")
+    page.get_by_role("radio", name="Tags").check()
+    console.press("Add a tag")
+    type_into_form(page, "team", "web")
+    expect(page.get_by_text("The tags are saved.")).to_be_visible()
+    assert b"<Key>team</Key><Value>web</Value>" in read(node, "active", "real.png", tagging="").body
+
+    url = f"{node.admin_url}/api/v1/s3?bucket=active&key=page.html&response-content-disposition=inline"
+    saved = download(page, lambda: page.evaluate("url => { location.href = url; }", url))
+    assert saved.path().read_bytes() == SCRIPT
+
+
+def test_long_listings_have_pages_and_a_bucket_can_be_deleted_with_them(console, page, node):
+    fill_bucket(node, "many", {f"{number:03}": b"" for number in range(103)})
+    console.visit("/objects/many")
+    expect(page.locator("a.entry")).to_have_count(100)
+    console.press("Next")
+    expect(page.locator("a.entry")).to_have_text(["100", "101", "102"])
+    page.get_by_role("searchbox").fill("05")
+    expect(page.locator("a.entry")).to_have_count(10)
+
+    send_s3(node.state, "PUT", "many", query={"versioning": ""}, body=VERSIONING)
+    send_s3(node.state, "DELETE", "many", "000")
+    send_s3(node.state, "POST", "many", "open", query={"uploads": ""})
+    console.visit("/buckets")
+    choose(page, "many", "Delete")
+    page.get_by_label("Type the name").fill("many")
+    console.press("Delete bucket")
+    expect(page.get_by_role("alert")).to_contain_text("not empty")
+    page.get_by_label("Delete all objects").check()
+    submit(console, "Delete bucket")
+    with pytest.raises(S3Refusal, match="NoSuchBucket"):
+        read(node, "many")
+
+
+def test_forms_write_the_settings_of_a_bucket(console, page, node):
+    fill_bucket(node, "site", {})
+    tagged = b"<Rule><ID>old</ID><Status>Enabled</Status><Filter><Tag><Key>a</Key><Value>b</Value></Tag></Filter><Expiration><Days>9</Days></Expiration></Rule>"
+    lifecycle = b"<LifecycleConfiguration>%b</LifecycleConfiguration>" % tagged
+    send_s3(node.state, "PUT", "site", query={"lifecycle": ""}, body=lifecycle)
+    console.visit("/buckets/site/lifecycle")
+    choose(page, "rule 1", "Edit")
+    page.get_by_label("Prefix").fill("<logs>/")
+    submit(console, "Save")
+    rule = read(node, "site", lifecycle="").xml().find("Rule")
+    paths = ["Filter/And/Prefix", "Filter/And/Tag/Value", "Expiration/Days"]
+    assert list(map(rule.findtext, paths)) == ["<logs>/", "b", "9"]
+
+    console.visit("/buckets/site/permissions")
+    console.press("Add a policy")
+    page.get_by_label("Policy document").fill("{}")
+    expect(page.get_by_text("Statement must be a list")).to_be_visible()
+    console.press("Add to the policy")
+    expect(page.get_by_text("This policy makes the bucket public")).to_be_visible()
+    submit(console, "Save")
+    expect(page.get_by_text("This bucket is public.")).to_be_visible()
+    console.press("Add a rule")
+    page.get_by_label("Origins").fill("https://a.test, https://b.test")
+    submit(console, "Save")
+    assert len(read(node, "site", cors="").xml().findall("CORSRule/AllowedOrigin")) == 2
+    expect(page.get_by_text("https://a.test")).to_be_visible()
+    console.check("bucket-permissions")
+
+    console.visit("/buckets/site/settings")
+    for button, label, value, confirm in [
+        ("Turn on versioning", None, None, "Turn on"),
+        ("Change the encryption", "SSE-S3", None, "Save"),
+        ("Change Object Lock", "Governance mode", None, "Turn on"),
+        ("Change the quota", "Size", "1.5", "Save"),
+    ]:
+        console.press(button)
+        if label:
+            control = page.get_by_role("dialog").get_by_label(label)
+            control.fill(value) if value else control.check()
+        submit(console, confirm)
+    expect(page.get_by_text("0 B of 1.5 GiB")).to_be_visible()
+    assert b"AES256" in read(node, "site", encryption="").body
+    assert b"<Days>30</Days>" in read(node, "site", **{"object-lock": ""}).body
+    console.visit("/buckets")
+    expect(page.get_by_role("link", name="site Public")).to_be_visible()
+    console.check("buckets")
+
+
+def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console, page, node):
+    fill_bucket(node, "team", {"notes": b"text"})
+    fill_bucket(node, "private", {})
+    console.visit("/access/policies")
+    console.press("Create policy")
+    page.get_by_label("Name", exact=True).fill("read-team")
+    page.get_by_label("Bucket", exact=True).fill("team")
+    console.press("Add to the policy")
+    expect(page.get_by_text("The policy is valid.")).to_be_visible()
+    submit(console, "Create policy")
+    console.visit("/access/groups")
+    console.press("Add group")
+    page.get_by_label("Name").fill("readers")
+    page.get_by_label("read-team").check()
+    submit(console, "Add group")
+    console.visit("/access/users")
+    console.press("Add user")
+    page.get_by_label("Name").fill("ann")
+    page.get_by_label("Password").fill("first password")
+    submit(console, "Add user")
+    choose(page, "ann", "Groups")
+    page.get_by_label("readers").check()
+    submit(console, "Save")
+    expect(page.get_by_role("cell", name="readers")).to_be_visible()
+    console.check("access")
+
+    console.press("Sign out")
+    console.submit_password("ann", "first password")
+    expect(page.locator("a.entry")).to_have_text(["team"])
+    console.visit("/objects/private")
+    expect(page.get_by_text("You are not allowed to see this")).to_be_visible()
+    console.visit("/access")
+    console.press("Change password")
+    type_into_form(page, "first password", "second password", "second password")
+    expect(page.get_by_text("Your password is changed.")).to_be_visible()
+    console.press("Create access key")
+    submit(console, "Create")
+    key = page.get_by_role("textbox", name="Access key").input_value()
+    assert [
+        (one.access_key, one.user) for one in send_request(node.state, iam.ListAccessKeys())
+    ] == [(key, "ann")]
