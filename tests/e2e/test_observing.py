@@ -200,7 +200,8 @@ def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
     run(node, "user", "password", "bob", "--password-file", str(tmp_path / "password"))
     secrets = [node.secret_key, password, WEBHOOK_TOKEN, "hidden", cluster.token()]
     secrets.append(json.loads(run(node, "key", "create", "bob", "--json"))["secret_key"])
-    link = run(node, "share", "seen", "all/0").strip()
+    assert ask(cluster, 0, "PUT", "/seen/shared") == 200
+    link = run(node, "share", "seen", "shared").strip()
     urllib.request.urlopen(link).close()
     secrets += re.findall(r"(?:Signature|Security-Token)=([^&]+)", link)
     with closing(connect_to(node.admin_url, 60)) as connection:
@@ -218,7 +219,7 @@ def test_no_secret_is_in_a_bundle_or_an_audit_log(cluster, collector, tmp_path):
     assert all(text in bundled for text in ("admin:SetPassword", "listening", "audit.webhook"))
     wait_until(lambda: any(one.get("action") == "admin:GetDiagnosis" for one in collector.records))
     assert collector.tokens == {f"Bearer {WEBHOOK_TOKEN}"}
-    assert audited(node, action="admin:SignIn")[0]["status"] == 200
+    assert audited(node, action="admin:StartSession")[0]["status"] == 200
     written = (
         bundled
         + json.dumps(collector.records)
