@@ -48,8 +48,8 @@ def diagnosis_operation(find_config: Callable[[], Config]) -> AdminOperation[Get
     async def diagnose(context: AdminContext, request: GetDiagnosis) -> Diagnosis:
         node = context.node
         answers, silent = await context.ask_nodes(request, partial(_examine, node, find_config()))
-        findings = [finding for answer in answers.values() for finding in answer.findings]
-        systems = [system for answer in answers.values() for system in answer.nodes]
+        findings = [finding for name in sorted(answers) for finding in answers[name].findings]
+        systems = [system for name in sorted(answers) for system in answers[name].nodes]
         if context.caller.via:
             return Diagnosis(findings, systems)
         findings += [*compare_systems(systems, silent), *await _examine_cluster(node)]
