@@ -1,7 +1,7 @@
 """A client of any S3 server, which streams bodies and sends keys exactly as they are.
 
-It uses httpcore rather than httpx, because httpx would normalise a key such as "a/../b" and decode compressed objects.
-It does not use the pool of httpcore, whose cost for each request grows with the square of the number of connections.
+It uses httpcore2 rather than httpx2, which would normalise a key such as "a/../b" and decode compressed objects. It
+keeps its own idle connections, because the library's pool polls all of them for each request.
 """
 
 import base64
@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from urllib.parse import quote, urlsplit
 
 import attrs
-import httpcore
+import httpcore2
 import trio
 
 from s3.errors import S3Error
@@ -64,7 +64,7 @@ class RemoteResponse:
     body: AsyncIterator[bytes]
 
 
-class _Connection(httpcore.AsyncHTTP11Connection):
+class _Connection(httpcore2.AsyncHTTP11Connection):
     READ_NUM_BYTES = 1 << 20  # with the default of 64 KiB, a large body takes four times the CPU
 
 
@@ -139,7 +139,7 @@ class RemoteS3:
             raise RemoteError(self.url, 200, "MalformedXML", "this is not a response of S3")
         return found
 
-    async def _connection(self, origin: httpcore.Origin) -> _Connection:
+    async def _connection(self, origin: httpcore2.Origin) -> _Connection:
         """Returns an idle connection, or else a new one. It closes itself if a request fails."""
         while self._idle:
             connection = self._idle.pop()
@@ -147,12 +147,12 @@ class RemoteS3:
                 return connection
             await connection.aclose()
         host = origin.host.decode()
-        stream = await httpcore.TrioBackend().connect_tcp(host, origin.port, _CONNECT_SECONDS)
+        stream = await httpcore2.TrioBackend().connect_tcp(host, origin.port, _CONNECT_SECONDS)
         if origin.scheme == b"https":
             stream = await stream.start_tls(self.tls, host, _CONNECT_SECONDS)
         return _Connection(origin, stream, keepalive_expiry=_IDLE_SECONDS)
 
-    def _signed(self, request: RemoteRequest) -> httpcore.Request:
+    def _signed(self, request: RemoteRequest) -> httpcore2.Request:
         url, headers, payload = urlsplit(self.url), dict(request.headers), UNSIGNED_PAYLOAD
         if isinstance(request.body, bytes):
             payload = hashlib.sha256(request.body).hexdigest()
@@ -181,9 +181,9 @@ class RemoteS3:
             payload=payload,
         )
         target = f"{path}?{query}" if query else path
-        return httpcore.Request(
+        return httpcore2.Request(
             request.method,
-            httpcore.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),
+            httpcore2.URL(scheme=url.scheme, host=url.hostname or "", port=url.port, target=target),
             headers=items,
             content=request.body,
             extensions={"timeout": _TIMEOUTS},
@@ -212,7 +212,7 @@ class RemoteS3:
 def _network_errors(server: str) -> Iterator[None]:
     try:
         yield
-    except (httpcore.NetworkError, httpcore.TimeoutException, httpcore.ProtocolError) as error:
+    except (httpcore2.NetworkError, httpcore2.TimeoutException, httpcore2.ProtocolError) as error:
         reason = str(error) or str(error.__cause__ or "")
         raise RemoteError(server, 0, type(error).__name__, reason) from error
 

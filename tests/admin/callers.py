@@ -6,7 +6,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-import httpx
+import httpx2
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
@@ -19,7 +19,7 @@ CONSOLE = {"X-Storectl-Console": "1"}
 LISTENING = ("--admin-listen", "127.0.0.1:0")
 
 
-class Signature(httpx.Auth):
+class Signature(httpx2.Auth):
     requires_request_body = True
 
     def __init__(self, access_key: str, secret_key: str) -> None:
@@ -34,27 +34,27 @@ class Signature(httpx.Auth):
 
 def connect(
     node: NodeProcess, verify: ssl.SSLContext | None = None, *, keep_alive: bool = False, **options
-) -> httpx.Client:
+) -> httpx2.Client:
     """Returns a client for paths below /api/v1. It needs to be closed only with `keep_alive`."""
-    return httpx.Client(
+    return httpx2.Client(
         base_url=f"{node.admin_url}/api/v1",
         verify=verify or trusting_context(),
-        limits=httpx.Limits(max_keepalive_connections=int(keep_alive)),
+        limits=httpx2.Limits(max_keepalive_connections=int(keep_alive)),
         timeout=120,
         trust_env=False,
         **options,
     )
 
 
-def as_root(node: NodeProcess) -> httpx.Client:
+def as_root(node: NodeProcess) -> httpx2.Client:
     return connect(node, auth=Signature(node.access_key, node.secret_key))
 
 
-def with_token(node: NodeProcess, token: str) -> httpx.Client:
+def with_token(node: NodeProcess, token: str) -> httpx2.Client:
     return connect(node, headers={"Authorization": f"Bearer {token}"})
 
 
-def signed_in(node: NodeProcess, **form: str) -> httpx.Client:
+def signed_in(node: NodeProcess, **form: str) -> httpx2.Client:
     """Returns a client that behaves like the console. By default it signs in with the root key pair."""
     client = connect(node, headers=CONSOLE)
     form = form or {"access_key": node.access_key, "secret_key": node.secret_key}
@@ -62,7 +62,7 @@ def signed_in(node: NodeProcess, **form: str) -> httpx.Client:
     return client
 
 
-def change(client: httpx.Client, path: str, **fields):
+def change(client: httpx2.Client, path: str, **fields):
     """Executes an operation that has to succeed, and returns its response."""
     response = client.post(path, json=fields)
     assert response.status_code == 200, response.text

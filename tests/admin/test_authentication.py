@@ -5,7 +5,7 @@ import signal
 import ssl
 import time
 
-import httpx
+import httpx2
 import pytest
 from botocore.auth import S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
@@ -182,6 +182,6 @@ def test_a_new_certificate_is_served_after_a_reload(node, certificates):
         try:
             assert connect(node, trusting_new).get("/drives").status_code == 401
             return
-        except httpx.ConnectError:
+        except httpx2.ConnectError:
             assert time.monotonic() < deadline
             time.sleep(0.05)

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-import httpx
+import httpx2
 import pytest
 
 from tests.admin.callers import CONSOLE
@@ -101,7 +101,7 @@ def sign_in_as_printed(said: str) -> None:
     url = re.findall(r"console +(http://\S+)", said)[-1]
     user, password = re.search(r"sign in as (\S+) with the password (\S+)", said).groups()
     form = {"user": user, "password": password}
-    response = httpx.post(
+    response = httpx2.post(
         f"{url}/api/v1/session", json=form, headers=CONSOLE, timeout=SECONDS, trust_env=False
     )
     assert "admin:ReplaceDrive" in response.json()["actions"]

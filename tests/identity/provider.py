@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
+import httpx2
 
 from tests.e2e.client import trusting_context
 from tests.e2e.cluster import free_port
@@ -19,9 +19,9 @@ class ProviderProcess:
         self._log, self._port, self._process = log, free_port(), None
         self.issuer = f"http://127.0.0.1:{self._port}"
         self.expired_issuer = f"http://localhost:{self._port}"
-        self.http = httpx.Client(
+        self.http = httpx2.Client(
             verify=trusting_context(),
-            limits=httpx.Limits(max_keepalive_connections=0),
+            limits=httpx2.Limits(max_keepalive_connections=0),
             timeout=120,
             trust_env=False,
         )
@@ -48,9 +48,9 @@ class ProviderProcess:
     def set_claims(self, subject: str, **claims) -> None:
         self.http.put(f"{self.issuer}/users/{subject}", json=claims).raise_for_status()
 
-    def authorize(self, url: str, subject: str) -> httpx.URL:
+    def authorize(self, url: str, subject: str) -> httpx2.URL:
         """Signs in at an authorization URL, and returns where the provider sends the browser."""
-        return httpx.URL(self.http.post(url, data={"sub": subject}).headers["location"])
+        return httpx2.URL(self.http.post(url, data={"sub": subject}).headers["location"])
 
     def id_token(self, subject: str, audience: str, issuer: str = "") -> str:
         """Returns the ID token that the provider gives to the client `audience`."""
@@ -60,7 +60,7 @@ class ProviderProcess:
             "response_type": "code",
             "scope": "openid email profile",
         }
-        url = httpx.URL(f"{issuer}/oauth2/authorize", params=query)
+        url = httpx2.URL(f"{issuer}/oauth2/authorize", params=query)
         form = back | {
             "grant_type": "authorization_code",
             "code": self.authorize(url, subject).params["code"],

@@ -5,7 +5,7 @@ import hmac
 import json
 import time
 
-import httpx
+import httpx2
 import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
@@ -195,7 +195,7 @@ def test_settings_that_are_unsafe_or_useless_are_refused(node, changes, problem)
 
 def begin_sign_in(node):
     visitor = connect(node, headers=CONSOLE)
-    return visitor, httpx.URL(visitor.get("/oidc/corp/start").headers["location"])
+    return visitor, httpx2.URL(visitor.get("/oidc/corp/start").headers["location"])
 
 
 def failure_of(visitor, callback):
@@ -256,7 +256,7 @@ def test_a_browser_signs_in_through_a_provider_on_another_site(node, provider, c
 
 
 def test_a_provider_that_goes_down_and_returns_with_a_new_key(node, provider):
-    http = httpx.Client(base_url=node.endpoint, timeout=120, trust_env=False)
+    http = httpx2.Client(base_url=node.endpoint, timeout=120, trust_env=False)
 
     def ask(token):  # on one connection, and so of one process
         return http.post(

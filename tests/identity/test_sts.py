@@ -2,7 +2,7 @@
 
 import json
 
-import httpx
+import httpx2
 import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
@@ -112,7 +112,7 @@ def test_what_cannot_be_honored_is_refused_with_the_codes_of_sts(node, sts):
 
 
 def test_the_signature_must_cover_the_session_policy(node, sts):
-    http, narrow = connect(node), str(httpx.QueryParams(Action="AssumeRole", Policy=OPEN))
+    http, narrow = connect(node), str(httpx2.QueryParams(Action="AssumeRole", Policy=OPEN))
     for headers in ({}, {"X-Amz-Content-SHA256": "UNSIGNED-PAYLOAD"}):
         request = AWSRequest("POST", f"{node.endpoint}/", headers, narrow)
         SigV4Auth(Credentials("app", "minioadmin"), "sts", "us-east-1").add_auth(request)

@@ -15,7 +15,7 @@ from cluster.base.errors import ConfigError
 from cluster.state.config import Config
 
 if TYPE_CHECKING:
-    import httpx
+    import httpx2
 
 _WEBHOOK_SECONDS = 10.0
 _REFUSED_FOR_GOOD = frozenset({400, 413, 422})  # the same batch would be refused again
@@ -136,22 +136,22 @@ class AuditWebhook:
 
     def __init__(self, url: str, token_file: str) -> None:
         self._url, self._token_file = url, token_file
-        self._client: httpx.Client | None = None
+        self._client: httpx2.Client | None = None
 
     def write(self, lines: bytes) -> None:
         """See AuditTarget. No error contains the URL's path or query, which may hold a secret."""
-        import httpx  # noqa: PLC0415 - nodes without a webhook need not load it
+        import httpx2  # noqa: PLC0415 - nodes without a webhook need not load it
 
         host, headers = urlsplit(self._url).netloc, {"content-type": "application/x-ndjson"}
         if self._token_file:
             headers["authorization"] = _read_authorization(self._token_file)
         if self._client is None:
-            self._client = httpx.Client(timeout=_WEBHOOK_SECONDS)
+            self._client = httpx2.Client(timeout=_WEBHOOK_SECONDS)
         try:
             with self._client.stream("POST", self._url, content=lines, headers=headers) as response:
                 # Reading to the end keeps the connection for the next batch, but that must not take for ever.
                 deque(islice(response.iter_raw(), 4), maxlen=0)
-        except (httpx.HTTPError, httpx.InvalidURL) as error:
+        except (httpx2.HTTPError, httpx2.InvalidURL) as error:
             raise OSError(f"{host}: {type(error).__name__}: {error}") from error
         if not response.is_success:
             kind = BatchRefusedError if response.status_code in _REFUSED_FOR_GOOD else OSError

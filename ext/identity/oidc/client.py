@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote_plus
 
-import httpx
+import httpx2
 import msgspec
 import trio
 
@@ -172,7 +172,7 @@ class ProviderClient:
         try:
             with trio.fail_after(_REQUEST_SECONDS):
                 async with (
-                    httpx.AsyncClient(verify=self._tls, auth=basic, headers=headers) as client,
+                    httpx2.AsyncClient(verify=self._tls, auth=basic, headers=headers) as client,
                     client.stream(method, url, data=form) as response,
                 ):
                     async for data in response.aiter_raw():
@@ -182,7 +182,7 @@ class ProviderClient:
             answer = json.loads(body)
         except trio.TooSlowError:
             raise ProviderError(f"{url} does not answer") from None
-        except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+        except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
             raise ProviderError(
                 f"{url} cannot be reached: {str(error) or type(error).__name__}"
             ) from None
