@@ -108,7 +108,7 @@ def rpc_seeds():
     for reply in REPLIES:
         answers = rpc.Answers((rpc.Answer(0, None, pack_reply(reply)),))
         yield rpc.REPLIES.encode(rpc.ReplyMessage(HEADER, answers))
-    yield rpc.STAGES.encode(rpc.StageBlocks((4,), (b"crc!",)))
+    yield rpc.STAGES.encode(rpc.StageBlocks((4,), b"crc!"))
     yield rpc.STAGES.encode(rpc.StageClose(ID))
 
 
