@@ -1,6 +1,7 @@
 """Signing in, permissions, the keyboard, hostile names, and the pages that one node is enough for."""
 
 import contextlib
+import json
 import re
 
 import pytest
@@ -68,7 +69,7 @@ def test_users_see_only_what_they_may_use(console, node):
     assert not {"Logs", "Settings"} & set(navigation(console).all_inner_texts())
     console.visit("/logs")
     expect(page.get_by_text("You are not allowed to see this")).to_be_visible()
-    console.check("denied")
+    console.save_picture("denied")
 
     send_request(node.state, iam.DetachPolicy("bob", "watching"))
     page.reload()
@@ -113,6 +114,25 @@ def test_the_settings_in_force_can_be_searched(console, node):
     page.get_by_role("searchbox").fill("min_free_mib")
     expect(page.get_by_role("definition")).to_have_text("0The default is 1024.")
     assert re.search(r"drive.min_free_mib +0\n", node.storectl("config", "in-force").stdout)
+
+    console.visit("/settings?view=checks")
+    expect(page.get_by_role("row", name="clocks")).to_contain_text("Passed")
+    console.check("checks")
+
+
+def test_a_scrub_shows_a_damaged_shard_among_the_errors_of_its_drive(console, node):
+    with contextlib.closing(Client(node.endpoint, node.access_key, node.secret_key)) as client:
+        client.ask("PUT", "/scrubbed")
+        client.ask("PUT", "/scrubbed/key", bytes(1_000_000))
+    node.wait_for_shards("/scrubbed/key")
+    (shard,) = (path for path in node.drive(3).glob("shards/**/*") if path.is_file())
+    shard.write_bytes(shard.read_bytes().replace(bytes(1000), b"\1" * 1000, 10))
+    console.sign_in(node)
+    console.visit("/nodes")
+    console.page.get_by_role("button", name="drive3").click()
+    expect(console.page.get_by_role("dialog")).to_contain_text("There is none in the recent log")
+    console.press("Scrub now")
+    expect(console.page.get_by_role("dialog")).to_contain_text("ShardDamaged")
 
 
 def test_the_keyboard_is_enough_and_updates_keep_the_focus(console, node):
@@ -163,3 +183,11 @@ def test_files_are_revalidated_and_nothing_else_is_served(node):
         "/static/",
     ):
         assert get(path)[0] == 404
+
+
+def test_the_console_asks_only_for_permissions_that_exist(node):
+    """A misspelt action would hide its button from everyone."""
+    with contextlib.closing(Client(node.admin_url, node.access_key, node.secret_key)) as client:
+        allowed = json.loads(client.ask("GET", "/api/v1/caller")[-1])["actions"]
+    scripts = "".join(path.read_text() for path in STATIC_DIRECTORY.rglob("*.js"))
+    assert set(re.findall(r'"(admin:\w+)"', scripts)) <= set(allowed)

@@ -12,6 +12,7 @@ const rough = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const dateAndTime = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const day = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 const clock = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
 /** Compares two names for sorting, so that "drive2" comes before "drive10". */
@@ -57,6 +58,11 @@ export function formatDuration(seconds) {
 /** Formats a time, in milliseconds since the epoch or as a Date, in the browser's time zone. */
 export function formatTime(time) {
   return time == null ? UNKNOWN : dateAndTime.format(time);
+}
+
+/** Formats a date without its year, such as "26 Dec". */
+export function formatDay(time) {
+  return time == null ? UNKNOWN : day.format(time);
 }
 
 /** Formats the time of day with seconds, such as "14:03:59". */

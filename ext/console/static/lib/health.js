@@ -94,6 +94,7 @@ function outageVerdict(status, faults) {
   const { objects, may_be_more: mayBeMore } = status.unreadable;
   const which = status.sets.length > 1 ? "some objects" : "objects";
   if (status.tolerates.read_drives === -1) {
+    if (!refusing.length) return outage("Data unreadable", "some objects cannot be read");
     return outage(
       status.has_quorum ? "Unavailable" : "No quorum",
       `${which} can be neither read nor written`,

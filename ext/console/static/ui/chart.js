@@ -1,11 +1,10 @@
 // A line chart over time. Pointing at it, or the arrow keys, show the values at one time.
 
 import { fill, h, svg } from "../lib/dom.js";
-import { formatClock } from "../lib/format.js";
+import { formatClock, formatDay } from "../lib/format.js";
 
 const [WIDTH, HEIGHT] = [1000, 100]; // of the drawing, which is stretched to fit
 const DAY_MS = 86_400_000;
-const day = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
 const cursor = h("div.chart-cursor", { popover: "manual", role: "status" });
 
 /**
@@ -20,7 +19,7 @@ export function timeChart({ label, points, series, format, binary, least = 1, ..
   const { from = points[0]?.time_ms ?? 0, to = points.at(-1)?.time_ms ?? 0 } = range;
   const shown = points.filter((point) => point.time_ms >= from);
   const top = roundUp(Math.max(least, ...series.flatMap((one) => shown.map(one.value))), binary);
-  const formatTime = to - from > 1.5 * DAY_MS ? day.format : formatClock;
+  const formatTime = to - from > 1.5 * DAY_MS ? formatDay : formatClock;
   const place = (point) => (to > from ? Math.min(1, (point.time_ms - from) / (to - from)) : 1);
   const chart = { points: shown, series, format, formatTime, place };
   const line = (one) => drawSeries(one, shown, place, top);
@@ -70,8 +69,9 @@ function drawSeries({ value, tone }, points, place, top) {
   const drawn = runs.filter((run) => run.length);
   const line = (run) => `M${run.join("L")}h0`; // "h0" makes a single point visible as a dot
   const area = (run) => `${line(run)}V${HEIGHT}H${run[0][0]}z`;
+  const isFlat = !points.some(value); // no errors should not look like a red line
   return svg(
-    `g.${tone}`,
+    `g.${isFlat ? "neutral" : tone}`,
     svg("path.chart-area", { d: drawn.map(area).join("") }),
     svg("path.chart-line", { d: drawn.map(line).join("") }),
   );

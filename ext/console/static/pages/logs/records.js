@@ -1,7 +1,13 @@
 // Shows the records of `GET /feed`: log events, admin operations and S3 requests.
 
 import { h } from "../../lib/dom.js";
-import { formatBytes, formatClock, formatLatency, formatTime } from "../../lib/format.js";
+import {
+  formatBytes,
+  formatClock,
+  formatDay,
+  formatLatency,
+  formatTime,
+} from "../../lib/format.js";
 import { copyButton } from "../../ui/button.js";
 import { openDialog } from "../../ui/dialog.js";
 import { badge, facts } from "../../ui/layout.js";
@@ -16,13 +22,19 @@ export function recordList(records) {
 /** Returns one item of a `recordList`. */
 export function recordItem(record) {
   const { tone, mark, title, detail } = summarize(record);
+  const time = new Date(record.time);
+  const isToday = time.toDateString() === new Date().toDateString();
   return h(
     "li",
     { "data-key": `${record.node_name} ${record.time} ${title}` },
     h(
       "button.record",
       { type: "button", onclick: () => showRecord(record, title) },
-      h("time.muted", { datetime: record.time }, formatClock(new Date(record.time))),
+      h(
+        "time.muted",
+        { datetime: record.time, title: formatTime(time) },
+        isToday ? formatClock(time) : formatDay(time),
+      ),
       h("span.record-mark", badge(tone, mark)),
       h("span.record-node.muted", record.node_name),
       h("span.record-text", h("strong", title), " ", h("span.muted", detail)),
@@ -85,7 +97,7 @@ function showRecord(record, title) {
     title,
     kind: "drawer",
     body: facts([
-      ["time", `${formatTime(new Date(time))} (${time})`],
+      ["time", [formatTime(new Date(time)), h("span.hint.mono", time)]],
       ...present({ ...others, ...fields }).map(row),
     ]),
     footer: copyButton(JSON.stringify(record), { label: "Copy as JSON" }),

@@ -48,7 +48,7 @@ export function repairCard({ status, drives }) {
         pauseButton(paused),
       ],
     },
-    status.unreadable.objects > 0 && unreadableBanner(status.unreadable),
+    unreadableBanner(status),
     working.length ? working.map(progress) : emptyState(idle),
   );
 }
@@ -136,13 +136,17 @@ function throttle(limit) {
   });
 }
 
-function unreadableBanner({ objects, may_be_more: mayBeMore }) {
+function unreadableBanner({
+  unreadable: { objects, may_be_more: mayBeMore },
+  has_quorum: hasQuorum,
+}) {
+  if (!objects && !(mayBeMore && hasQuorum)) return null;
+  const count = objects
+    ? `${mayBeMore ? "At least " : ""}${plural(objects, "object")} cannot be read`
+    : "Some objects may be unreadable";
   return banner(
     "danger",
-    h(
-      "p",
-      `${mayBeMore ? "At least " : ""}${plural(objects, "object")} cannot be read until more drives return.`,
-    ),
+    h("p", `${count} until more drives return.`),
     may("admin:GetRepairStatus") && button("List them", { kind: "small", onclick: showUnreadable }),
   );
 }
@@ -159,7 +163,12 @@ async function showUnreadable() {
     kind: "wide",
     body: [
       h("p", "If their drives are permanently lost, upload these objects again or delete them."),
-      table({ label: "Unreadable objects", columns, rows: lost }),
+      table({
+        label: "Unreadable objects",
+        columns,
+        rows: lost,
+        empty: emptyState({ title: "None was found" }),
+      }),
       !isComplete && h("p.hint", "There may be more, because the search was cut short."),
     ],
   });

@@ -30,6 +30,7 @@ export function showDrive(drive, snapshot) {
 
 function details(drive, status, dialog) {
   const { tone, label } = driveState(drive, status.nodes);
+  const isReachable = drive.path.startsWith("/");
   const actionButton = ({ label: text, onclick, ...options }) =>
     button(text, { ...options, onclick: async () => (await onclick()) && dialog.close() });
   return [
@@ -37,7 +38,7 @@ function details(drive, status, dialog) {
     drive.reason && banner(tone, message(drive.reason)),
     facts([
       ["State", badge(tone, label)],
-      drive.path.startsWith("/") && ["Path", h("span.mono", drive.path)],
+      isReachable && ["Path", h("span.mono", drive.path)],
       [
         "Position",
         drive.set === null ? "In no erasure set" : `${drive.position} of set ${drive.set}`,
@@ -49,7 +50,12 @@ function details(drive, status, dialog) {
       h("h3", "Recent errors"),
       drive.errors.length
         ? recordList(drive.errors.slice(0, ERRORS_SHOWN))
-        : h("p.muted", "The recent log of its node has none, or the node does not answer."),
+        : h(
+            "p.muted",
+            isReachable
+              ? "There is none in the recent log of its node."
+              : "They are in the log of its node, which does not answer.",
+          ),
     ],
   ];
 }
@@ -75,7 +81,7 @@ function figures(drive, now) {
     [
       "Repair",
       isUnderRepair(drive)
-        ? [h("p", describeRepair(drive)), repairMeter(drive)]
+        ? h("div.progress", describeRepair(drive), repairMeter(drive))
         : "Nothing is missing",
     ],
     ["Scrub", describeScrub(scrub, now)],

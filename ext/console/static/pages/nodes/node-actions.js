@@ -57,10 +57,7 @@ export async function addNode() {
         "Save this token on the new machine, in a file that only its owner can read. It is not shown again.",
       ),
       h("pre", created.token),
-      h(
-        "p",
-        "Then start the node with its own drives and address, and with the same root keys as the others:",
-      ),
+      h("p", "Then start the node, with its own drives and address:"),
       h("pre", command),
     ],
     footer: copyButton(created.token, { label: "Copy the token", kind: "primary" }),
@@ -109,7 +106,9 @@ async function retireNode(node) {
   return planDialog({
     title: `Retire node ${node.name}`,
     async plan() {
-      const { positions, degraded_sets: degraded } = await api.get("/node/retire", target);
+      const plan = await api.get("/node/retire", target);
+      if (plan.is_empty) throw new ApiError(409, "This node holds no data, so it can be removed.");
+      const { positions, degraded_sets: degraded } = plan;
       return [
         h(
           "p",

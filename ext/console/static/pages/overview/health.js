@@ -74,7 +74,7 @@ function capacityFigure(status) {
       "Free for objects",
       formatBytes(space.free),
       meter(used, { label: "Used space", tone: usageTone(used) }),
-      h("p.hint", `of ${formatBytes(space.total)} after erasure coding`),
+      h("p.hint", `of ${formatBytes(space.total)} after parity`),
     ),
   );
 }
