@@ -16,6 +16,11 @@ from s3.protocol.messages import Headers, RequestHead, decode_header
 
 _PLAIN = f"{string.ascii_letters}{string.digits}-_.~"  # characters that need no encoding
 _PLAIN_PATH = f"{_PLAIN}/".encode()
+# The beginnings of the names of the headers that S3 clients set.
+_OF_CLIENTS = (
+    b"accept", b"amz-sdk-", b"cache-control", b"content-", b"date", b"expect", b"expires", b"host", b"if-", b"range",
+    b"transfer-encoding", b"user-agent", b"x-amz-",
+)  # fmt: skip
 
 
 class _Signed(Protocol):
@@ -60,6 +65,19 @@ def canonical_request(head: RequestHead, signed: _Signed, *, sort_values: bool =
             signed.payload,
         )
     )
+
+
+def without_foreign_values(head: RequestHead) -> RequestHead:
+    """Returns a head that may be shown to its sender, with only the values of the headers that S3 clients set.
+
+    A browser or a proxy adds headers that the sender must not learn, such as the console's cookie. Anyone can name them
+    in SignedHeaders.
+    """
+    items = (
+        (name, value if name.startswith(_OF_CLIENTS) else b"(hidden)")
+        for name, value in head.headers.items
+    )
+    return replace(head, headers=Headers(items))
 
 
 def canonical_path(path: bytes) -> str:

@@ -17,7 +17,12 @@ from msgspec.structs import replace
 from cluster.base.cache import MIB, memoize
 from s3.errors import S3Error
 from s3.protocol.messages import Headers, RequestHead
-from s3.signatures.canonical import canonical_query, canonical_request, canonical_variants
+from s3.signatures.canonical import (
+    canonical_query,
+    canonical_request,
+    canonical_variants,
+    without_foreign_values,
+)
 
 ALGORITHM = "AWS4-HMAC-SHA256"
 UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD"
@@ -275,7 +280,7 @@ def verify(
     if secret is None:
         raise S3Error("InvalidAccessKeyId", AWSAccessKeyId=signed.scope.access_key)
     if not equal:
-        canonical = canonical_request(head, signed)
+        canonical = canonical_request(without_foreign_values(head), signed)
         to_sign = _string_to_sign(canonical, signed)
         raise S3Error(
             "SignatureDoesNotMatch",
