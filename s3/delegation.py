@@ -19,7 +19,7 @@ from s3.browsers.inert import PREVIEW_TYPES, inert_headers
 from s3.buckets.lookup import BucketLookup
 from s3.buckets.ownership import bucket_owner_id
 from s3.errors import S3Error, invalid_argument
-from s3.policies.language import EVERYTHING
+from s3.policies.language import EVERYTHING, Grants, Statements, allow_everywhere, parse_policy
 from s3.protocol.messages import Headers, RequestBody, RequestHead, Response
 from s3.request import Context, Identity
 from s3.service import S3Service
@@ -140,7 +140,13 @@ class DelegatedS3:
         if account_id == identity.owner_id:
             return identity
         return Identity(
-            access_key=identity.access_key, owner=account, owner_id=account_id, grants=EVERYTHING
+            access_key=identity.access_key,
+            owner=account,
+            owner_id=account_id,
+            grants=_keep_restrictions(identity.grants),
+            claims=identity.claims,
+            parent_key=identity.parent_key,
+            acting_user=identity.user,
         )
 
     async def _find_account(self, call: S3Call, identity: Identity) -> tuple[str, str]:
@@ -155,6 +161,13 @@ class DelegatedS3:
         if account_id is None:
             raise invalid_argument("account", call.account, "There is no such account.")
         return call.account, account_id
+
+
+def _keep_restrictions(own: Grants) -> Grants:
+    """Returns the grants of a root user, less what the caller's policies deny, and what its key or session excludes."""
+    denials = own.statements.denials()
+    but_denied = Statements((*parse_policy(allow_everywhere("s3:*")), *denials))
+    return Grants(everything=True, limits=(*own.limits, but_denied) if denials else own.limits)
 
 
 def local_caller(name: str) -> S3Caller:

@@ -12,7 +12,7 @@ from cluster.objects.read.get import ReadyBytes
 from s3.browsers.inert import safe_file_name
 from s3.delegation import DelegatedS3, S3Caller, local_caller, send_body
 from s3.errors import S3Error
-from s3.policies.language import EVERYTHING, grants_of
+from s3.policies.language import EVERYTHING, grants_of, limit_grants
 from s3.protocol.messages import Headers, RequestHead, Response
 from s3.request import Context, Identity
 from s3.service import S3Service, S3ServiceSettings
@@ -23,8 +23,12 @@ from tests.s3.test_service import FixedHealth, OneKey
 LOCAL = local_caller("uid=0")
 
 
-def user(*statements, owner="root", **facts):
-    grants = grants_of((json.dumps({"Version": "2012-10-17", "Statement": statements}),))
+def policy(*statements):
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def user(*statements, owner="root", limits=(), **facts):
+    grants = limit_grants(grants_of((policy(*statements),)), limits)
     identity = Identity(access_key="AK", owner=owner, user="ann", grants=grants)
 
     async def identify():
@@ -39,7 +43,12 @@ def allow(action="s3:*", **condition):
 
 
 @pytest.fixture
-async def send():
+def events():
+    return []
+
+
+@pytest.fixture
+async def send(events):
     async def find_id(account, _user):
         return account if account in {"root", "sales"} else None
 
@@ -56,7 +65,7 @@ async def send():
         credentials=OneKey(None),
         health=FixedHealth(),
         rng=random.Random(1),
-        emit=lambda event: None,
+        emit=events.append,
     )
 
     async def send(caller, method, *pairs, body=b"", headers=(), **query):
@@ -68,7 +77,9 @@ async def send():
             headers=Headers(items),
             remote="unused",
         )
-        return await _read(await DelegatedS3(service, context).handle(head, Raw(body), caller))
+        response = await DelegatedS3(service, context).handle(head, Raw(body), caller)
+        response.end(received=len(body), sent=0, is_complete=True)
+        return await _read(response)
 
     assert (await send(LOCAL, "PUT", bucket="photos")).status == 200
     return send
@@ -131,6 +142,28 @@ async def test_acting_as_another_account_needs_its_permission(send):
         (user(allow(), owner="sales"), "sales", 200),
     ]:
         assert (await send(caller, "GET", bucket="orders", account=account)).status == status
+
+
+@pytest.mark.parametrize(
+    "caller",
+    [
+        user(allow(), limits=[policy(allow("s3:ListBucket"))], may_act_as_account=True),
+        user(allow(["s3:Delete*"]) | {"Effect": "Deny"}, may_act_as_account=True),
+    ],
+    ids=["narrowed", "denied"],
+)
+async def test_acting_as_another_account_lifts_no_restriction(send, caller):
+    assert (await send(LOCAL, "PUT", bucket="orders", account="sales")).status == 200
+    assert (await send(caller, "GET", bucket="orders", account="*")).status == 200
+    assert (
+        await send(caller, "DELETE", ("policy", ""), bucket="orders", account="*")
+    ).status == 403
+    assert (await send(caller, "DELETE", bucket="orders", account="*")).status == 403
+
+
+async def test_the_event_names_the_user_who_acts_as_another_account(send, events):
+    await send(user(allow(), may_act_as_account=True), "PUT", bucket="orders", account="sales")
+    assert (events[-1].status, events[-1].account, events[-1].user) == (200, "sales", "ann")
 
 
 @pytest.mark.parametrize("account", ["*", "root"])
