@@ -32,7 +32,7 @@ _VERSION = "2011-06-15"
 _NAMESPACE = f"https://sts.amazonaws.com/doc/{_VERSION}/"
 _SESSION = frozenset({"DurationSeconds", "Policy", "RoleArn", "RoleSessionName"})
 # The parameters of each action. ExternalId concerns only the trust policy of a role.
-_ACTIONS: Mapping[str, frozenset[str]] = {
+STS_ACTIONS: Mapping[str, frozenset[str]] = {
     "AssumeRole": _SESSION | {"ExternalId"},
     "AssumeRoleWithWebIdentity": _SESSION | {"WebIdentityToken"},
     "GetCallerIdentity": frozenset(),
@@ -183,11 +183,11 @@ def _parse_fields(head: RequestHead, form: bytes) -> tuple[str, Mapping[str, str
     if len(fields) < len(pairs):
         raise StsError("InvalidParameterValue", "a parameter is given twice")
     action = fields.pop("Action", "")
-    if action not in _ACTIONS:
-        raise StsError("InvalidAction", f"the Action must be one of {', '.join(_ACTIONS)}")
+    if action not in STS_ACTIONS:
+        raise StsError("InvalidAction", f"the Action must be one of {', '.join(STS_ACTIONS)}")
     if fields.pop("Version", _VERSION) != _VERSION:
         raise StsError("InvalidParameterValue", f"the Version must be {_VERSION}")
-    for name in sorted(fields.keys() - _ACTIONS[action]):
+    for name in sorted(fields.keys() - STS_ACTIONS[action]):
         raise StsError("InvalidParameterValue", f"the parameter {name:.64} is not supported")
     return action, fields
 

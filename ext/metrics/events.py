@@ -3,11 +3,14 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from cluster.admin.api.callers import StartSession
+from cluster.admin.api.providers import SignInWithProvider
 from cluster.admin.service import AdminCall
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import TaskFailed
 from cluster.drives.local.health import DriveTakenOut
 from cluster.membership.monitor import PeerChanged
+from ext.metrics.requests import result_of
 from s3.buckets.expirer import ObjectsExpired
 from s3.http.connection import ResponseBroken, SlowClientDisconnected
 from s3.http.server import ConnectionsRefused
@@ -24,6 +27,12 @@ PEER_OUTAGES = CounterMeter(
 )
 _ADMIN = CounterMeter(
     "admin_operations_total", "Admin operations that have ended.", "action", "status"
+)
+_SIGN_INS = CounterMeter(
+    "sign_ins_total",
+    "Attempts to sign in with a password, a key or a provider that succeeded, were refused or limited, or failed.",
+    "method",
+    "result",
 )
 _BUGS = CounterMeter(
     "internal_errors_total", "Unexpected exceptions. Each is logged as `bug`, with its traceback."
@@ -46,13 +55,22 @@ _EXPIRED_UPLOADS = CounterMeter(
 )
 
 
+def _count_admin_call(event: AdminCall) -> None:
+    _ADMIN.add(1, (event.action, str(event.status)))
+    if event.action == SignInWithProvider.action():
+        _SIGN_INS.add(1, ("provider", result_of(event.status)))
+    elif event.action == StartSession.action():
+        method = "key" if event.caller.name.startswith("key/") else "password"
+        _SIGN_INS.add(1, (method, result_of(event.status)))
+
+
 def _count_expiry(event: ObjectsExpired) -> None:
     _EXPIRED_VERSIONS.add(event.versions)
     _EXPIRED_UPLOADS.add(event.uploads)
 
 
 EVENT_COUNTERS: Mapping[type, Callable[[Any], None]] = {
-    AdminCall: lambda event: _ADMIN.add(1, (event.action, str(event.status))),
+    AdminCall: _count_admin_call,
     ConnectionsRefused: lambda event: _REFUSED.add(event.count),
     DriveTakenOut: lambda event: DRIVE_FAULTS.add(1, (event.drive.hex()[:8], event.path)),
     Failure: lambda _: _BUGS.add(),

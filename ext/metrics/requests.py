@@ -3,6 +3,7 @@
 from cluster.base.meters import CounterMeter, HistogramMeter
 from s3.answered import Answered
 from s3.protocol.router import HEALTH
+from s3.sts import STS_ACTIONS
 
 MAX_LABELLED_BUCKETS = 100
 _UPLOADS = frozenset({"PutObject", "UploadPart"})
@@ -39,6 +40,12 @@ _UPLOAD_SIZE = HistogramMeter(
     "s3_upload_size_bytes",
     "The size of the bodies of successful PutObject and UploadPart requests.",
     bounds=[1024 * 4**power for power in range(12)],
+)
+_STS = CounterMeter(
+    "sts_requests_total",
+    "Requests to STS that succeeded, were refused, or failed.",
+    "action",
+    "result",
 )
 _HEALTH_CHECKS = CounterMeter("health_checks_total", "Requests to the health endpoints.", "status")
 _BUCKET_REQUESTS = CounterMeter(
@@ -77,10 +84,20 @@ def count_request(event: Answered) -> None:
         S3_SENT.add(sent, operation)
     if not event.is_complete:
         _INCOMPLETE.add()
+    if name in STS_ACTIONS:
+        is_provider_down = event.code == "IDPCommunicationError"  # which has the status 400
+        _STS.add(1, (name, "failed" if is_provider_down else result_of(status)))
     if status < 400:
         _count_success(event)
     elif event.code is not None:
         _ERRORS.add(1, (event.code,))
+
+
+def result_of(status: int) -> str:
+    """Returns the label for the HTTP status of an attempt to authenticate. "failed" is not the client's fault."""
+    if status < 400:
+        return "succeeded"
+    return "limited" if status == 429 else "refused" if status < 500 else "failed"
 
 
 def _count_success(event: Answered) -> None:

@@ -20,6 +20,7 @@ from cluster.base.supervision import TaskFailed
 from ext.api import connect_consumers
 from ext.metrics.extension import setup_metrics
 from s3.service import Failure
+from tests.admin.callers import signed_in
 from tests.e2e.client import Client
 from tests.e2e.node import NO_RESERVE, NodeProcess
 from tests.e2e.test_expiry import RULES
@@ -97,6 +98,7 @@ def test_every_metric_of_a_node_changes(tmp_path):
             misbehave,
             damage_shards,
             administer,
+            authenticate,
             kill_gateways,
         ):
             step(node, metrics)
@@ -232,6 +234,20 @@ def administer(node, metrics):
         faults.shift_clock(node.state, 10**10)
     with metrics.expecting(becomes("node_clock_trusted", 1)):
         faults.shift_clock(node.state, 0)
+
+
+def authenticate(node, metrics):
+    with metrics.expecting(
+        rises("sign_ins_total", 1, method="key", result="succeeded"),
+        rises("sign_ins_total", 1, method="password", result="refused"),
+        rises("sign_ins_total", 1, method="provider", result="refused"),
+        rises("sts_requests_total", 1, action="AssumeRoleWithWebIdentity", result="refused"),
+    ):
+        browser = signed_in(node)
+        browser.post("/session", json={"user": "nobody", "password": "a guess"})
+        browser.get("/oidc/invented/callback")
+        form = {"Action": "AssumeRoleWithWebIdentity", "WebIdentityToken": "forged"}
+        assert browser.post(node.endpoint, data=form).status_code == 400
 
 
 def kill_gateways(node, metrics):
