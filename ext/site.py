@@ -39,6 +39,7 @@ class WebCaller:
             must verify it.
         has_quorum: Whether the credential was verified by a quorum, and not by this node alone.
         may: Returns whether the caller's policies allow an action such as "admin:ListDrives".
+        is_denied: Returns whether one of them denies an action, which matters for those that need no Allow.
     """
 
     credential: Credential
@@ -47,6 +48,7 @@ class WebCaller:
     signed_payload: str | None
     has_quorum: bool
     may: Callable[[str], bool]
+    is_denied: Callable[[str], bool]
 
     @property
     def identity(self) -> Identity:
@@ -65,9 +67,13 @@ class WebCaller:
             return f"{action} is accepted only on the node's own machine: run the command there, with --state DIR"
         if kind.audience == "root" and (self.identity.user or self.admin.kind != "key"):
             return f"{action} is accepted only from the root key, or on the node's own machine"
-        if kind.audience != "authenticated" and not self.may(action):
-            return f"no policy allows {self.admin.name} the action {action}"
-        return ""
+        if kind.audience == "authenticated":
+            return (
+                f"a policy denies {self.admin.name} the action {action}"
+                if self.is_denied(action)
+                else ""
+            )
+        return "" if self.may(action) else f"no policy allows {self.admin.name} the action {action}"
 
 
 class AdminSite(Protocol):

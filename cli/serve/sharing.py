@@ -4,6 +4,7 @@ import ipaddress
 import socket
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -56,7 +57,7 @@ def sharing_operations(find_port: Callable[[], S3Port]) -> list[AdminOperation[A
     return [
         AdminOperation(api.CreateShareLink, create_link),
         AdminOperation(api.ListPublicBuckets, _list_public_buckets),
-        AdminOperation(api.ValidatePolicy, _check_policy),
+        AdminOperation(api.ValidatePolicy, partial(_check_policy, trio.CapacityLimiter(1))),
     ]
 
 
@@ -173,11 +174,15 @@ def _is_public(bucket: Bucket) -> bool:
     return without_public(acl) != acl or is_public(s for s in statements if not s.own_account_only)
 
 
-async def _check_policy(context: AdminContext, request: api.ValidatePolicy) -> api.PolicyCheck:
+async def _check_policy(
+    turn: trio.CapacityLimiter, context: AdminContext, request: api.ValidatePolicy
+) -> api.PolicyCheck:
+    """Any user may ask, and thousands of wildcards take tenths of a second, so one thread at a time matches them."""
     try:
         statements = parse_policy(request.document, of_bucket=request.bucket)
     except PolicyError as error:
         return api.PolicyCheck(str(error), [], is_public=False)
     of_admins = [*(one.request.action() for one in context.operations), *ROUTE_ACTIONS, ASSUME_ROLE]
-    unknown = without_effect(statements, [*all_actions(), *(() if request.bucket else of_admins)])
+    actions = [*all_actions(), *(() if request.bucket else of_admins)]
+    unknown = await trio.to_thread.run_sync(without_effect, statements, actions, limiter=turn)
     return api.PolicyCheck(None, list(unknown), is_public(statements))

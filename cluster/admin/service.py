@@ -37,7 +37,7 @@ _R = TypeVar("_R")
 _FORWARD_SECONDS = 80.0  # longer than any operation takes, and shorter than a command waits
 _LAYOUT_SECONDS = 5.0  # to receive a layout that the other node of a forwarded request has
 _ASK_SECONDS = 5.0  # for a node's share of an answer about the whole cluster
-_MAX_LOGGED = 1024  # characters of a request
+_MAX_LOGGED = 1024  # characters of a text in a request, and of a whole request that has failed
 _STATUSES = (
     (NotFoundError, 404),
     (ConfigError, 400),
@@ -252,15 +252,24 @@ def supervise_operation(
         emit(TaskFailed(task=request.action(), error=error))
         raise AdminError(status, f"{type(error).__name__}: {error}") from error
     finally:
-        fields = msgspec.structs.asdict(request)
-        logged = {name: fields[name] for name in fields if name not in request.unlogged}
         emit(
             AdminCall(
                 action=request.action(),
                 is_change=request.is_change(),
                 caller=caller,
-                request=msgspec.json.encode(logged).decode()[:_MAX_LOGGED],
+                request=_describe_request(request, is_accepted=status == 200),
                 status=status,
                 seconds=trio.current_time() - began,
             )
         )
+
+
+def _describe_request(request: AdminRequest[Any], *, is_accepted: bool) -> str:
+    """Returns a request in JSON, without secrets. An accepted one keeps all fields, so that padding can hide none."""
+    logged = {
+        name: value[:_MAX_LOGGED] if isinstance(value, str) else value
+        for name, value in msgspec.structs.asdict(request).items()
+        if name not in request.unlogged
+    }
+    text = msgspec.json.encode(logged).decode()
+    return text if is_accepted else text[:_MAX_LOGGED]

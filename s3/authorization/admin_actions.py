@@ -44,13 +44,18 @@ def may_always_administer(identity: Identity, action: str) -> bool:
 
 def may_assume_role(identity: Identity, *, remote: str, is_secure: bool, now: float) -> bool:
     """Returns whether a caller may get a session for itself. That gains nothing, so only a Deny forbids it."""
-    question = Question(ASSUME_ROLE, ARN, _facts(identity, ASSUME_ROLE, remote, is_secure, now))
+    return not is_denied(identity, ASSUME_ROLE, remote=remote, is_secure=is_secure, now=now)
+
+
+def is_denied(identity: Identity, action: str, *, remote: str, is_secure: bool, now: float) -> bool:
+    """Returns whether a Deny in any policy of the caller, its key or its session covers an action."""
+    question = Question(action, ARN, _facts(identity, action, remote, is_secure, now))
     grants = identity.grants
     denials = [
         s for statements in (grants.statements, *grants.limits) for s in statements.denials()
     ]
     denying = attrs.evolve(grants, statements=denials, limits=(), everything=True)
-    return evaluate(question, denying, _NO_STATEMENTS, is_foreign=False) is Decision.ALLOW
+    return evaluate(question, denying, _NO_STATEMENTS, is_foreign=False) is not Decision.ALLOW
 
 
 def _allows(identity: Identity, action: str, facts: Facts) -> bool:

@@ -7,7 +7,7 @@ import time
 
 import httpx2
 import pytest
-from botocore.auth import S3SigV4QueryAuth
+from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
@@ -159,6 +159,42 @@ def test_other_origins_cannot_use_a_session_or_start_one(node):
         405,
         False,
     )
+
+
+def test_a_page_on_the_s3_port_cannot_read_the_cookie_from_an_error(node):
+    """Browsers send a cookie to every port of its host, and S3 explains a wrong signature with the signed headers."""
+    (cookie,) = signed_in(node).cookies.jar
+    added = {"Cookie": f"{cookie.name}={cookie.value}", "X-Proxy-Secret": cookie.value}
+    request = AWSRequest("GET", f"{node.endpoint}/any/key", added | {"Range": "bytes=1-2"})
+    S3SigV4Auth(Credentials(node.access_key, "wrong"), "s3", "x").add_auth(request)
+    answer = connect(node).get(request.url, headers=dict(request.headers)).text
+    assert "range:bytes=1-2" in answer
+    assert cookie.value[:32] not in answer
+    assert cookie.value[:32].encode().hex(" ") not in answer
+
+
+def test_a_deny_applies_to_the_operations_that_need_no_allow(node):
+    user = add_user(node, "discreet", {"Action": "admin:CreateShareLink", "Effect": "Deny"})
+    assert user.post("/share", json={"bucket": "photos", "key": "a"}).status_code == 403
+    assert user.post("/policy/validate", json={"document": "{}"}).status_code == 200
+    assert "admin:CreateShareLink" not in user.get("/caller").json()["actions"]
+
+
+def test_oversized_input_is_refused_before_it_is_parsed(node):
+    numbers = b"[" + b"1.0," * 10_000 + b"1]"
+    assert connect(node).post("/session", content=numbers, headers=CONSOLE).status_code == 413
+    user = add_user(node, "wordy", {"Action": "admin:CreateOwnAccessKey"})
+    refused = user.post("/own/key/create", json={"policy": "?" * 100_000})
+    assert (refused.status_code, "more than 20480 bytes" in refused.text) == (400, True)
+
+
+def test_a_caller_cannot_disguise_a_call_in_the_records(node):
+    root = as_root(node)
+    change(root, "/user/add", user="padded", policies=["readonly"] * 200 + ["consoleAdmin"])
+    assert connect(node).get(f"{node.admin_url}/%6detrics").status_code == 401
+    added, scraped = root.get("/feed?kinds=admin&limit=2").json()["records"]
+    assert json.loads(added["request"])["policies"][-1] == "consoleAdmin"
+    assert scraped["action"] == "GET /metrics"  # which is also the label of a metric
 
 
 def test_failed_sign_ins_are_limited_for_each_client(node):

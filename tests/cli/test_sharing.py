@@ -1,8 +1,14 @@
 """Share links begin with an origin that browsers send unchanged, since the signature covers it."""
 
-import pytest
+import json
 
-from cli.serve.sharing import public_origin
+import pytest
+import trio.testing
+
+from cli.serve.sharing import no_s3_port, public_origin, sharing_operations
+from cluster.admin.api.base import AdminCaller
+from cluster.admin.api.sharing import ValidatePolicy
+from cluster.admin.service import AdminContext, OperationTable
 from cluster.base.errors import ConfigError
 from cluster.state.config import Config
 
@@ -25,3 +31,14 @@ def test_the_origin_of_links(settings, local_url, host, origin):
 def test_the_public_url_must_be_an_origin(url):
     with pytest.raises(ConfigError, match=r"s3\.public_url"):
         Config(public_url=url)
+
+
+async def test_other_requests_are_served_while_a_policy_is_checked():
+    actions = [f"s3:*{number}*" for number in range(300)]
+    document = json.dumps({"Statement": {"Effect": "Allow", "Action": actions, "Resource": "*"}})
+    check = OperationTable(sharing_operations(no_s3_port)).find(ValidatePolicy.route).handler
+    with trio.testing.assert_checkpoints():
+        found = await check(
+            AdminContext(None, AdminCaller("key", "user/ann")), ValidatePolicy(document)
+        )
+    assert len(found.without_effect) == len(actions)

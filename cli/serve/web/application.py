@@ -46,14 +46,14 @@ def head_of(request: Request) -> RequestHead:
     return head
 
 
-async def read_limited_body(request: Request) -> bytes:
-    """Returns the whole body of a request. Raises AdminError (413) if it is too large for an admin request."""
+async def read_limited_body(request: Request, limit: int = MAX_REQUEST_BYTES) -> bytes:
+    """Returns the whole body of a request. Raises AdminError (413) if it has more than `limit` bytes."""
     body = bytearray()
     async with aclosing(request.stream()) as stream:
         async for data in stream:
             body += data
-            if len(body) > MAX_REQUEST_BYTES:
-                raise AdminError(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
+            if len(body) > limit:
+                raise AdminError(413, f"the request is larger than {limit} bytes")
     return bytes(body)
 
 

@@ -18,15 +18,14 @@ from s3.answered import NO_RESPONSE
 
 _AUDIT = "storectl.audit"  # the key of the CallAudit in the ASGI scope
 _REFUSALS = frozenset({401, 403, 429})
-_MAX_PATH = 200
 
 
 @attrs.define
 class CallAudit:
     """What is known about a request so far. Its route fills it in."""
 
-    action: str
     is_change: bool
+    action: str = ""  # if empty, the method and the route stand for it
     caller: AdminCaller | None = None
     is_published: bool = False  # by the operation itself
 
@@ -43,8 +42,7 @@ def publishing_calls(app: ASGIApp, emit: Emit) -> ASGIApp:
 
 
 async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send: Send) -> None:
-    route = f"{scope['method']} {scope['raw_path'][:_MAX_PATH].decode('latin-1')}"
-    audit = scope[_AUDIT] = CallAudit(route, scope["method"] not in {"GET", "HEAD"})
+    audit = scope[_AUDIT] = CallAudit(scope["method"] not in {"GET", "HEAD"})
     status, began = NO_RESPONSE, trio.current_time()
 
     async def send_and_note(message: Message) -> None:
@@ -55,13 +53,16 @@ async def _answer(app: ASGIApp, emit: Emit, scope: Scope, receive: Receive, send
     try:
         await app(scope, receive, send_and_note)
     finally:
-        is_named = audit.action != route
         is_s3 = audit.caller is not None and scope["path"] == f"{API_PREFIX}/s3"
-        if (audit.caller or is_named or status in _REFUSALS) and not (audit.is_published or is_s3):
+        if (audit.caller or audit.action or status in _REFUSALS) and not (
+            audit.is_published or is_s3
+        ):
             remote, _ = scope.get("client") or ("", 0)
+            # The client's spelling of the path could disguise the call, and would multiply the labels of a metric.
+            route = getattr(scope.get("route"), "path", "")
             emit(
                 AdminCall(
-                    action=audit.action,
+                    action=audit.action or f"{scope['method']} {route}",
                     is_change=audit.is_change,
                     caller=audit.caller or AdminCaller("anonymous", "", remote=remote),
                     status=status,

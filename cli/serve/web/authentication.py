@@ -15,7 +15,7 @@ from cluster.base.errors import OverloadedError, UnavailableError
 from ext.identity.authenticator import Authenticator
 from ext.identity.credentials import NodeCredential
 from ext.site import WebCaller, outage_actions
-from s3.authorization.admin_actions import may_administer
+from s3.authorization.admin_actions import is_denied, may_administer
 from s3.errors import S3Error
 from s3.protocol.messages import RequestHead
 from s3.signatures import sigv4
@@ -124,14 +124,15 @@ class WebAuthenticator:
             access_key=identity.access_key,
             remote=head.remote,
         )
-        is_secure = head.scheme == "https"
+        is_secure, now = head.scheme == "https", self._now()
         return WebCaller(
             credential=credential,
             admin=admin,
             head=head,
             signed_payload=payload,
             has_quorum=has_quorum,
-            may=partial(
-                may_administer, identity, remote=head.remote, is_secure=is_secure, now=self._now()
+            may=partial(may_administer, identity, remote=head.remote, is_secure=is_secure, now=now),
+            is_denied=partial(
+                is_denied, identity, remote=head.remote, is_secure=is_secure, now=now
             ),
         )

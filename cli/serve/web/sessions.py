@@ -20,6 +20,7 @@ from ext.identity.credentials import NodeCredential
 from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
 
 SESSION_REQUESTS = (GetCaller, StartSession, EndSession)
+_MAX_FORM_BYTES = 8192  # enough for any name and password, and cheap to parse for a stranger
 
 
 class SessionRoutes:
@@ -46,8 +47,8 @@ class SessionRoutes:
         return await (self._sign_in if request.method == "POST" else self._sign_out)(request)
 
     async def _sign_in(self, request: Request) -> Response:
-        head = head_of(request)
-        form = decode_http_request(StartSession, head.parameters, await read_limited_body(request))
+        head, body = head_of(request), await read_limited_body(request, _MAX_FORM_BYTES)
+        form = decode_http_request(StartSession, head.parameters, body)
         name = f"key/{form.access_key}" if form.access_key else f"user/{form.user}"
         stranger, audit = AdminCaller("anonymous", name, remote=head.remote), audit_of(request)
         audit.action, audit.caller = form.action(), stranger

@@ -24,7 +24,8 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
         route: The HTTP method and path. A GET changes nothing, and has its fields in the query string. A POST has them
             in a JSON body, and is logged with its caller.
         audience: Who may send it to the admin listener. "permitted" callers need the IAM action. For "authenticated"
-            ones the handler decides. "root" is the root key alone, and "local" is nobody. The admin socket accepts all.
+            ones the handler decides, unless a policy denies the action. "root" is the root key alone, and "local" is
+            nobody. The admin socket accepts all.
         works_without_quorum: Whether the admin listener of a node without a quorum accepts it with a credential that
             the node can verify by itself, and that may have been revoked. Set it only for reads of the cluster's health.
         is_forwardable: Whether other nodes may pass the request on to this one.
