@@ -261,7 +261,7 @@ S3_OPERATIONS: Sequence[S3Operation[Any]] = (
                 accepts=_DELETE_OBJECT),
     S3Operation("CreateMultipartUpload", "POST", OBJECT, query="uploads",
                 action="s3:PutObject", parse=multipart.parse_create_upload, run=multipart.create_multipart_upload,
-                accepts=NEW_OBJECT | SPLIT_REQUEST | _IMPORT),
+                accepts=NEW_OBJECT | ETAG_CONDITIONS | SPLIT_REQUEST | _IMPORT),
     S3Operation("GetObjectRetention", "GET", OBJECT, query="retention",
                 action="s3:GetObjectRetention", version_action="s3:GetObjectRetention", run=object_lock.get_retention),
     S3Operation("PutObjectRetention", "PUT", OBJECT, query="retention",

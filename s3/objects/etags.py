@@ -5,7 +5,7 @@ which must not be readable on a drive, so it is stored encrypted with the cluste
 writes need only that key, and not the keys of individual objects.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 import attrs
@@ -91,6 +91,39 @@ async def stored_conditions(
         else:
             stored.append(condition)
     return tuple(stored)
+
+
+async def conceal_conditions(
+    context: Context, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
+) -> tuple[Precondition, ...]:
+    """Encrypts the ETags in conditions that an open upload keeps, as they may be those of an encrypted object.
+
+    Raises UnavailableError.
+    """
+    return await _convert_etags(context, bucket, key, expect, ETagCodec.for_store)
+
+
+async def reveal_conditions(
+    context: Context, bucket: Bucket, key: bytes, expect: tuple[Precondition, ...]
+) -> tuple[Precondition, ...]:
+    """The inverse of `conceal_conditions`. Raises UnavailableError."""
+    return await _convert_etags(context, bucket, key, expect, ETagCodec.for_client)
+
+
+async def _convert_etags(
+    context: Context,
+    bucket: Bucket,
+    key: bytes,
+    expect: tuple[Precondition, ...],
+    convert: Callable[[ETagCodec, bytes, str], str],
+) -> tuple[Precondition, ...]:
+    converted = list(expect)
+    for index, condition in enumerate(expect):
+        if isinstance(condition, ETagIn | ETagNotIn):
+            codec = await cluster_codec(context, bucket)
+            etags = tuple(convert(codec, key, etag) for etag in condition.etags)
+            converted[index] = type(condition)(etags=etags)
+    return tuple(converted)
 
 
 async def _stored_size_condition(

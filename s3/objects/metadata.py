@@ -5,7 +5,7 @@ Fields are encoded by position, to keep the records of small objects small. See 
 
 import msgspec
 
-from cluster.objects.model import VersionOutline
+from cluster.objects.model import Precondition, VersionOutline
 from s3.encryption.digests import DigestCipher
 from s3.encryption.kms import KEY_ID
 from s3.encryption.segments import CUSTOMER, Encryption
@@ -57,6 +57,7 @@ class ObjectMeta(msgspec.Struct, frozen=True, array_like=True):
     owner_id: str = ""  # the id of the owning account, or empty if that is the bucket's
     initiator: str = ""  # only in an open upload: the name of the account that has created it
     origin: Origin | None = None  # only in an open upload: the time and ETag of an imported version
+    expect: tuple[Precondition, ...] = ()  # only in an open upload: see `conceal_conditions`
 
 
 _PLAIN = ObjectMeta()

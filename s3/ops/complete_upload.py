@@ -23,7 +23,7 @@ from s3.objects.encrypted import (
     part_size,
     stored_part_etag,
 )
-from s3.objects.etags import codec_to_read, stored_conditions
+from s3.objects.etags import codec_to_read, reveal_conditions, stored_conditions
 from s3.objects.imports import MAY_IMPORT
 from s3.objects.metadata import (
     ObjectMeta,
@@ -95,13 +95,16 @@ async def parse_complete_upload(context: Context, request: S3Request) -> Complet
     """Parses CompleteMultipartUpload, and reads its upload. Raises S3Error, NotFoundError("bucket")."""
     upload, expect = upload_id(request), write_conditions(request.headers)
     listed = await parse_large_body(context, parse_complete, await _complete_body(request))
-    opened = await _find_upload(context, await find_bucket(request), request.key, upload)
+    bucket = await find_bucket(request)
+    opened = await _find_upload(context, bucket, request.key, upload)
+    if opened is not None:
+        expect += await reveal_conditions(context, bucket, request.key, opened.expect)
     needs = condition_needs(request.target, expect)
     # Without an open upload nothing can be written, and the request can only repeat an earlier result.
     if opened is not None:
         need = request.target.given(opened.arguments | CREATES | condition_arguments(expect))
         needs += [need] if opened.origin is None else [need, replace(need, action=MAY_IMPORT)]
-        opened = replace(opened, arguments={}, initiator="")
+        opened = replace(opened, arguments={}, initiator="", expect=())
     return CompleteMultipartUpload(upload, expect, listed, opened, needs=needs)
 
 

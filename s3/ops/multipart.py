@@ -9,10 +9,12 @@ from collections.abc import Sequence
 import msgspec
 
 from cluster.base.ids import UploadId
-from cluster.objects.model import Bucket, PutRequest, Seal, Upload, UploadInfo
+from cluster.objects.model import Bucket, Precondition, PutRequest, Seal, Upload, UploadInfo
+from s3.authorization.arguments import condition_needs
 from s3.buckets.ownership import initiator_xml
 from s3.errors import S3Error
 from s3.objects.encrypted import digest_cipher, encrypted_part, part_etag, part_size, with_key
+from s3.objects.etags import conceal_conditions, stored_conditions
 from s3.objects.metadata import (
     STANDARD,
     ObjectMeta,
@@ -37,6 +39,7 @@ from s3.protocol.checksums import (
     named_algorithm,
 )
 from s3.protocol.messages import Response
+from s3.protocol.preconditions import write_conditions
 from s3.protocol.xml import element, timestamp, xml_response
 from s3.request import Context, Parsed, S3Request, find_bucket, parse_count
 
@@ -75,17 +78,19 @@ class CreateMultipartUpload(Parsed, frozen=True):
     """The arguments of CreateMultipartUpload."""
 
     meta: ObjectMeta
+    expect: tuple[Precondition, ...]
 
 
 async def parse_create_upload(context: Context, request: S3Request) -> CreateMultipartUpload:
     """Parses CreateMultipartUpload. Raises S3Error.
 
     Only this request describes the object. The upload keeps its condition keys, by which the parts and the completion
-    are authorized.
+    are authorized. It also keeps the preconditions, which minio-go sends here and may omit from the completion.
     """
-    new = parse_new_object(context, request)
+    new, expect = parse_new_object(context, request), write_conditions(request.headers)
     meta = msgspec.structs.replace(new.meta, arguments=new.all_arguments, origin=new.origin)
-    return CreateMultipartUpload(meta, needs=new.needs(request.target, PREPARES))
+    needs = new.needs(request.target, PREPARES) + condition_needs(request.target, expect)
+    return CreateMultipartUpload(meta, expect, needs=needs)
 
 
 async def create_multipart_upload(
@@ -112,6 +117,11 @@ async def create_multipart_upload(
     bucket = await find_bucket(request)
     meta = await in_bucket(context, request, meta, bucket)
     meta = msgspec.structs.replace(meta, initiator=request.identity.owner or "anonymous")
+    if parsed.expect:
+        expect = await stored_conditions(context, bucket, request.key, parsed.expect)
+        await context.objects.check(bucket, request.key, expect)
+        kept = await conceal_conditions(context, bucket, request.key, parsed.expect)
+        meta = msgspec.structs.replace(meta, expect=kept)
     meta, _ = await with_key(context, meta, request.headers)
     headers += encryption_headers(meta)
     upload = await context.objects.create_upload(bucket, request.key, encode(meta))

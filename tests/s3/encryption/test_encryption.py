@@ -18,7 +18,7 @@ from s3.encryption.segments import (
 )
 from tests.objects.local_store import noise
 from tests.s3.client import Client, etag
-from tests.s3.ops.test_multipart import crc32
+from tests.s3.ops.test_multipart import begin, crc32, listing, part
 
 AES = {"x-amz-server-side-encryption": "AES256"}
 KEY = bytes(range(32))
@@ -219,3 +219,23 @@ def test_a_key_is_wrapped_and_fits_only_its_data_key():
     assert unwrap(KEY, wrapped) == b"k" * 32
     with pytest.raises(DamagedError):
         unwrap(bytes(32), wrapped)
+
+
+@pytest.mark.parametrize("encryption", [{}, AES])
+async def test_the_conditions_of_a_new_upload_hold_until_its_completion(client, encryption):
+    body = listing((1, etag(b"a")))
+
+    async def race(condition):
+        """Two uploads have the same condition, which the first to complete makes false."""
+        winner, loser = [await begin(client, **condition) for _ in range(2)]
+        for upload in (winner, loser):
+            await part(client, upload, 1, b"a")
+        for _ in range(2):  # A retry gets the same response.
+            await client("POST", "/bkt/k", f"uploadId={winner}", body=body)
+        late = await client.refused("POST", "/bkt/k", f"uploadId={loser}", body=body)
+        early = await client.refused("POST", "/bkt/k", "uploads", headers=condition)
+        assert late.code == early.code == "PreconditionFailed"
+
+    await race({"If-None-Match": "*"})
+    stored = await client("PUT", "/bkt/k", body=b"there", headers=encryption)
+    await race({"If-Match": f'"\xe9.", {stored.headers["etag"]}'})

@@ -291,7 +291,7 @@ async def test_extensions_and_unknown_features_are_refused(operation):
         ("DeleteObject", {"If-Unmodified-Since": "Mon, 01 Jan 2001 00:00:00 GMT"}, {}, 501),
         ("PutObjectRetention", {"x-amz-object-lock-mode": "COMPLIANCE"}, {}, 501),
         ("PutObjectTagging", {"If-Match": "other"}, {}, 501),
-        ("CreateMultipartUpload", {"If-None-Match": "*"}, {}, 501),
+        ("UploadPart", {"If-None-Match": "*"}, {}, 501),
         ("CopyObject", {"x-amz-copy-source-range": "bytes=0-0"}, {}, 501),
         ("CopyObject", {}, {"versionId": "null"}, 400),
         ("PutObject", {}, {"x-amz-acl": "public-read"}, 400),
