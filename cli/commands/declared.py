@@ -73,7 +73,7 @@ def apply_command(
         if any(step.verb == "delete" for step in steps):
             confirm(yes=yes)
         for done, step in enumerate(steps):
-            advice = f"\n{done} of {plural(len(steps), 'change')} were made. Run the command again to make the others."
+            advice = f"\nChanges made: {done} of {len(steps)}. Correct the cause, and run the command again."
             with exit_on_refusal(state, f"{step.subject}: ", advice):
                 step.run()
     if not as_json:

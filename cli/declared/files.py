@@ -1,6 +1,7 @@
 """Reads and writes declaration files, which are YAML or JSON, and reads the secrets that they refer to."""
 
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -10,12 +11,16 @@ import yaml
 from cli.declared.model import Declaration, SecretSource
 from cluster.base.errors import ConfigError
 
-_TIMESTAMP = "tag:yaml.org,2002:timestamp"
-_MERGE = "tag:yaml.org,2002:merge"
+_TAG = "tag:yaml.org,2002:"
+_MERGE = f"{_TAG}merge"
+_BOOLEANS = {"true": True, "false": False}
 
 
 class _Loader(yaml.SafeLoader):
-    """Refuses duplicate keys, and leaves dates as text, so that a policy's `Version: 2012-10-17` needs no quotes."""
+    """Refuses duplicate keys, and leaves everything as text that is not plainly an integer, a boolean or null.
+
+    YAML 1.1 would make 8 of the prefix `010`, false of `no`, and a date of a policy's `Version: 2012-10-17`.
+    """
 
     def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
         seen = set()
@@ -29,7 +34,13 @@ class _Loader(yaml.SafeLoader):
         return super().construct_mapping(node, deep)
 
 
-_Loader.add_constructor(_TIMESTAMP, lambda _, node: node.value)
+def _construct_scalar(loader: _Loader, node: Any) -> object:
+    text = loader.construct_scalar(node)
+    return int(text) if re.fullmatch("0|-?[1-9][0-9]*", text) else _BOOLEANS.get(text.lower(), text)
+
+
+for _kind in ("bool", "float", "int", "timestamp"):
+    _Loader.add_constructor(f"{_TAG}{_kind}", _construct_scalar)
 
 
 def read_declaration(path: Path) -> Declaration:
@@ -37,21 +48,32 @@ def read_declaration(path: Path) -> Declaration:
     try:
         with path.open("rb") as file:
             content = yaml.load(file, _Loader)  # noqa: S506 - it is a SafeLoader
-        return msgspec.convert({} if content is None else content, Declaration)
+        return _convert({} if content is None else content)
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from error
     except yaml.MarkedYAMLError as error:
         line = f", line {error.problem_mark.line + 1}" if error.problem_mark else ""
         raise ConfigError(f"{path}{line}: {error.problem}") from error
-    except (yaml.YAMLError, msgspec.ValidationError, RecursionError) as error:
+    except (yaml.YAMLError, msgspec.ValidationError, ValueError, RecursionError) as error:
         raise ConfigError(f"{path}: {error}") from error
+
+
+def _convert(content: object) -> Declaration:
+    """Validates each entry by itself first, because msgspec's errors do not name the keys of a mapping."""
+    for section, entries in content.items() if isinstance(content, dict) else ():
+        for name, entry in entries.items() if isinstance(entries, dict) else ():
+            try:
+                msgspec.convert({section: {name: entry}}, Declaration)
+            except msgspec.ValidationError as error:
+                raise ValueError(str(error).replace("[...]", f".{name}", 1)) from error
+    return msgspec.convert(content, Declaration)
 
 
 def resolve_secret(source: SecretSource, directory: Path) -> str:
     """Returns a secret. A relative file is in `directory`, and its final line break is ignored. Raises ConfigError."""
     try:
         secret = (directory / source.file).read_text() if source.file else os.getenv(source.env, "")
-    except (OSError, UnicodeDecodeError) as error:
+    except (OSError, ValueError) as error:
         raise ConfigError(f"the secret in {source.file} cannot be read: {error}") from error
     if not (secret := secret.rstrip("\r\n")):
         raise ConfigError(f"the secret in {source.file or f'${source.env}'} is missing or empty")

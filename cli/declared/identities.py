@@ -153,6 +153,8 @@ def _plan_key(
         limits += diff("expires", old.expires, expires)
     secret = plan.secret(new.secret) if new.secret else ""
     if found is None:
+        if expires and expires <= plan.now:  # it cannot be created, and nobody could use it
+            return
         if not secret:
             raise ConfigError(f"{subject}: it does not exist yet, so it needs a `secret`")
         request = iam.CreateAccessKey(user, key_id, secret, expires_ms, text)

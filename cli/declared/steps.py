@@ -2,6 +2,7 @@
 
 import difflib
 from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -18,6 +19,7 @@ from cluster.admin.api.iam import CompareSecret
 from cluster.base.errors import ConfigError
 
 _T = TypeVar("_T")
+_MAY_HOLD_DATA = ("bucket ", "account ")
 Verb = Literal["create", "change", "delete"]
 
 
@@ -44,6 +46,7 @@ class DeclarationPlan:
     Attributes:
         directory: That of the file, in which the relative paths of secrets begin.
         prunes: Whether entries that a section does not list are deleted.
+        now: The time of the planning.
         changes: The steps that create and change, in an order in which everything exists before it is referred to.
         deletions: The steps that delete, in the same order. They must run last, and in reverse.
     """
@@ -51,13 +54,19 @@ class DeclarationPlan:
     state: Path | None
     directory: Path
     prunes: bool
+    now: datetime = attrs.field(factory=lambda: datetime.now(UTC))  # noqa: TID251 - the clock enters here
     changes: list[PlanStep] = attrs.field(factory=list)
     deletions: list[PlanStep] = attrs.field(factory=list)
 
     @property
     def steps(self) -> list[PlanStep]:
-        """All steps in the order in which they must run."""
-        return [*self.changes, *reversed(self.deletions)]
+        """All steps in the order in which they must run.
+
+        Buckets and their accounts are deleted last, so that one that is not empty does not keep a user or a key alive.
+        """
+        deletions = self.deletions[::-1]
+        deletions.sort(key=lambda step: step.subject.startswith(_MAY_HOLD_DATA))
+        return [*self.changes, *deletions]
 
     def add(self, verb: Verb, subject: str, request: AdminRequest[Any], *details: str) -> None:
         """Adds a step that is an admin operation."""

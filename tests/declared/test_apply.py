@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from cli.declared.files import read_declaration
 from tests.e2e.client import Client
 from tests.e2e.forking import ROOT
 from tests.e2e.node import NO_RESERVE, NodeProcess, running_node
@@ -152,8 +153,6 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
     assert apply(node, empty) == apply(node, {"encryption_keys": []}, "--prune") == []
     assert "--yes" in apply(node, empty, "--prune", status=2)
     assert "BucketNotEmpty" in apply(node, empty, "--prune", "--yes", status=1)
-    remaining = {name: empty[name] for name in empty.keys() - {"buckets", "accounts"}}
-    apply(node, remaining, "--prune", "--yes")
     assert [name for name, found in export(node).items() if found] == [
         "encryption_keys",
         "accounts",
@@ -163,7 +162,8 @@ def test_every_field_is_applied_exported_changed_and_pruned(node):
 
 def test_an_invalid_file_changes_nothing(node):
     for text, message in {
-        "users: {ann: {polices: []}}": "unknown field `polices`",
+        "users: {ann: {polices: []}}": "unknown field `polices` - at `$.users.ann`",
+        'users: {ann: {password: {file: "\\0"}}}': "cannot be read",
         "users:\n  ann:\n  ann:": "line 4: ann is declared twice",
         "users: {ann: {keys: {k: }}}": "needs a `secret`",
         "users: {ann: {keys: {k: {secret: hush-in-the-file}}}}": "Expected `object`",
@@ -175,6 +175,19 @@ def test_an_invalid_file_changes_nothing(node):
     }.items():
         assert message in apply(node, f"groups: {{first: }}\n{text}", status=3)
     assert not any(export(node).values())
+
+
+def test_an_expired_key_does_not_keep_the_rest_from_being_applied(node):
+    key = {"secret": SECRET, "expires": "2020-01-01T00:00:00Z"}
+    (node.root / "secret").write_text("hush-hush")
+    declared = {"users": {"ann": {"keys": {"old-key": key}}}, "buckets": {"bkt": None}}
+    assert apply(node, declared) == ["create user ann", "create bucket bkt"]
+
+
+@pytest.mark.parametrize("text", ["010", "0x1f", "2024_01", "12:30", "1.10", "no", "2024-01-01"])
+def test_a_prefix_stays_as_it_is_written(text, tmp_path):
+    (tmp_path / "file").write_text(f"buckets:\n bkt:\n  lifecycle:\n  - Prefix: {text}")
+    assert read_declaration(tmp_path / "file").buckets["bkt"].lifecycle == ({"Prefix": text},)
 
 
 def test_a_node_applies_its_file_before_it_serves_and_survives_a_bad_one(tmp_path):
