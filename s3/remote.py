@@ -34,6 +34,9 @@ class RemoteError(Exception):
     def __init__(self, server: str, status: int, code: str, message: str) -> None:
         super().__init__(f"{server}: {code}: {message}" if message else f"{server}: {code}")
         self.server, self.status, self.code = server, status, code
+        self.was_retried = (
+            False  # set by a caller that has given up, so that its own callers do too
+        )
 
     @property
     def is_transient(self) -> bool:
@@ -213,8 +216,10 @@ def _network_errors(server: str) -> Iterator[None]:
     try:
         yield
     except (httpcore2.NetworkError, httpcore2.TimeoutException, httpcore2.ProtocolError) as error:
-        reason = str(error) or str(error.__cause__ or "")
-        raise RemoteError(server, 0, type(error).__name__, reason) from error
+        cause: BaseException | None = error
+        while cause is not None and not str(cause):  # an error of TLS is two levels down
+            cause = cause.__cause__ or cause.__context__
+        raise RemoteError(server, 0, type(error).__name__, str(cause or "")) from error
 
 
 @attrs.frozen

@@ -112,18 +112,22 @@ class VersionCopy:
     async def _part_sizes(self) -> list[int]:
         """Returns the sizes of the original's parts, or none if the source does not tell them."""
         etag = _MD5_ETAG.fullmatch(self.version.etag)
+        count = int(etag[1]) if etag and etag[1] else 0
         sizes: list[int] = []
         try:
-            for number in range(int(etag[1]) if etag and etag[1] else 0):
+            for number in range(count):
                 read = self._read("HEAD", partNumber=str(number + 1))
                 headers, _ = await self.bucket.run.source.call(read)
                 sizes.append(int(headers.get("content-length", "0")))
                 if sum(sizes) > self.version.size:  # the server ignores the parameter
                     break
-        except RemoteError as error:  # MinIO refuses if the numbers of the parts have gaps
+        except (
+            RemoteError
+        ) as error:  # MinIO refuses if the numbers of the parts have gaps, or a part is empty
             if error.is_transient:
                 raise
-        return sizes if sum(sizes) == self.version.size and all(sizes) else []
+        is_whole = len(sizes) == count and sum(sizes) == self.version.size
+        return sizes if is_whole and all(sizes) else []
 
     def _ranges(self, sizes: Sequence[int]) -> list[RemoteRequest]:
         """Returns a request for each part of these sizes, or for equal parts if there are none."""

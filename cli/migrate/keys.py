@@ -70,7 +70,11 @@ async def _reconcile(
 ) -> None:
     run = bucket.run
     plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
-    if run.deletes and plan.surplus:
+    unreadable: dict[ListedVersion, RemoteError] = {}
+    if plan.surplus or plan.overtaken:
+        unreadable = await _find_unreadable(bucket, key, [*plan.overtaken, *plan.missing])
+    # What only the target has may be the copy that the user has made of an unreadable version.
+    if run.deletes and plan.surplus and not unreadable:
         copies = await _delete_surplus(bucket, key, copies)
         plan = plan_key(originals, copies, is_versioned=bucket.is_versioned)
     for original, copy in plan.present:
@@ -83,13 +87,33 @@ async def _reconcile(
             await _copy(bucket, key, original, copies)
         except RemoteError as error:
             # After any other error the newer versions are left out too, so that the next run can keep the order.
-            if (error.server, error.status) != (run.source.url, 400):
+            if not _needs_customer_key(bucket, error):
                 raise
             bucket.report(f"{_CUSTOMER_KEY} {error}", key, original)
     for original in plan.overtaken:
-        bucket.report(_OVERTAKEN, key, original)
-    for copy in plan.surplus:
+        refusal = unreadable.get(original)
+        bucket.report(f"{_CUSTOMER_KEY} {refusal}" if refusal else _OVERTAKEN, key, original)
+    for copy in () if unreadable else plan.surplus:
         bucket.report(_SURPLUS, key, copy, is_loss=False)
+
+
+def _needs_customer_key(bucket: BucketMigration, error: RemoteError) -> bool:
+    return (error.server, error.status) == (bucket.run.source.url, 400)
+
+
+async def _find_unreadable(
+    bucket: BucketMigration, key: str, originals: Sequence[ListedVersion]
+) -> dict[ListedVersion, RemoteError]:
+    """Returns the versions that the source refuses to send, each with its refusal."""
+    refusals = {}
+    for original in (one for one in originals if not one.is_marker):
+        try:
+            await bucket.run.source.call(RemoteRequest("HEAD", bucket.name, key, original.query))
+        except RemoteError as error:
+            if not _needs_customer_key(bucket, error):
+                raise
+            refusals[original] = error
+    return refusals
 
 
 async def _copy(

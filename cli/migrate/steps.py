@@ -12,15 +12,22 @@ _DELAYS_SECONDS = (0.25, 0.5, 1, 2, 4, 8, 15, 30)  # enough for a server to rest
 
 
 async def with_retries(step: Callable[[], Awaitable[_T]]) -> _T:
-    """Returns the result of `step`, which is repeated for a minute while its RemoteError is transient."""
+    """Returns the result of `step`, which is repeated for a minute while its RemoteError is transient.
+
+    Calls may be nested. The outer ones do not repeat what an inner one has given up on.
+    """
     for delay in _DELAYS_SECONDS:
         try:
             return await step()
         except RemoteError as error:
-            if not error.is_transient:
+            if error.was_retried or not error.is_transient:
                 raise
         await trio.sleep(delay)
-    return await step()
+    try:
+        return await step()
+    except RemoteError as error:
+        error.was_retried = True
+        raise
 
 
 async def run_all(steps: Iterable[Callable[[], Awaitable[None]]]) -> None:

@@ -59,3 +59,12 @@ def count_versions(s3):
         return len(s3.list_object_versions(Bucket="many").get("Versions", ()))
     except s3.exceptions.ClientError:
         return 0
+
+
+def test_an_empty_last_part_is_not_taken_for_corruption(servers):
+    minio, node = servers
+    with closing(connect(minio)) as old, closing(connect(node)) as new:
+        old.create_bucket(Bucket="streamed")
+        put_parts(old, "streamed", "key", [5 << 20, 0])
+        assert migrate(minio, node)["findings"] == []
+        assert snapshot(new, "streamed") == snapshot(old, "streamed")

@@ -1,6 +1,8 @@
 """`storectl migrate` between two real nodes. tests/interop/test_migration.py has MinIO as the source."""
 
+import base64
 import csv
+import hashlib
 import json
 import random
 import socket
@@ -25,8 +27,10 @@ BUCKETS = ("locked", "plain", "suspended", "versioned")
 @pytest.fixture(scope="module")
 def stores(tmp_path_factory):
     root = tmp_path_factory.mktemp("migrate")
+    # A request can then claim to have come over HTTPS, which SSE-C requires.
+    behind_proxy = "env", "STORECTL_S3_TRUSTED_PROXIES=127.0.0.1"
     with (
-        running_node(root / "source", drives=1) as source,
+        running_node(root / "source", drives=1, wrapper=behind_proxy) as source,
         running_node(root / "target", drives=1) as target,
         closing(connect(source)) as old,
         closing(connect(target)) as new,
@@ -112,6 +116,27 @@ def test_what_is_not_carried_over_is_reported_and_newer_data_stays(stores, tmp_p
     assert_equal(stores, "partly")
 
 
+def test_the_copy_that_a_user_has_made_of_an_unreadable_object_is_not_deleted(stores):
+    source, target = stores.nodes
+    for s3 in (stores.old, stores.new):
+        s3.create_bucket(Bucket="secret")
+    key, prefix = bytes(32), "x-amz-server-side-encryption-customer"
+    headers = {
+        f"{prefix}-algorithm": "AES256",
+        f"{prefix}-key": base64.b64encode(key).decode(),
+        f"{prefix}-key-md5": base64.b64encode(hashlib.md5(key).digest()).decode(),
+        "x-amz-storectl-last-modified": "2020-01-01T00:00:00Z",
+        "x-forwarded-for": "192.0.2.1",
+        "x-forwarded-proto": "https",
+    }
+    with closing(Client(source.endpoint, source.access_key, source.secret_key)) as client:
+        assert client.ask("PUT", "/secret/key", b"data", headers=headers)[0] == 200
+    stores.new.put_object(Bucket="secret", Key="key", Body=b"data")
+    (finding,) = migrate(source, target, "secret", "--delete", status=1)["findings"]
+    assert "SSE-C" in finding["reason"]
+    assert stores.new.get_object(Bucket="secret", Key="key")["Body"].read() == b"data"
+
+
 @contextmanager
 def relay(endpoint, tamper):
     """Yields the URL of a TCP relay. `tamper(request, piece)` returns what to pass on of a response; b"" hangs up."""
@@ -181,6 +206,7 @@ def test_a_wrong_key_or_address_ends_the_command_at_once(stores):
     for command, status, text in [
         (migration(stranger, target), 3, "InvalidAccessKeyId"),
         (migration(source, target, target_url="http://127.0.0.1:1"), 4, "127.0.0.1:1"),
+        (migration(source, target, target_url=target.endpoint.replace("http", "https")), 4, "SSL"),
     ]:
         done = subprocess.run(**command, capture_output=True, text=True, timeout=120, check=False)
         assert (done.returncode, text in done.stderr) == (status, True), done.stderr
