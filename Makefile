@@ -109,6 +109,15 @@ e2e: $(STAMP) clients debian-packages
 interop: $(STAMP) .cache/interop/bin/tofu .cache/minio/bin/minio
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
+# The applications of tests/interop. Debian's packages start services, so `make test` does not install them.
+interop: .cache/clients/deltalake/.installed application-packages
+
+.PHONY: application-packages
+application-packages:
+	@$(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES="docker-registry skopeo pgbackrest"
+	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 \
+	  || $(MAKE) --no-print-directory debian-packages DEBIAN_PACKAGES=postgresql
+
 .cache/minio/bin/minio:
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/minio --override-channels --channel conda-forge \
 	  minio-server=2025.01.20.14.49.07

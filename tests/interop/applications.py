@@ -1,0 +1,27 @@
+"""Gives an application what an operator would: a bucket, and a key of its own that may do only what it needs."""
+
+import json
+import secrets
+from collections.abc import Sequence
+
+from tests.e2e.node import NodeProcess
+
+OBJECT_ACTIONS = ("s3:GetObject", "s3:PutObject", "s3:DeleteObject")
+
+
+def declare_application(node: NodeProcess, name: str, actions: Sequence[str]) -> tuple[str, str]:
+    """Applies a declaration of a bucket and a user called `name`, and returns the user's key pair."""
+    access_key, secret = f"{name}-key", secrets.token_hex(20)
+    resources = [f"arn:aws:s3:::{name}", f"arn:aws:s3:::{name}/*"]
+    declaration = {
+        "policies": {
+            name: {"Statement": [{"Effect": "Allow", "Action": actions, "Resource": resources}]}
+        },
+        "users": {name: {"policies": [name], "keys": {access_key: {"secret": {"file": "secret"}}}}},
+        "buckets": {name: None},
+    }
+    (node.root / "secret").write_text(secret)
+    (node.root / "store.json").write_text(json.dumps(declaration))
+    applied = node.storectl("apply", str(node.root / "store.json"))
+    assert applied.returncode == 0, applied.stderr
+    return access_key, secret
