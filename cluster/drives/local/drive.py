@@ -126,13 +126,13 @@ class LocalDrive:
         self._space = FreeSpace(
             min_free_bytes=settings.min_free_bytes, min_free_ratio=settings.min_free_ratio
         )  # fmt: skip
-        # The shards that are being written, or cleaned up after an abort.
+        # The shards that are being written, reconciled, or cleaned up after an abort.
         self._writing: set[ShardKey] = set()
         throttle = settings.background.throttle(member.drive)
         throttle.load = self._measure_load
         self._reconciler = Reconciler(
             self.root, cluster, self._rows, self._commits, threads, files,
-            begin_at=directory.reconciled, find_stages=self._writing.copy, throttle=throttle,
+            begin_at=directory.reconciled, writing=self._writing, throttle=throttle,
         )  # fmt: skip
         self._garbage = GarbageCollector(
             self.root, self._rows, threads, files, self._space, settings, throttle

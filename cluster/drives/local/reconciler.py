@@ -4,7 +4,7 @@ An incomplete file is removed, since it was never reported as durable. A complet
 been (ADR 34). The scrubber later checks its references like those of any other shard.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -51,13 +51,13 @@ class Reconciler:
         files: FileOps,
         *,
         begin_at: int,
-        find_stages: Callable[[], set[ShardKey]],
+        writing: set[ShardKey],
         throttle: Throttle,
     ) -> None:
-        """`begin_at` is the first directory to scan. `find_stages` returns the shards being written or removed."""
+        """`begin_at` is the first directory to scan. `writing` holds the shards whose files are being changed."""
         self._root, self._cluster = root, cluster
         self._rows, self._commits, self._threads, self._files = rows, commits, threads, files
-        self._find_stages = find_stages
+        self._writing = writing
         self._directory, self._saved_at = begin_at, trio.current_time()
         self._throttle = throttle
         self._wanted: set[ShardKey] = set()
@@ -89,21 +89,27 @@ class Reconciler:
         await trio.sleep_forever()
 
     async def _reconcile(self, files: Sequence[File]) -> None:
-        # List the stages first. Any stage that has already ended has either its row or no file by the time the index is
-        # read.
-        stages = self._find_stages()
-        files = [file for file in files if file[:2] not in stages]
         if not files:
             return
-        await self._rows.commit_deferred()
         known = await self._rows.read(
             lambda index: {(d, p) for d, p, _ in files if index.shard(d, p) is not None}
         )
         for data_id, position, path in files:
+            if path.name.endswith(REPAIR_SUFFIX) or (data_id, position) not in known:
+                await self._reconcile_file((data_id, position), path)
+
+    async def _reconcile_file(self, shard: ShardKey, path: Path) -> None:
+        """Excludes stages of the shard meanwhile, because the file of a running repair is incomplete, too."""
+        if shard in self._writing:
+            return
+        self._writing.add(shard)
+        try:
             if path.name.endswith(REPAIR_SUFFIX):
                 await self._threads.run(partial(self._files.unlink, path))
-            elif (data_id, position) not in known:
+            elif await self._rows.find(*shard) is None:  # a stage may have ended since the scan
                 await self._remove_or_restore(path)
+        finally:
+            self._writing.discard(shard)
 
     async def _remove_or_restore(self, path: Path) -> None:
         try:

@@ -3,6 +3,7 @@
 import errno
 import shutil
 import threading
+from contextlib import contextmanager
 
 import apsw
 import attrs
@@ -752,3 +753,61 @@ async def test_a_file_that_lost_its_row_is_queued_for_repair_until_it_is_found(
             while not await is_reconciled():  # noqa: ASYNC110
                 await trio.sleep(0.01)
         assert (await drive.status()).missing_shards == (0 if is_intact else 1)
+
+
+async def test_the_reconciler_leaves_the_file_of_a_repair_that_began_after_its_scan(
+    bench, monkeypatch
+):
+    """Repair asks about a shard, which makes the reconciler look for its file, and then writes it."""
+    old, wanted = header(1), header(2)
+    async with bench.open() as drive:
+        await stage(drive, old, LARGE)
+        await lose_row(drive, old)
+        bench.crash()
+    page = [(one.data_id, 0, shard_path(bench.root, one.data_id, 0)) for one in (old, wanted)]
+    pages = iter([page])
+    monkeypatch.setattr(reconciler, "_next_files", lambda _: next(pages, []))
+    async with bench.open() as drive:
+        with held(bench.tools, "evict") as is_reached:
+            await until(is_reached.is_set)
+            repair = drive.open_stage(wanted, 0, for_repair=True)
+            await repair.write(LARGE[:1])
+        await until(lambda: drive._reconciler._directory == 256)
+        await repair.close(bytes(32), LARGE[1:])
+        assert len(await drive.read_blocks(wanted, 0, [BLOCK, 8])) == 2
+
+
+@pytest.mark.parametrize("step", ["sync", "commit"])
+async def test_a_repair_that_is_cancelled_after_it_replaced_a_file_leaves_the_shard(bench, step):
+    """Repair rewrites an intact shard if its row was deferred, or has just been restored."""
+    async with bench.open() as drive:
+        await stage(drive, header(), LARGE)
+        assert await drive.stat_shard(header().data_id, 0)
+        repair = drive.open_stage(header(), 0, for_repair=True)
+        call = (bench.tools, "sync_directory") if step == "sync" else (drive.directory.writer, "apply")
+        with held(*call) as is_reached:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(repair.close, bytes(32), LARGE)
+                await until(is_reached.is_set)
+                nursery.cancel_scope.cancel()
+        repair.abort()
+        await until(lambda: not drive._writing)
+        assert len(await drive.read_blocks(header(), 0, [BLOCK, 8])) == 2
+        assert await drive.stat_shard(header().data_id, 0)
+
+
+@contextmanager
+def held(owner, method):
+    """Makes the threads that call a method wait until the block ends. Yields an event that the first one sets."""
+    is_reached, may_go, call = threading.Event(), threading.Event(), getattr(owner, method)
+
+    def wait_and_call(*arguments):
+        is_reached.set()
+        may_go.wait()
+        return call(*arguments)
+
+    setattr(owner, method, wait_and_call)
+    try:
+        yield is_reached
+    finally:
+        may_go.set()

@@ -79,6 +79,7 @@ class ShardWriter:
         self._path = self._final_path  # of the file that is being written
         self._fd = -1
         self._is_made = False  # `discard` may only remove a file that we created
+        self.has_replaced = False  # the complete file has taken the place of an earlier one
         self._offset = 0
         self._pages: WholePages | None = None  # None unless direct I/O is used
         self._blocks = 0
@@ -132,7 +133,7 @@ class ShardWriter:
         self.close()
         if self._path != self._final_path:
             self._files.replace(self._path, self._final_path)
-            self._path = self._final_path
+            self._path, self.has_replaced = self._final_path, True
         self._files.sync_directory(self._path.parent)
 
     def close(self) -> None:
@@ -142,9 +143,9 @@ class ShardWriter:
             self._files.close(fd)
 
     def discard(self) -> None:
-        """Closes and removes the file."""
+        """Closes and removes the file, unless it has replaced another, which a row may still refer to."""
         self.close()
-        if self._is_made:
+        if self._is_made and not self.has_replaced:
             self._files.unlink(self._path)
 
 

@@ -150,12 +150,15 @@ class LocalStage:
             data_id=header.data_id, position=header.position, owner=header.owner,
             payload_bytes=self._writer.payload_bytes, home=header.home,
         )  # fmt: skip
-        if self._awaits_record:
-            self._is_over = True
-            self._rows.add_deferred(row)
-            self._release()
-        else:
+        if not self._awaits_record and not self._writer.has_replaced:
             await self._commit(row, None)
+            return
+        # A cancellation does not withdraw a replacement, because the earlier file is gone.
+        self._is_over = True
+        self._rows.add_deferred(row)
+        self._release()
+        if not self._awaits_record:
+            await self._rows.commit_deferred()
 
     async def _commit(self, row: ShardRow, body: bytes | None) -> None:
         try:
