@@ -784,7 +784,9 @@ async def test_a_repair_that_is_cancelled_after_it_replaced_a_file_leaves_the_sh
         await stage(drive, header(), LARGE)
         assert await drive.stat_shard(header().data_id, 0)
         repair = drive.open_stage(header(), 0, for_repair=True)
-        call = (bench.tools, "sync_directory") if step == "sync" else (drive.directory.writer, "apply")
+        call = (
+            (bench.tools, "sync_directory") if step == "sync" else (drive.directory.writer, "apply")
+        )
         with held(*call) as is_reached:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(repair.close, bytes(32), LARGE)
