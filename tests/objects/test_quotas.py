@@ -395,3 +395,38 @@ def test_the_usage_equals_a_listing_after_races_on_one_key(seed):
         await check_usage(stores[0], bucket)
 
     with_two_nodes(run, seed)()
+
+
+class Trickle(Bytes):
+    """A body of which a byte arrives every tenth of a second."""
+
+    async def readinto(self, buffer):
+        await trio.sleep(0.1)
+        return await super().readinto(buffer[:1])
+
+
+@with_two_nodes
+async def test_a_long_upload_does_not_hide_newer_buckets_from_a_quota(one, two):
+    await two.set_account_quota("root", Quota(bytes=10_000))
+    old = await one.create_bucket("old", "root", b"", quota=Quota())
+    async with trio.open_nursery() as nursery:
+        slow = replace(put_request(b""), source=Trickle(b"x" * 1000))
+        nursery.start_soon(one.put, old, b"slow", slow)
+        await trio.sleep(1)
+        new = await one.create_bucket("new", "root", b"", quota=Quota())
+        await one.put(new, b"k", put_request(b"x" * 6000))
+        for _ in range(3):
+            await trio.sleep(5.55)
+            with pytest.raises(QuotaExceededError, match="account root"):
+                await one.put(new, b"l", put_request(b"x" * 6000))
+        nursery.cancel_scope.cancel()
+
+
+@with_two_nodes
+async def test_a_bucket_whose_creation_did_not_reach_the_ledger_counts(one, two):
+    await one.set_account_quota("root", Quota(bytes=10_000))
+    bucket = await one.context.buckets.create("b", "root", b"", quota=Quota())  # and `one` dies
+    await two.put(bucket, b"k", put_request(b"x" * 6000))
+    await trio.sleep(2)
+    with pytest.raises(QuotaExceededError, match="account root"):
+        await two.put(bucket, b"l", put_request(b"x" * 6000))

@@ -6,7 +6,7 @@ they write in a second. A process that dies takes no counts with it (ADR 37).
 """
 
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -232,11 +232,8 @@ class Quotas:
     async def _reserve(self, bucket: Bucket) -> AsyncIterator[_Reservation]:
         """Yields an empty reservation, based on readings that are at most a second old."""
         self._prune()
-        account = self._accounts.get(bucket.owner)
-        if account is None:
-            account = self._accounts[bucket.owner] = _Account()
-        await account.refresh(partial(self._read_ledger, bucket.owner, account))
-        reservation = _Reservation(self._find_limits(bucket, account.ledger))
+        ledger = await self._find_ledger(bucket.owner)
+        reservation = _Reservation(self._find_limits(bucket, ledger))
         for limit in reservation.limits:
             limit.tally.users += 1
         try:
@@ -248,37 +245,45 @@ class Quotas:
                 limit.tally.users -= 1
 
     def _find_limits(self, bucket: Bucket, ledger: Ledger) -> list[_Limit]:
-        owner, creator, name = bucket.owner, bucket.creator, bucket.bucket_id
-        own = {name: bucket.placement_sets}
+        owner, creator = bucket.owner, bucket.creator
         limits = []
-        for kind, label, quota, key, placements in (
-            ("bucket", bucket.name, bucket.quota, name, own.copy),
-            (
-                "user",
-                creator,
-                ledger.users.get(creator),
-                (owner, creator),
-                partial(ledger.placements, creator),
-            ),
-            ("account", owner, ledger.quota, (owner, None), ledger.placements),
+        for kind, name, quota, key in (
+            ("bucket", bucket.name, bucket.quota, bucket.bucket_id),
+            ("user", creator, ledger.users.get(creator), (owner, creator)),
+            ("account", owner, ledger.quota, (owner, None)),
         ):
             if quota:
                 tally = self._tallies.get(key)
                 if tally is None:
                     tally = self._tallies[key] = _Tally()
-                read = partial(self._read_tally, tally, placements)
-                limits.append(_Limit(kind, label, quota, tally, read))
+                read = partial(self._read_tally, tally, bucket, kind)
+                limits.append(_Limit(kind, name, quota, tally, read))
         return limits
 
-    async def _read_ledger(self, owner: str, account: _Account) -> None:
-        account.ledger = await self.read(owner)
+    async def _find_ledger(self, owner: str) -> Ledger:
+        """Returns a reading of the ledger that is at most a second old."""
+        account = self._accounts.get(owner)
+        if account is None:
+            account = self._accounts[owner] = _Account()
 
-    async def _read_tally(
-        self, tally: _Tally, placements: Callable[[], Mapping[BucketId, Sequence[int]]]
-    ) -> None:
-        """Reads the usage. A write that is in flight meanwhile may count twice until the next reading."""
+        async def read() -> None:
+            account.ledger = await self.read(owner)
+
+        await account.refresh(read)
+        return account.ledger
+
+    async def _read_tally(self, tally: _Tally, bucket: Bucket, kind: str) -> None:
+        """Reads the usage. A write that is in flight meanwhile may count twice until the next reading.
+
+        Other requests rely on the result, so it includes the buckets that were created after this request began. The
+        request's own bucket counts even if the ledger does not list it yet.
+        """
+        placements = {bucket.bucket_id: bucket.placement_sets}
+        if kind != "bucket":
+            ledger = await self._find_ledger(bucket.owner)
+            placements |= ledger.placements(bucket.creator if kind == "user" else None)
         included = tally.written
-        tally.stored = stored_usage(add_counts(await read_usage(self._table, placements())))
+        tally.stored = stored_usage(add_counts(await read_usage(self._table, placements)))
         tally.written -= included
 
     def _prune(self) -> None:
