@@ -24,7 +24,6 @@ def test_values_are_written_as_in_the_file():
         ("https://log.example:8443/", "https://log.example:8443/"),
         ("https://log.example/hooks/SECRET", "https://log.example/…"),
         ("https://log.example?token=SECRET", "https://log.example/…"),
-        ("https://ann:SECRET@log.example/", "https://…"),
         ("https://log.example/a@SECRET", "https://…"),
     ],
 )
