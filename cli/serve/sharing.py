@@ -4,7 +4,6 @@ import ipaddress
 import socket
 from collections.abc import Callable
 from datetime import UTC, datetime
-from functools import partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
@@ -51,13 +50,18 @@ def no_s3_port() -> S3Port:
 def sharing_operations(find_port: Callable[[], S3Port]) -> list[AdminOperation[Any]]:
     """Returns the operations. `find_port` is called only while the node serves."""
 
+    turn = trio.CapacityLimiter(1)
+
+    async def check_policy(context: AdminContext, request: api.ValidatePolicy) -> api.PolicyCheck:
+        return await _check_policy(turn, context, request)
+
     async def create_link(context: AdminContext, request: api.CreateShareLink) -> api.ShareLink:
         return await _create_link(find_port(), context, request)
 
     return [
         AdminOperation(api.CreateShareLink, create_link),
         AdminOperation(api.ListPublicBuckets, _list_public_buckets),
-        AdminOperation(api.ValidatePolicy, partial(_check_policy, trio.CapacityLimiter(1))),
+        AdminOperation(api.ValidatePolicy, check_policy),
     ]
 
 
