@@ -1,23 +1,21 @@
-"""Manages accounts, users, groups, access keys and policies."""
+"""Manages accounts, users, groups and policies."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from msgspec.structs import replace
 
+from cluster.access.access_keys import AccessKeys
 from cluster.access.credentials import AccessKeyLookup
 from cluster.access.editor import Notify, RecordEditor, notify_no_peers
 from cluster.access.records import (
     ACCOUNTS,
     BUILT_IN_POLICIES,
     GROUPS,
-    KEYS,
-    MAX_DOCUMENT,
     MAX_GROUPS,
     MAX_POLICIES,
     POLICIES,
     PROVIDERS,
-    ROOT,
     USERS,
     AccessKey,
     Account,
@@ -28,14 +26,13 @@ from cluster.access.records import (
     UserGroup,
     account_name,
     check_account_name,
-    check_given_key,
     check_name,
+    check_policy_size,
     group_name,
     is_name,
     key_name,
     policy_name,
     sorted_names,
-    tag_key_id,
     user_name,
 )
 from cluster.access.registers import list_records, read_record
@@ -49,13 +46,15 @@ from cluster.base.errors import (
 from cluster.base.ids import DEFAULT_ACCOUNT, principal_id
 from cluster.base.runtime import Runtime
 from cluster.metadata.table import Table
-from cluster.state.secrets import KeyPair, Vault, draw_key_pair
+from cluster.state.secrets import Vault
 
 _WithPolicies = type[User] | type[UserGroup]
 
 
 class Directory:
-    """The operations that create, modify, list and remove accounts, users, groups, access keys and policies.
+    """The operations that create, modify, list and remove accounts, users, groups and policies.
+
+    Those on keys are in `access_keys`.
 
     Every asynchronous method may raise QuorumError, in which case nothing has changed, or OutcomeUnknownError.
     """
@@ -64,8 +63,9 @@ class Directory:
         self, *, table: Table, runtime: Runtime, vault: Vault, credentials: AccessKeyLookup,
         notify: Notify = notify_no_peers,
     ) -> None:  # fmt: skip
-        self._table, self._runtime, self._vault = table, runtime, vault
+        self._table, self._runtime = table, runtime
         self.editor = RecordEditor(table, runtime, vault, credentials, notify)
+        self.access_keys = AccessKeys(self.editor)
 
     # -- accounts
 
@@ -193,7 +193,7 @@ class Directory:
         """
         user = await self.editor.remove(user_name(name), User)
         try:
-            for key in await self.keys():
+            for key in await self.access_keys.list():
                 if key.user_id == user.user_id:
                     with suppress(NotFoundError):
                         await self.editor.remove(key_name(key.key_id), AccessKey, notify=False)
@@ -254,114 +254,6 @@ class Directory:
             raise ConfigError(f"group {name} has {_abbreviate(members)}: remove the members first")
         await self.editor.remove(group_name(name), UserGroup)
 
-    # -- access keys
-
-    async def create_key(
-        self,
-        user: str,
-        *,
-        access_key: str = "",
-        secret: str = "",
-        expires_ms: int | None = None,
-        policy: str = "",
-    ) -> KeyPair:
-        """Creates a key pair for a user. An id or a secret that is not given is drawn at random.
-
-        `policy` is a document that narrows the user's permissions. The caller must have validated it.
-
-        Raises:
-            NotFoundError: There is no such user.
-            ConfigError: The id or the secret cannot be used, or the expiry has passed.
-            ExistsError: The id is taken.
-        """
-        found, _ = await self.editor.read(user_name(user), User)
-        rng, now = self._runtime.rng, self._runtime.wall_ms()
-        drawn = draw_key_pair(rng)
-        pair = KeyPair(
-            access_key=access_key or tag_key_id(drawn.access_key, self._vault.key),
-            secret_key=secret or drawn.secret_key,
-        )
-        check_given_key(pair.access_key, pair.secret_key)
-        if expires_ms is not None and expires_ms <= now:
-            raise ConfigError("the expiry of a new access key must be in the future")
-        root = await self._table.read_document(ROOT) if access_key else None
-        if root is not None and self._vault.unseal(root[0]).access_key == access_key:
-            raise ExistsError(f"key {access_key} is the root access key")
-        key = AccessKey(
-            key_id=pair.access_key,
-            sealed=self._vault.seal(pair, rng),
-            user=found.name,
-            user_id=found.user_id,
-            disabled=False,
-            created_ms=now,
-            expires_ms=expires_ms,
-            policy=_check_size("of the key", policy),
-            generation=rng.randbytes(8),
-        )
-        await self.editor.create(key, f"key {key.key_id} exists")
-        return pair
-
-    async def rotate_key(self, key_id: str, secret: str = "") -> KeyPair:
-        """Replaces the secret of an access key, by default with a random one. Raises NotFoundError, ConfigError."""
-        rng = self._runtime.rng
-        pair = KeyPair(access_key=key_id, secret_key=secret or draw_key_pair(rng).secret_key)
-        if secret:
-            check_given_key(key_id, secret)
-        sealed, generation = self._vault.seal(pair, rng), rng.randbytes(8)
-        await self.editor.change(
-            key_name(key_id),
-            AccessKey,
-            lambda key: replace(key, sealed=sealed, generation=generation),
-        )
-        return pair
-
-    async def limit_key(self, key_id: str, *, expires_ms: int | None, policy: str) -> None:
-        """Replaces the expiry and the narrowing policy of an access key. Raises NotFoundError, ConfigError."""
-        _check_size("of the key", policy)
-        await self.editor.change(
-            key_name(key_id),
-            AccessKey,
-            lambda key: replace(key, expires_ms=expires_ms, policy=policy),
-        )
-
-    def has_secret(self, key: AccessKey) -> bool:
-        """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""
-        return self._vault.can_open(key.sealed)
-
-    async def keys(self) -> Sequence[AccessKey]:
-        """Lists all access keys by id."""
-        return await list_records(self._table, KEYS, AccessKey)
-
-    async def set_key_disabled(self, key_id: str, *, disabled: bool) -> None:
-        """Disables or enables an access key. Disabling ends its sessions for good. Raises NotFoundError."""
-
-        def switched(key: AccessKey) -> AccessKey:
-            generation = self._runtime.rng.randbytes(8) if disabled else key.generation
-            return replace(key, disabled=disabled, generation=generation)
-
-        await self.editor.change(key_name(key_id), AccessKey, switched)
-
-    async def remove_key(self, key_id: str) -> None:
-        """Removes an access key. Raises NotFoundError("access key")."""
-        await self.editor.remove(key_name(key_id), AccessKey)
-
-    # -- the root key pair
-
-    async def rotate_root(self) -> KeyPair:
-        """Replaces the root key pair with a random one. The old pair stops working like a removed key."""
-        pair = draw_key_pair(self._runtime.rng)
-        await self.write_root(self._vault.seal(pair, self._runtime.rng))
-        return pair
-
-    async def write_root(self, sealed: bytes) -> None:
-        """Stores an encrypted root key pair, overwriting any concurrent change."""
-        try:
-            await self._table.write_document(ROOT, sealed)
-        except OutcomeUnknownError:
-            await self.editor.announce(ROOT, certain=False)
-            raise
-        await self.editor.announce(ROOT)
-
     # -- policies
 
     async def set_policy(self, name: str, document: str) -> None:
@@ -372,7 +264,7 @@ class Directory:
         """
         if name in BUILT_IN_POLICIES:
             raise ConfigError(f"policy {name} is built in")
-        policy = Policy(name=check_name("policy", name), document=_check_size(name, document))
+        policy = Policy(name=check_name("policy", name), document=check_policy_size(name, document))
         await self.editor.put(policy_name(name), Policy, lambda _: policy)
 
     async def policy(self, name: str) -> str:
@@ -426,9 +318,3 @@ def _abbreviate(names: Sequence[str]) -> str:
 
 def _policies(names: Sequence[str]) -> tuple[str, ...]:
     return sorted_names(names, "policies per user or group", MAX_POLICIES)
-
-
-def _check_size(name: str, document: str) -> str:
-    if len(document.encode()) > MAX_DOCUMENT:
-        raise ConfigError(f"policy {name}: more than {MAX_DOCUMENT} bytes")
-    return document

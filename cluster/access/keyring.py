@@ -104,14 +104,14 @@ class ClusterKeys:
 
     async def rotate_root(self) -> KeyPair:
         """Replaces the root key pair in the cluster and in the state directory. Raises the errors of Directory."""
-        pair = await self._access.rotate_root()
+        pair = await self._access.access_keys.rotate_root()
         await self._save(pair)
         return pair
 
     async def replace_key(self) -> KeyPair | None:
         """Replaces a lost master key, and returns the new root key pair. Returns None if the key is not lost.
 
-        The secrets of access keys remain encrypted with the lost key until `Directory.rotate_key` replaces them.
+        The secrets of access keys remain encrypted with the lost key until `AccessKeys.rotate` replaces them.
         """
         known = await self._table.read_document(ROOT)
         if known is None:
@@ -122,7 +122,7 @@ class ClusterKeys:
             key = self._runtime.rng.randbytes(KEY_BYTES)
             pair = self.given or draw_key_pair(self._runtime.rng)
             await self._escrow(key)
-            await self._access.write_root(seal(pair, key, self._runtime.rng))
+            await self._access.access_keys.write_root(seal(pair, key, self._runtime.rng))
             await self._keep(key)
             self._vault.open(key)
             await self._save(pair)

@@ -229,6 +229,13 @@ def check_given_key(key_id: str, secret: str) -> None:
         raise ConfigError(f"access key {key_id}: a secret must be 8 to 256 printable characters")
 
 
+def check_policy_size(name: str, document: str) -> str:
+    """Returns a policy document unchanged. Raises ConfigError if it exceeds MAX_DOCUMENT bytes."""
+    if len(document.encode()) > MAX_DOCUMENT:
+        raise ConfigError(f"policy {name}: more than {MAX_DOCUMENT} bytes")
+    return document
+
+
 def sorted_names(names: Iterable[str], what: str, most: int) -> tuple[str, ...]:
     """Returns the distinct names in order. Raises ConfigError if there are more than `most` of `what`."""
     distinct = tuple(sorted(set(names)))

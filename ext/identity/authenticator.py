@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from cluster.access.records import MAX_DOCUMENT, ROOT, AdminToken, User, user_name
+from cluster.access.records import ROOT, AdminToken, User, check_policy_size, user_name
 from cluster.access.resolve import Holder, user_origin
 from cluster.access.session_tokens import (
     MAX_TOKEN_LENGTH,
@@ -287,8 +287,7 @@ class Authenticator:
 
 def check_limit(document: str) -> str:
     """Returns a policy that narrows an access key or a session. Raises ConfigError if it is invalid or expensive."""
-    if len(document) > MAX_DOCUMENT:
-        raise ConfigError(f"the policy is too long: it has more than {MAX_DOCUMENT} bytes")
+    check_policy_size("of the key or session", document)
     try:
         check_cost(parse_policy(document))
     except PolicyError as error:

@@ -91,7 +91,7 @@ def _own_credential(context: AdminContext, *, to_change: bool = True) -> NodeCre
 
 
 async def _own_keys(context: AdminContext, credential: NodeCredential) -> list[AccessKey]:
-    keys = await context.node.directory.keys()
+    keys = await context.node.directory.access_keys.list()
     return [key for key in keys if principal_id(key.user, key.user_id) == credential.holder.user_id]
 
 
@@ -112,7 +112,7 @@ async def _create_key(context: AdminContext, request: api.CreateOwnAccessKey) ->
     policy = request.policy and check_limit(request.policy)
     if len(await _own_keys(context, credential)) >= MAX_OWN_KEYS:
         raise ConfigError(f"you have {MAX_OWN_KEYS} access keys: remove one first")
-    pair = await context.node.directory.create_key(
+    pair = await context.node.directory.access_keys.create(
         credential.holder.user, expires_ms=request.expires_ms, policy=policy
     )
     return NewKeyPair(pair.access_key, pair.secret_key)
@@ -122,7 +122,7 @@ async def _remove_key(context: AdminContext, request: api.RemoveOwnAccessKey) ->
     keys = await _own_keys(context, _own_credential(context))
     if all(key.key_id != request.key for key in keys):
         raise NotFoundError("access key", request.key)
-    await context.node.directory.remove_key(request.key)
+    await context.node.directory.access_keys.remove(request.key)
 
 
 SELF_SERVICE_OPERATIONS = (

@@ -107,7 +107,7 @@ class AccessWorld(ClusterWorld):
 
         async def work(access):
             try:
-                await access.directory.set_key_disabled(key, disabled=disabled)
+                await access.directory.access_keys.set_disabled(key, disabled=disabled)
             except OutcomeUnknownError:
                 return "unknown"
             except UnavailableError:
@@ -166,7 +166,7 @@ class AccessWorld(ClusterWorld):
 
         with trio.fail_after(120):
             await persist(add_user)
-            return (await persist(lambda: directory.create_key("ann"))).access_key
+            return (await persist(lambda: directory.access_keys.create("ann"))).access_key
 
     def check_lookups(self):
         behind = max(self.lease_settings.lease, self.lease_settings.outage)

@@ -28,7 +28,7 @@ STRANGER = "SK" + "2" * 18
 
 async def with_key(node, *policies):
     await node.directory.add_user("ann", policies)
-    return await node.directory.create_key("ann")
+    return await node.directory.access_keys.create("ann")
 
 
 @over_drives()
@@ -80,7 +80,7 @@ async def test_a_flood_of_strangers_is_bounded_and_does_not_keep_holders_out(wor
     pair = await with_key(node)
     await node.credentials.find(pair.access_key)
     await node.directory.add_user("bob")
-    uncached = await node.directory.create_key("bob")
+    uncached = await node.directory.access_keys.create("bob")
     await trio.sleep(2.5)
     for drive in world.drives:
         drive.faults.hung = True
@@ -110,7 +110,7 @@ async def test_a_change_reaches_a_node_that_is_not_told_within_the_lease(world, 
     pair = await with_key(one, "readwrite")
     assert await two.credentials.find(pair.access_key) is not None
     for change, name in [
-        (one.directory.set_key_disabled, pair.access_key),
+        (one.directory.access_keys.set_disabled, pair.access_key),
         (one.directory.set_user_disabled, "ann"),
     ]:
         for disabled in (True, False):
@@ -132,7 +132,7 @@ async def test_a_removed_user_takes_its_keys_along_and_the_next_of_that_name_doe
     assert await node.credentials.find(pair.access_key) is not None
     await node.directory.remove_user("ann")
     assert await node.credentials.find(pair.access_key) is None
-    assert await node.directory.keys() == []
+    assert await node.directory.access_keys.list() == []
     await node.directory.add_user("ann")
     assert await node.credentials.find(pair.access_key) is None
 
@@ -168,9 +168,9 @@ async def test_a_change_without_a_quorum_fails_and_takes_no_effect(world, make):
     pair = await with_key(node)
     await refuse_drives(world)
     for change in (
-        lambda: node.directory.set_key_disabled(pair.access_key, disabled=True),
+        lambda: node.directory.access_keys.set_disabled(pair.access_key, disabled=True),
         lambda: node.directory.add_user("bob"),
-        lambda: node.directory.create_key("ann"),
+        lambda: node.directory.access_keys.create("ann"),
         lambda: node.directory.set_policy("mine", "{}"),
         lambda: node.directory.remove_user("ann"),
     ):
@@ -180,7 +180,7 @@ async def test_a_change_without_a_quorum_fails_and_takes_no_effect(world, make):
     await trio.sleep(5)
     assert await node.credentials.find(pair.access_key) is not None
     assert [user.name for user in await node.directory.users()] == ["ann"]
-    assert [key.key_id for key in await node.directory.keys()] == [pair.access_key]
+    assert [key.key_id for key in await node.directory.access_keys.list()] == [pair.access_key]
     assert await node.directory.policies() == []
 
 
@@ -206,7 +206,7 @@ async def test_a_read_that_a_change_overtook_is_not_kept(world, make):
         nursery.start_soon(look)
         await trio.sleep(0.1)
         node.credentials._table.read = read
-        await make().directory.set_key_disabled(pair.access_key, disabled=True)
+        await make().directory.access_keys.set_disabled(pair.access_key, disabled=True)
         node.credentials.invalidate([key_name(pair.access_key)])
         wait.set()
     assert found == [None]
@@ -225,9 +225,9 @@ async def test_what_is_refused_says_why(world, make):
         (NotFoundError, lambda: directory.attach("ann", "none")),
         (NotFoundError, lambda: directory.attach("bob", "readonly")),
         (NotFoundError, lambda: directory.detach("ann", "readonly")),
-        (NotFoundError, lambda: directory.create_key("bob")),
-        (NotFoundError, lambda: directory.set_key_disabled(STRANGER, disabled=True)),
-        (NotFoundError, lambda: directory.remove_key(STRANGER)),
+        (NotFoundError, lambda: directory.access_keys.create("bob")),
+        (NotFoundError, lambda: directory.access_keys.set_disabled(STRANGER, disabled=True)),
+        (NotFoundError, lambda: directory.access_keys.remove(STRANGER)),
         (NotFoundError, lambda: directory.remove_policy("none")),
         (ConfigError, lambda: directory.remove_policy("mine")),
         (ConfigError, lambda: directory.remove_policy("readonly")),
@@ -246,7 +246,7 @@ async def test_what_is_refused_says_why(world, make):
 async def test_a_change_is_an_event_without_its_secret(world, make):
     node = make()
     pair = await with_key(node)
-    await node.directory.remove_key(pair.access_key)
+    await node.directory.access_keys.remove(pair.access_key)
     events = [event for event in node.runtime.events if isinstance(event, AccessChanged)]
     name = f"access/key/{pair.access_key}"
     assert [event.register for event in events] == ["access/user/ann", name, name]
@@ -274,10 +274,10 @@ async def test_peers_that_do_not_listen_delay_the_removal_of_a_user_once_and_not
     node, quick = make(notify), make()
     await with_key(quick)
     for _ in range(9):
-        await quick.directory.create_key("ann")
+        await quick.directory.access_keys.create("ann")
     began = trio.current_time()
     await node.directory.remove_user("ann")
-    assert await quick.directory.keys() == []
+    assert await quick.directory.access_keys.list() == []
     assert trio.current_time() - began < 3
 
 
@@ -323,7 +323,7 @@ async def test_a_key_whose_secret_cannot_be_opened_is_unavailable_and_brings_not
         one.credentials.invalidate([key_name(pair.access_key)])
         with pytest.raises(UnavailableError, match="no encrypted secret"):
             await one.credentials.find(pair.access_key)
-    other = await one.directory.create_key("ann")
+    other = await one.directory.access_keys.create("ann")
     theirs, _ = await read_record(one.table, key_name(other.access_key), AccessKey)
     await write_record(one.table, replace(record, sealed=theirs.sealed), version_ballot)
     with pytest.raises(UnavailableError, match="secret of another"):
@@ -353,33 +353,33 @@ async def test_a_node_that_has_not_come_up_yet_says_so(world, make):
     with pytest.raises(UnavailableError, match="waiting for drives"):
         await node.credentials.find(pair.access_key)
     with pytest.raises(UnavailableError, match="waiting for drives"):
-        await node.directory.create_key("ann")
+        await node.directory.access_keys.create("ann")
 
 
 @over_drives(settings=TINY)
 async def test_a_user_whose_keys_cannot_be_removed_any_more_is_gone_all_the_same(world, make):
     node = make()
     pair = await with_key(node)
-    keys = node.directory.keys
+    keys = node.directory.access_keys.list
 
     async def lost():
         await refuse_drives(world)
         return await keys()
 
-    node.directory.keys = lost
+    node.directory.access_keys.list = lost
     with pytest.raises(OutcomeUnknownError, match="user ann is gone"):
         await node.directory.remove_user("ann")
     restore_drives(world)
     await trio.sleep(5)
     assert await node.credentials.find(pair.access_key) is None
     assert [key.key_id for key in await keys()] == [pair.access_key]
-    await node.directory.remove_key(pair.access_key)
+    await node.directory.access_keys.remove(pair.access_key)
 
 
 async def with_root(node):
     """The first root key pair."""
     pair = draw_key_pair(node.runtime.rng)
-    await node.directory.write_root(node.vault.seal(pair, node.runtime.rng))
+    await node.directory.access_keys.write_root(node.vault.seal(pair, node.runtime.rng))
     return pair
 
 
@@ -390,7 +390,7 @@ async def test_a_new_root_key_pair_takes_the_place_of_the_old_one_on_every_node(
     for node in (one, two):
         holder = await node.credentials.find(old.access_key)
         assert (holder.user, holder.secret) == ("", old.secret_key)
-    new = await one.directory.rotate_root()
+    new = await one.directory.access_keys.rotate_root()
     assert await one.credentials.find(old.access_key) is None
     assert (await one.credentials.find(new.access_key)).secret == new.secret_key
     await trio.sleep(2.001)  # the other node was not told
@@ -417,14 +417,14 @@ async def test_a_key_gets_a_new_secret_and_keeps_its_user(world, make):
     one, two = make(), make()
     old = await with_key(one, "readonly")
     assert (await two.credentials.find(old.access_key)).secret == old.secret_key
-    new = await one.directory.rotate_key(old.access_key)
+    new = await one.directory.access_keys.rotate(old.access_key)
     assert new.access_key == old.access_key
     await trio.sleep(2.001)
     for node in (one, two):
         holder = await node.credentials.find(old.access_key)
         assert (holder.user, holder.secret) == ("ann", new.secret_key)
     with pytest.raises(NotFoundError):
-        await one.directory.rotate_key(STRANGER)
+        await one.directory.access_keys.rotate(STRANGER)
 
 
 @over_drives()
@@ -433,7 +433,7 @@ async def test_a_rotation_without_a_quorum_changes_nothing(world, make):
     root = await with_root(node)
     await refuse_drives(world)
     with pytest.raises(UnavailableError):
-        await node.directory.rotate_root()
+        await node.directory.access_keys.rotate_root()
     restore_drives(world)
     await trio.sleep(3)
     assert (await node.credentials.find(root.access_key)).secret == root.secret_key
@@ -445,7 +445,7 @@ async def test_a_secret_that_was_replaced_by_one_that_cannot_be_opened_is_not_us
     pair = await with_key(one)
     assert await two.credentials.find(pair.access_key) is not None
     one.vault.open(b"z" * 32)
-    await one.directory.rotate_key(pair.access_key)
+    await one.directory.access_keys.rotate(pair.access_key)
     await trio.sleep(2.1)
     for _ in range(2):
         with pytest.raises(UnavailableError, match="different master key"):
@@ -464,7 +464,7 @@ async def test_a_user_belongs_to_an_account_which_stays_as_long_as_it_has_users(
             await one.directory.create_account(name)
     assert [account.name for account in await two.directory.accounts()] == ["sales"]
     await one.directory.add_user("ann", account="sales")
-    pair = await one.directory.create_key("ann")
+    pair = await one.directory.access_keys.create("ann")
     assert (await two.credentials.find(pair.access_key)).account == "sales"
     with pytest.raises(ExistsError):
         await one.directory.add_user("ann")
@@ -484,7 +484,9 @@ async def test_a_name_that_is_used_again_has_another_id(world, make):
     for _ in range(2):
         await node.directory.create_account("sales")
         await node.directory.add_user("ann", account="sales")
-        holder = await node.credentials.find((await node.directory.create_key("ann")).access_key)
+        holder = await node.credentials.find(
+            (await node.directory.access_keys.create("ann")).access_key
+        )
         assert await node.directory.find_id("sales", "") == holder.account_id
         assert await node.directory.find_id("sales", "ann") == holder.user_id
         assert await node.directory.find_id("root", "ann") is None

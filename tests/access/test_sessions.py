@@ -46,7 +46,7 @@ def may(credential, action):
 
 async def add_ann(node, *policies):
     await node.directory.add_user("ann", policies)
-    pair = await node.directory.create_key("ann", access_key="ann", secret="minioadmin")
+    pair = await node.directory.access_keys.create("ann", access_key="ann", secret="minioadmin")
     return await node.auth.find(pair.access_key)
 
 
@@ -60,26 +60,26 @@ async def test_sessions_end_for_good_with_what_they_came_from(world, make):
         await switch(name, disabled=False)
 
     async def same_key_again():
-        await directory.remove_key("ann")
-        await directory.create_key("ann", access_key="ann", secret="minioadmin")
+        await directory.access_keys.remove("ann")
+        await directory.access_keys.create("ann", access_key="ann", secret="minioadmin")
 
     async def same_user_again():
         await directory.remove_user("ann")
         await add_ann(one)
         await one.passwords.set("ann", PASSWORD)
 
-    await directory.rotate_root()
+    await directory.access_keys.rotate_root()
     await add_ann(one)
     await one.passwords.set("ann", PASSWORD)
     for change, ended in [
         (lambda: directory.attach("ann", "readonly"), set()),
         (lambda: one.passwords.set("ann", PASSWORD), {"password"}),
-        (lambda: directory.rotate_key("ann", "minioadmin"), {"key"}),
-        (lambda: again(directory.set_key_disabled, "ann"), {"key"}),
+        (lambda: directory.access_keys.rotate("ann", "minioadmin"), {"key"}),
+        (lambda: again(directory.access_keys.set_disabled, "ann"), {"key"}),
         (same_key_again, {"key"}),
         (lambda: again(directory.set_user_disabled, "ann"), {"key", "password"}),
         (same_user_again, {"key", "password"}),
-        (directory.rotate_root, {"root"}),
+        (directory.access_keys.rotate_root, {"root"}),
     ]:
         parents = {
             "password": await one.auth.sign_in("ann", PASSWORD),
@@ -125,7 +125,7 @@ async def test_what_has_expired_is_refused_and_its_sign_out_is_purged(world, mak
     first = await node.auth.sign_in_with_key("ann", "minioadmin")
     await node.auth.sign_out(first)
     soon = node.runtime.wall_ms() + 60_000
-    pair = await node.directory.create_key("ann", expires_ms=soon)
+    pair = await node.directory.access_keys.create("ann", expires_ms=soon)
     key = await node.auth.find(pair.access_key)
     of_key, short = node.auth.derive(key, seconds=900), node.auth.derive(first, seconds=30)
     assert of_key.expires_ms == soon
@@ -166,7 +166,7 @@ async def test_limits_only_ever_narrow(world, make):
     await node.directory.set_policy("lists", allow_everywhere("admin:List*"))
     await add_ann(node, "lists")
     of_key = allow_everywhere("admin:ListUsers", "admin:ListDrives", "admin:AddUser")
-    await node.directory.limit_key("ann", expires_ms=None, policy=of_key)
+    await node.directory.access_keys.limit("ann", expires_ms=None, policy=of_key)
     key = await node.auth.find("ann")
     child = node.auth.derive(key, seconds=60, policy=allow_everywhere("admin:*Users"))
     grandchild = node.auth.derive(child, seconds=60, policy=allow_everywhere("admin:*"))
@@ -180,7 +180,7 @@ async def test_limits_only_ever_narrow(world, make):
 @over_drives()
 async def test_without_a_quorum_a_node_decides_by_what_it_knows(world, make):
     one, aware, fresh = (with_sessions(make()) for _ in range(3))
-    root = await one.directory.rotate_root()
+    root = await one.directory.access_keys.rotate_root()
     key = await add_ann(one, "consoleAdmin")
     await one.directory.add_user("bob")
     good, revoked = [await one.auth.create_token(key, label="a", seconds=9000) for _ in range(2)]
@@ -271,7 +271,7 @@ async def test_groups_add_their_policies_and_a_missing_one_denies_everything(wor
 @over_drives()
 async def test_a_given_key_is_unique_and_gets_through_a_flood(world, make):
     one, two = with_sessions(make()), with_sessions(make())
-    root = await one.directory.rotate_root()
+    root = await one.directory.access_keys.rotate_root()
     await add_ann(one)
     for access_key, secret, error in [
         ("ann", "12345678", ExistsError),
@@ -280,7 +280,7 @@ async def test_a_given_key_is_unique_and_gets_through_a_flood(world, make):
         ("app", "1234567", ConfigError),
     ]:
         with pytest.raises(error):
-            await one.directory.create_key("ann", access_key=access_key, secret=secret)
+            await one.directory.access_keys.create("ann", access_key=access_key, secret=secret)
 
     async def flood(number):
         for attempt in range(10**9):

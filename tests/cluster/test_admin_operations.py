@@ -2,6 +2,7 @@
 
 import json
 import re
+from types import SimpleNamespace
 from typing import get_type_hints
 
 import msgspec
@@ -192,11 +193,11 @@ async def test_a_call_under_another_method_does_nothing():
     ],
 )
 async def test_without_a_quorum_a_change_is_503_with_its_reason(error, says):
-    class Away:
-        async def remove_key(self, key):
-            raise error
+    async def remove(key):
+        raise error
 
-    status, content = await call(Away(), "POST", "/key/remove", b'{"key": "SK"}')
+    away = SimpleNamespace(access_keys=SimpleNamespace(remove=remove))
+    status, content = await call(away, "POST", "/key/remove", b'{"key": "SK"}')
     assert (status, content["error"]) == (503, says)
 
 

@@ -65,7 +65,7 @@ def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
         access_key=key.key_id,
         user=key.user,
         disabled=key.disabled,
-        needs_rotation=not context.node.directory.has_secret(key),
+        needs_rotation=not context.node.directory.access_keys.has_secret(key),
         created_ms=key.created_ms,
         expires_ms=key.expires_ms,
         is_expired=(key.expires_ms or math.inf) <= context.node.directory.editor.runtime.wall_ms(),
@@ -74,11 +74,11 @@ def describe_key(context: AdminContext, key: AccessKey) -> api.AccessKeyInfo:
 
 
 async def _list_keys(context: AdminContext, _: api.ListAccessKeys) -> list[api.AccessKeyInfo]:
-    return [describe_key(context, key) for key in await context.node.directory.keys()]
+    return [describe_key(context, key) for key in await context.node.directory.access_keys.list()]
 
 
 async def _rotate_key(context: AdminContext, request: api.RotateAccessKey) -> api.NewKeyPair:
-    pair = await context.node.directory.rotate_key(request.key, request.secret_key)
+    pair = await context.node.directory.access_keys.rotate(request.key, request.secret_key)
     return api.NewKeyPair(pair.access_key, pair.secret_key)
 
 
@@ -89,14 +89,14 @@ async def _rotate_root_key(context: AdminContext, _: api.RotateRootKey) -> api.N
 
 
 async def _remove_key(context: AdminContext, request: api.RemoveAccessKey) -> None:
-    await context.node.directory.remove_key(request.key)
+    await context.node.directory.access_keys.remove(request.key)
 
 
 async def _switch_key(
     context: AdminContext, request: api.DisableAccessKey | api.EnableAccessKey
 ) -> None:
     disabled = isinstance(request, api.DisableAccessKey)
-    await context.node.directory.set_key_disabled(request.key, disabled=disabled)
+    await context.node.directory.access_keys.set_disabled(request.key, disabled=disabled)
 
 
 async def _compare_secret(context: AdminContext, request: api.CompareSecret) -> bool:
@@ -199,7 +199,7 @@ class PolicyHandlers:
     ) -> api.NewKeyPair:
         if request.policy:
             self.validate("of the key", request.policy)
-        pair = await context.node.directory.create_key(
+        pair = await context.node.directory.access_keys.create(
             request.user,
             access_key=request.access_key,
             secret=request.secret_key,
@@ -211,7 +211,7 @@ class PolicyHandlers:
     async def _limit_key(self, context: AdminContext, request: api.LimitAccessKey) -> None:
         if request.policy:
             self.validate("of the key", request.policy)
-        await context.node.directory.limit_key(
+        await context.node.directory.access_keys.limit(
             request.key, expires_ms=request.expires_ms, policy=request.policy
         )
 

@@ -1,0 +1,134 @@
+"""Manages the access keys of users, and the root key pair."""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from cluster.access.editor import RecordEditor
+from cluster.access.records import (
+    KEYS,
+    ROOT,
+    AccessKey,
+    User,
+    check_given_key,
+    check_policy_size,
+    key_name,
+    tag_key_id,
+    user_name,
+)
+from cluster.access.registers import list_records
+from cluster.base.errors import ConfigError, ExistsError, OutcomeUnknownError
+from cluster.state.secrets import KeyPair, draw_key_pair
+
+
+class AccessKeys:
+    """The operations on access keys. The coroutines raise the errors of RecordEditor."""
+
+    def __init__(self, editor: RecordEditor) -> None:
+        self._editor = editor
+
+    async def create(
+        self,
+        user: str,
+        *,
+        access_key: str = "",
+        secret: str = "",
+        expires_ms: int | None = None,
+        policy: str = "",
+    ) -> KeyPair:
+        """Creates a key pair for a user. An id or a secret that is not given is drawn at random.
+
+        `policy` is a document that narrows the user's permissions. The caller must have validated it.
+
+        Raises:
+            NotFoundError: There is no such user.
+            ConfigError: The id or the secret cannot be used, or the expiry has passed.
+            ExistsError: The id is taken.
+        """
+        found, _ = await self._editor.read(user_name(user), User)
+        rng, now = self._editor.runtime.rng, self._editor.runtime.wall_ms()
+        drawn = draw_key_pair(rng)
+        pair = KeyPair(
+            access_key=access_key or tag_key_id(drawn.access_key, self._editor.vault.key),
+            secret_key=secret or drawn.secret_key,
+        )
+        check_given_key(pair.access_key, pair.secret_key)
+        if expires_ms is not None and expires_ms <= now:
+            raise ConfigError("the expiry of a new access key must be in the future")
+        root = await self._editor.table.read_document(ROOT) if access_key else None
+        if root is not None and self._editor.vault.unseal(root[0]).access_key == access_key:
+            raise ExistsError(f"key {access_key} is the root access key")
+        key = AccessKey(
+            key_id=pair.access_key,
+            sealed=self._editor.vault.seal(pair, rng),
+            user=found.name,
+            user_id=found.user_id,
+            disabled=False,
+            created_ms=now,
+            expires_ms=expires_ms,
+            policy=check_policy_size("of the key", policy),
+            generation=rng.randbytes(8),
+        )
+        await self._editor.create(key, f"key {key.key_id} exists")
+        return pair
+
+    async def rotate(self, key_id: str, secret: str = "") -> KeyPair:
+        """Replaces the secret of an access key, by default with a random one. Raises NotFoundError, ConfigError."""
+        rng = self._editor.runtime.rng
+        pair = KeyPair(access_key=key_id, secret_key=secret or draw_key_pair(rng).secret_key)
+        if secret:
+            check_given_key(key_id, secret)
+        sealed, generation = self._editor.vault.seal(pair, rng), rng.randbytes(8)
+        await self._editor.change(
+            key_name(key_id),
+            AccessKey,
+            lambda key: replace(key, sealed=sealed, generation=generation),
+        )
+        return pair
+
+    async def limit(self, key_id: str, *, expires_ms: int | None, policy: str) -> None:
+        """Replaces the expiry and the narrowing policy of an access key. Raises NotFoundError, ConfigError."""
+        check_policy_size("of the key", policy)
+        await self._editor.change(
+            key_name(key_id),
+            AccessKey,
+            lambda key: replace(key, expires_ms=expires_ms, policy=policy),
+        )
+
+    def has_secret(self, key: AccessKey) -> bool:
+        """Returns whether the key's secret can be decrypted, which it cannot if its master key was lost."""
+        return self._editor.vault.can_open(key.sealed)
+
+    async def list(self) -> Sequence[AccessKey]:
+        """Lists all access keys by id."""
+        return await list_records(self._editor.table, KEYS, AccessKey)
+
+    async def set_disabled(self, key_id: str, *, disabled: bool) -> None:
+        """Disables or enables an access key. Disabling ends its sessions for good. Raises NotFoundError."""
+
+        def switched(key: AccessKey) -> AccessKey:
+            generation = self._editor.runtime.rng.randbytes(8) if disabled else key.generation
+            return replace(key, disabled=disabled, generation=generation)
+
+        await self._editor.change(key_name(key_id), AccessKey, switched)
+
+    async def remove(self, key_id: str) -> None:
+        """Removes an access key. Raises NotFoundError("access key")."""
+        await self._editor.remove(key_name(key_id), AccessKey)
+
+    # -- the root key pair
+
+    async def rotate_root(self) -> KeyPair:
+        """Replaces the root key pair with a random one. The old pair stops working like a removed key."""
+        pair = draw_key_pair(self._editor.runtime.rng)
+        await self.write_root(self._editor.vault.seal(pair, self._editor.runtime.rng))
+        return pair
+
+    async def write_root(self, sealed: bytes) -> None:
+        """Stores an encrypted root key pair, overwriting any concurrent change."""
+        try:
+            await self._editor.table.write_document(ROOT, sealed)
+        except OutcomeUnknownError:
+            await self._editor.announce(ROOT, certain=False)
+            raise
+        await self._editor.announce(ROOT)
