@@ -49,7 +49,6 @@ def no_s3_port() -> S3Port:
 
 def sharing_operations(find_port: Callable[[], S3Port]) -> list[AdminOperation[Any]]:
     """Returns the operations. `find_port` is called only while the node serves."""
-
     turn = trio.CapacityLimiter(1)
 
     async def check_policy(context: AdminContext, request: api.ValidatePolicy) -> api.PolicyCheck:
