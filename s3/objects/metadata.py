@@ -81,6 +81,9 @@ _part_decoder = msgspec.msgpack.Decoder(PartMeta)
 
 def encode(meta: ObjectMeta | PartMeta) -> bytes:
     """Encodes the attributes of a version, an upload or a part."""
+    if isinstance(meta, ObjectMeta) and meta.origin is None and not meta.expect:
+        # No version has these last two fields, so its record need not be longer for them.
+        return _encoder.encode(msgspec.structs.astuple(meta)[:-2])
     return _encoder.encode(meta)
 
 
