@@ -67,12 +67,19 @@ from cli.target import refuse_remote
     "seeds",
     multiple=True,
     metavar="HOST:PORT",
-    help="The peer address of another node, to join its cluster or to find peers that have moved. May be repeated.",
+    help="The peer address of another node, to join its cluster or to find peers that have moved. May be repeated, "
+    "and node{1...3}:4000 expands to three.",
 )
 @click.option(
     "--token-file",
     type=click.Path(path_type=Path),
     help="A file with a join token from `storectl node token`.",
+)
+@click.option(
+    "--secret-file",
+    type=click.Path(path_type=Path),
+    help="A file with the cluster secret, which replaces --bootstrap and tokens: nodes with the same secret and seeds "
+    "form a cluster, or join it. STORECTL_CLUSTER_SECRET can hold the secret instead.",
 )
 @click.option(
     "--allow-root",
@@ -100,6 +107,7 @@ def node_start(
     bootstrap: int | None,
     seeds: tuple[str, ...],
     token_file: Path | None,
+    secret_file: Path | None,
     allow_root: bool,
     memory: bool,
     config_file: Path | None,
@@ -124,14 +132,22 @@ def node_start(
         "allow_root": allow_root or None,
     }
     if memory:
-        if any([*(flags | {"listen": None}).values(), bootstrap, seeds, token_file, config_file]):
+        others = [bootstrap, seeds, token_file, secret_file, config_file]
+        if any([*(flags | {"listen": None}).values(), *others]):
             fail("--memory can only be combined with --listen", exits.USAGE)
         _run_in_memory(listen or "127.0.0.1:0")
         return
     # The other commands need not wait until a whole node is loaded.
     from cli.serve.start import start_node  # noqa: PLC0415
 
-    start_node(config_file, flags, bootstrap=bootstrap, seeds=seeds, token_file=token_file)
+    start_node(
+        config_file,
+        flags,
+        bootstrap=bootstrap,
+        seeds=seeds,
+        token_file=token_file,
+        secret_file=secret_file,
+    )
 
 
 @click.command("temporary", hidden=True)

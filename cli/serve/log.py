@@ -42,7 +42,7 @@ _WARNINGS = frozenset({
     "CallMalformed", "CertificateExpires", "ClockInDoubt", "ConnectionsRefused", "DirectoryLeftOut", "ExpiryFailed",
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
-    "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted",
+    "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

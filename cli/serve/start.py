@@ -32,12 +32,13 @@ from cluster.base.errors import ConfigError
 from cluster.drives.slots.start_plan import NO_ANSWER, inspect_directories
 from cluster.node.join.admission import JoinOptions, StartOptions
 from cluster.node.join.client import check_seeds
+from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.rejoining import prepare_rejoin
 from cluster.node.preparation import open_state_directory, refuse_worker_store
 from cluster.node.running import NodeWaits, find_state_directory
-from cluster.state.config import Config, expand_drives, load_config
+from cluster.state.config import Config, expand_drives, expand_range, load_config
 from cluster.state.directory import StateDirectory
-from cluster.state.secrets import root_key_files
+from cluster.state.secrets import read_private, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
 
@@ -49,13 +50,14 @@ def start_node(
     bootstrap: int | None,
     seeds: tuple[str, ...],
     token_file: Path | None,
+    secret_file: Path | None,
 ) -> None:
     """Runs a node until it is stopped."""
     defer_sighup()
     reserve_standard_streams()
     tune_malloc()
     with exit_on_error():
-        options = _options(bootstrap, seeds, token_file)
+        options = _options(bootstrap, seeds, token_file, secret_file)
         settings = LiveConfig(partial(load_config, config_file, os.environ, flags))
         config = settings.current
         extensions = load_extensions(
@@ -69,7 +71,7 @@ def start_node(
         refuse_worker_store(state, drives)
         open_state_directory(state).lock()
         check_audit_settings(config)
-        _warn_of_exposed_secrets(config, state, token_file)
+        _warn_of_exposed_secrets(config, state, token_file, secret_file)
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # the index holds small objects in plaintext
@@ -105,9 +107,9 @@ def _run_with_gateways(
     sys.exit(status if status >= 0 else 128 - status)
 
 
-def _warn_of_exposed_secrets(config: Config, state: Path, token_file: Path | None) -> None:
+def _warn_of_exposed_secrets(config: Config, state: Path, *files: Path | None) -> None:
     given = [
-        Path(path) for path in (token_file, config.tls_key, config.audit_webhook_token_file) if path
+        Path(path) for path in (*files, config.tls_key, config.audit_webhook_token_file) if path
     ]
     with open_log(as_json=config.log_format == "json", requests="none") as log:
         for event in protect_secrets(state, [*given, *root_key_files(os.environ)]):
@@ -139,13 +141,19 @@ def _wait_for_disks(config: Config, paths: Sequence[Path]) -> None:
 
 
 def _options(
-    bootstrap: int | None, seeds: tuple[str, ...], token_file: Path | None
+    bootstrap: int | None, seeds: tuple[str, ...], token_file: Path | None, secret_file: Path | None
 ) -> StartOptions:
     """Validates the options for bootstrapping or joining. Raises ConfigError."""
+    secret = _read_cluster_secret(secret_file)
     if not seeds:
+        if secret is not None:
+            raise ConfigError(
+                "a cluster secret needs the peer addresses of all first nodes, including this one: give them as --seed"
+            )
         return StartOptions(bootstrap=bootstrap or 0)
     if bootstrap:
         raise ConfigError("a node forms a cluster (--bootstrap) or joins one (--seed), not both")
+    seeds = tuple(dict.fromkeys(seed for pattern in seeds for seed in expand_range(pattern)))
     check_seeds(seeds)
     token = os.environ.get("STORECTL_JOIN_TOKEN", "")
     if token_file is not None and token_file.exists():  # a restart needs no token
@@ -153,4 +161,12 @@ def _options(
             token = token_file.read_text().strip()
         except (OSError, UnicodeDecodeError) as error:
             raise ConfigError(f"--token-file {token_file} cannot be read: {error}") from error
-    return StartOptions(join=JoinOptions(seeds=seeds, token=token))
+    return StartOptions(join=JoinOptions(seeds=seeds, token=token, secret=secret))
+
+
+def _read_cluster_secret(path: Path | None) -> ClusterSecret | None:
+    """Returns the cluster secret from this file or else the environment, or None. Raises ConfigError."""
+    text = os.environ.get("STORECTL_CLUSTER_SECRET")
+    if path is not None:
+        text = read_private(path).decode(errors="surrogateescape")
+    return None if text is None else ClusterSecret(text.strip())

@@ -19,7 +19,9 @@ def run_temporary_node(directory: Path, listen: str) -> None:
     drive = directory / "drive"
     drive.mkdir()
     flags = {"drives": (str(drive),), "state": str(directory / "state"), "listen": listen}
-    start_node(None, flags | {"workers": 1}, bootstrap=None, seeds=(), token_file=None)
+    start_node(
+        None, flags | {"workers": 1}, bootstrap=None, seeds=(), token_file=None, secret_file=None
+    )
 
 
 def _end_with_parent(directory: Path) -> None:

@@ -288,7 +288,9 @@ async def open_node(
             state.members_secret,
         )  # fmt: skip
         await keyring.recall()
-        member = ClusterMember(port, config, state, core) if port is not None else None
+        member = (
+            ClusterMember(port, config, state, core, options.secret) if port is not None else None
+        )
         node_drives = NodeDrives(slots, state, core.agreement, runtime)
         node = Node(slots, node_drives, core, keyring, member, runtime.emit)
 

@@ -475,7 +475,7 @@ def expand_drives(patterns: tuple[str, ...]) -> list[Path]:
     """Expands patterns to absolute paths, for example DIR{1...6} to DIR1 through DIR6. Raises ConfigError."""
     paths: list[Path] = []
     for pattern in patterns:
-        paths += [Path(text).absolute() for text in _expand(pattern)]
+        paths += [Path(text).absolute() for text in expand_range(pattern)]
     if not paths:
         raise ConfigError("specify the drives: --drives 'DIR{1...6}'")
     doubles = sorted({str(path) for path in paths if paths.count(path) > 1})
@@ -484,7 +484,8 @@ def expand_drives(patterns: tuple[str, ...]) -> list[Path]:
     return paths
 
 
-def _expand(pattern: str) -> list[str]:
+def expand_range(pattern: str) -> list[str]:
+    """Expands each {FIRST...LAST} in a pattern. Raises ConfigError."""
     before, brace, rest = pattern.partition("{")
     if not brace:
         return [pattern]
@@ -502,5 +503,5 @@ def _expand(pattern: str) -> list[str]:
     return [
         f"{before}{number:0{width}d}{tail}"
         for number in range(int(first), int(last) + 1)
-        for tail in _expand(after)
+        for tail in expand_range(after)
     ]

@@ -64,6 +64,18 @@ async def open_join_channel(
         PeerDownError: The seed is unreachable, or does not accept new nodes.
         IdentityError: The seed's certificate cannot be verified.
     """
+    async with open_unverified_channel(host, port) as (channel, certificate, authority):
+        yield channel, verify_pinned(certificate, authority, pin, now_ms)
+
+
+@asynccontextmanager
+async def open_unverified_channel(
+    host: str, port: int
+) -> AsyncIterator[tuple[JoinChannel, bytes, bytes]]:
+    """Connects to a seed that could be anybody, and yields the channel, its certificate and that of its CA (DER).
+
+    Raises PeerDownError if the seed is unreachable, or does not accept new nodes.
+    """
     try:
         tcp = await trio.open_tcp_stream(host, port)
     except OSError as error:
@@ -81,7 +93,7 @@ async def open_join_channel(
             authority = await channel.receive()
         except StreamBrokenError as error:
             raise PeerDownError(f"{host}:{port} is not accepting new nodes") from error
-        yield channel, verify_pinned(certificate, authority, pin, now_ms)
+        yield channel, certificate, authority
     finally:
         await trio.aclose_forcefully(stream)  # noqa: ASYNC102 - does not block
 

@@ -13,6 +13,7 @@ from cluster.base.errors import ConfigError
 from cluster.base.ids import DriveId, NodeId
 from cluster.drives.slots.start_plan import AssignedNames
 from cluster.layout.document import Layout, decode_layout
+from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.server import JoinServer
 from cluster.node.join.tokens import TokenUse
 from cluster.state.directory import ADMISSION_FILE, StateDirectory
@@ -74,10 +75,11 @@ def keep_admission(state: StateDirectory, admission: Admission) -> Admission:
 
 @attrs.frozen(kw_only=True)
 class JoinOptions:
-    """The seeds and the token that the operator gives to a new node."""
+    """The seeds, and the token or the cluster secret, that the operator gives to a new node."""
 
     seeds: tuple[str, ...]
     token: str = attrs.field(repr=False)  # may be empty, since a restart needs none
+    secret: ClusterSecret | None = None
 
 
 @attrs.frozen(kw_only=True)
@@ -92,6 +94,11 @@ class StartOptions:
     def seeds(self) -> tuple[str, ...]:
         """The addresses of members that the operator has given."""
         return self.join.seeds if self.join is not None else ()
+
+    @property
+    def secret(self) -> ClusterSecret | None:
+        """The cluster secret, if the operator has given one."""
+        return self.join.secret if self.join is not None else None
 
     @property
     def wants_peers(self) -> bool:

@@ -5,10 +5,34 @@ from collections.abc import Mapping, Sequence
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.erasure.codec import CODEC
 from cluster.erasure.profile import Profile, default_profile, parse_profile
-from cluster.layout.document import Layout, Machines, machines_of
+from cluster.layout.document import NOT_A_MEMBER, Layout, Machines, machines_of
 from cluster.node.join.server import BootstrapNode, JoiningNode, JoinPendingError
 from cluster.node.join.tokens import TokenUse, use_for
 from cluster.topology.formation import form_pool, interleave, workable_codes
+
+
+class NoMembers:
+    """The PeerDirectory of a cluster that is not formed yet."""
+
+    def why_refused(self, node: NodeId) -> str:
+        """Every node is refused."""
+        return f"node {node} {NOT_A_MEMBER}"
+
+    def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
+        """No key is pinned."""
+        del node, authority
+        return b""
+
+    def address_of(self, node: NodeId) -> None:
+        """No node has an address."""
+
+    def alternatives(self, node: NodeId) -> Sequence[str]:
+        """There is no other address to try."""
+        del node
+        return ()
+
+    def confirm(self, node: NodeId, address: str) -> None:
+        """No node is dialled."""
 
 
 class ClusterBootstrap:
@@ -34,13 +58,16 @@ class ClusterBootstrap:
 
     def add(self, joining: JoiningNode) -> None:
         """Adds a node. Raises TokenError if the token is used up, JoinPendingError if enough nodes have joined."""
-        node = joining.entry.node
-        uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
-        if node not in self._others and self.present >= self.wanted:
-            raise JoinPendingError(
-                f"the first {self.wanted} nodes have joined: this one joins once the cluster is formed"
-            )
-        self.uses = uses
+        node, address = joining.entry.node, joining.entry.address
+        if node not in self._others:
+            uses = use_for(joining.token, joining.entry.fingerprint, self.uses, now_ms=0)
+            # A node that has lost its state directory meanwhile returns with another id, and must not count twice.
+            others = {n: one for n, one in self._others.items() if one.entry.address != address}
+            if 1 + len(others) >= self.wanted:
+                raise JoinPendingError(
+                    f"the first {self.wanted} nodes have joined: this one joins once the cluster is formed"
+                )
+            self.uses, self._others = uses, others
         self._others[node] = BootstrapNode(joining.entry, joining.drives)
 
     def layout(self) -> Layout:

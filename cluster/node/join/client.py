@@ -1,6 +1,6 @@
 """The join client: asks the seeds of a cluster to admit this node, until one does."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 import trio
@@ -18,10 +18,10 @@ from cluster.node.join.messages import (
     decode_reply,
     encode_join_message,
 )
-from cluster.node.join.tokens import Token, TokenError, decode_token
+from cluster.node.join.tokens import TokenError, decode_token
 from cluster.transport.base import PeerDownError, StreamBrokenError
 from cluster.transport.dialling import split_address
-from cluster.transport.join_channel import MAX_REPLY_BYTES, open_join_channel
+from cluster.transport.join_channel import JOINING_SECONDS, MAX_REPLY_BYTES, open_join_channel
 from cluster.transport.tls.identity import IdentityError, ValidityError
 
 AGAIN_SECONDS = 1.0
@@ -38,10 +38,10 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
     if not join.token:
         raise ConfigError(
             "there is no join token: `storectl node token` prints one on a node of the cluster; "
-            "save it in a file, and pass that to --token-file"
+            "save it in a file, and pass that to --token-file. Or give all nodes the same --secret-file"
         )
     try:
-        token = decode_token(join.token)
+        decode_token(join.token)
     except TokenError as error:
         raise ConfigError(str(error)) from error
     logged = ""
@@ -49,7 +49,7 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
         reasons = []
         for seed in join.seeds:
             try:
-                reply = await _ask(seed, token, request, runtime)
+                reply = await _ask(seed, join.token, request, runtime)
             except (PeerDownError, StreamBrokenError, ValidityError) as error:
                 reasons.append(f"seed {seed}: {error}")
                 continue
@@ -68,13 +68,32 @@ async def request_join(join: JoinOptions, request: JoinRequest, runtime: Runtime
         await trio.sleep(AGAIN_SECONDS)
 
 
+async def try_tokens(
+    tokens: Mapping[str, str], request: JoinRequest, runtime: Runtime
+) -> JoinAccepted | str:
+    """Asks each seed once, with the token that it has issued. Returns the first admission, or else the reasons."""
+    reasons = {}
+    for seed, token in tokens.items():
+        reasons[seed] = "it does not answer"
+        with trio.move_on_after(JOINING_SECONDS):
+            try:
+                reply = await _ask(seed, token, request, runtime)
+            except (PeerDownError, StreamBrokenError, IdentityError, JoinError) as error:
+                reasons[seed] = str(error)
+                continue
+            if isinstance(reply, JoinAccepted):
+                return reply
+            reasons[seed] = reply.reason
+    return "; ".join(f"seed {seed}: {reason}" for seed, reason in reasons.items())
+
+
 async def _ask(
-    seed: str, token: Token, request: JoinRequest, runtime: Runtime
+    seed: str, token: str, request: JoinRequest, runtime: Runtime
 ) -> JoinAccepted | JoinRefused | JoinPending:
     host, port = split_address(seed)
-    now_ms = runtime.wall_ms()
-    async with open_join_channel(host, port, token.authority, now_ms) as (channel, _):
-        await channel.send(encode_join_message(replace(request, now_ms=now_ms)))
+    now_ms, pin = runtime.wall_ms(), decode_token(token).authority
+    async with open_join_channel(host, port, pin, now_ms) as (channel, _):
+        await channel.send(encode_join_message(replace(request, token=token, now_ms=now_ms)))
         return decode_reply(await channel.receive(MAX_REPLY_BYTES))
 
 

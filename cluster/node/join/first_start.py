@@ -1,7 +1,8 @@
 """Runs the first start of a node that will have peers: it bootstraps a new cluster, or joins an existing one."""
 
 import hashlib
-from collections.abc import Sequence, Set as AbstractSet
+from collections.abc import AsyncIterator, Sequence, Set as AbstractSet
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -12,18 +13,18 @@ from cluster.access.keyring import master_key_made
 from cluster.base.errors import ConfigError
 from cluster.base.ids import ClusterId, DriveId, NodeId
 from cluster.base.runtime import Runtime
-from cluster.layout.document import NOT_A_MEMBER, Layout, NodeEntry, encode_layout
+from cluster.layout.document import Layout, NodeEntry, encode_layout
 from cluster.node.join.address import listen_for_proof, peer_address
 from cluster.node.join.admission import (
     Admission,
-    BootstrapAdmin,
     JoinOptions,
     StartOptions,
     keep_admission,
     read_admission,
 )
-from cluster.node.join.bootstrap import ClusterBootstrap
-from cluster.node.join.client import request_join
+from cluster.node.join.bootstrap import ClusterBootstrap, NoMembers
+from cluster.node.join.client import AGAIN_SECONDS, JoiningWaits, request_join, try_tokens
+from cluster.node.join.discovery import FormCluster, digest_seeds
 from cluster.node.join.messages import PROTOCOL, JoinAccepted, JoinRequest
 from cluster.node.join.peer_identity import (
     PeerIdentity,
@@ -41,6 +42,7 @@ from cluster.node.join.server import (
     JoinServer,
     node_of,
 )
+from cluster.node.join.survey import SeedSurvey
 from cluster.node.join.tokens import TokenError, decode_token
 from cluster.node.preparation import find_clusters
 from cluster.state.config import Config
@@ -63,27 +65,6 @@ class BootstrapWaits(msgspec.Struct, frozen=True):
     wanted: int
     address: str
     advice: str
-
-
-class _NoMembers:
-    """The PeerDirectory of a cluster that is not formed yet."""
-
-    def why_refused(self, node: NodeId) -> str:
-        return f"node {node} {NOT_A_MEMBER}"
-
-    def pinned_key(self, node: NodeId, authority: bytes) -> bytes:
-        del node, authority
-        return b""
-
-    def address_of(self, node: NodeId) -> None:
-        """No node has an address."""
-
-    def alternatives(self, node: NodeId) -> Sequence[str]:
-        del node
-        return ()
-
-    def confirm(self, node: NodeId, address: str) -> None:
-        """No node is dialled."""
 
 
 async def enter_cluster(
@@ -116,12 +97,46 @@ async def enter_cluster(
         raise ConfigError("a node of a cluster needs a peer port: set --peer-listen HOST:PORT")
     if not state.is_joining:
         await runtime.offload(state.archive_former_store)
-    if options.join is not None:
+    if options.join is None:
+        return await bootstrap_cluster(config, options, paths, state, runtime)
+    if options.join.secret is None:
         return await join_cluster(config, options.join, paths, state, runtime)
-    assert options.bootstrap_admin is not None
-    return await bootstrap_cluster(
-        config, options.bootstrap, paths, state, runtime, options.bootstrap_admin
-    )
+    return await _form_or_join(config, options, paths, state, runtime)
+
+
+async def _form_or_join(
+    config: Config,
+    options: StartOptions,
+    paths: Sequence[Path],
+    state: StateDirectory,
+    runtime: Runtime,
+) -> Admission:
+    """Forms a cluster with the seeds or joins theirs, by the cluster secret. Raises ConfigError.
+
+    Refusals are logged and retried, because their cause may be on another node, or a name that does not resolve yet.
+    """
+    assert options.secret is not None
+    peer_address(config)  # fails early for an address that other nodes could not dial
+    key = await runtime.offload(partial(read_key, state.path))
+    survey, reported = SeedSurvey(options.seeds, options.secret, key, runtime), ""
+
+    def report(reason: str) -> None:
+        nonlocal reported
+        if reason != reported:
+            reported = reason
+            runtime.emit(JoiningWaits(reason))
+
+    while True:
+        decision = await survey.wait_for_decision(config.peer_listen, report)
+        if isinstance(decision, FormCluster):
+            return await bootstrap_cluster(config, options, paths, state, runtime)
+        async with _open_request(config, key, paths) as request:
+            outcome = await try_tokens(decision.tokens, request, runtime)
+        if isinstance(outcome, JoinAccepted):
+            drives = _drive_ids(key, paths)
+            return await runtime.offload(partial(_store_membership, state, outcome, drives))
+        report(outcome)
+        await trio.sleep(AGAIN_SECONDS)
 
 
 def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) -> None:
@@ -140,13 +155,14 @@ def _refuse_foreign_drives(join: JoinOptions, clusters: AbstractSet[ClusterId]) 
 
 async def bootstrap_cluster(
     config: Config,
-    wanted: int,
+    options: StartOptions,
     paths: Sequence[Path],
     state: StateDirectory,
     runtime: Runtime,
-    bootstrap_admin: BootstrapAdmin,
 ) -> Admission:
-    """Waits until `wanted` nodes, including this one, have joined, and lays out their drives. Raises ConfigError."""
+    """Waits until --bootstrap nodes, or else all seeds, have joined, and lays out their drives. Raises ConfigError."""
+    assert options.bootstrap_admin is not None
+    wanted = options.bootstrap or len(options.seeds)
     identity = await runtime.offload(partial(_bootstrap_identity, state, runtime))
     master_key = await runtime.offload(state.read_key)
     name, complete = identity.name, trio.Event()
@@ -155,7 +171,7 @@ async def bootstrap_cluster(
     )
     async with open_peer_transport(
         identity.credentials, runtime, config.peer_listen,
-        _NoMembers(),
+        NoMembers(),
     ) as transport:  # fmt: skip
         port = split_address(transport.address)[1]
         entry = NodeEntry(
@@ -171,6 +187,8 @@ async def bootstrap_cluster(
         advice = (
             f"`storectl node token --uses {wanted - 1} --state {state.path}` prints a token: start the other nodes "
             "with it (--token-file), and with this address as --seed"
+            if options.secret is None
+            else "the other seeds join by themselves"
         )
 
         def log_progress() -> None:
@@ -188,12 +206,15 @@ async def bootstrap_cluster(
                 f"the cluster is waiting for more nodes: {bootstrap.present} of {wanted} have joined"
             )
 
-        join_server = JoinServer(secrets, runtime, admit)
-        async with bootstrap_admin(join_server), trio.open_nursery() as nursery:
+        join_server = JoinServer(
+            secrets, runtime, admit, shared=options.secret, forming=digest_seeds(options.seeds)
+        )
+        async with options.bootstrap_admin(join_server), trio.open_nursery() as nursery:
             log_progress()
             nursery.start_soon(transport.serve_joining, join_server.handle)
             nursery.start_soon(renew_certificate, identity, state.path, transport, runtime)
-            await complete.wait()
+            if wanted > 1:
+                await complete.wait()
             nursery.cancel_scope.cancel()
     layout = bootstrap.layout()
     admission = Admission(name.node, drives, encode_layout(layout), bootstrap.uses)
@@ -222,16 +243,24 @@ async def join_cluster(
 ) -> Admission:
     """Joins the cluster of the seeds. Waits for seeds that do not answer. Raises ConfigError."""
     key = await runtime.offload(partial(read_key, state.path))
-    signing_request = make_request(key)
+    async with _open_request(config, key, paths) as request:
+        accepted = await request_join(join, request, runtime)
     drives = _drive_ids(key, paths)
+    return await runtime.offload(partial(_store_membership, state, accepted, drives))
+
+
+@asynccontextmanager
+async def _open_request(
+    config: Config, key: bytes, paths: Sequence[Path]
+) -> AsyncIterator[JoinRequest]:
+    """Yields this node's request without a token, and meanwhile lets seeds verify the address in it."""
+    signing_request, drives = make_request(key), _drive_ids(key, paths)
     async with listen_for_proof(config.peer_listen, request_fingerprint(signing_request)) as port:
-        request = JoinRequest(
-            protocol=PROTOCOL, token=join.token, signing_request=signing_request,
+        yield JoinRequest(
+            protocol=PROTOCOL, token="", signing_request=signing_request,
             address=peer_address(config, port), machine=config.machine, drives=drives, now_ms=0,
             name=config.node_name,
         )  # fmt: skip
-        accepted = await request_join(join, request, runtime)
-    return await runtime.offload(partial(_store_membership, state, accepted, drives))
 
 
 def _drive_ids(key: bytes, paths: Sequence[Path]) -> tuple[DriveId, ...]:

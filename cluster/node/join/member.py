@@ -6,15 +6,18 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
 import trio
 
 from cluster.base.errors import ConfigError, UnavailableError
 from cluster.base.ids import NodeId
 from cluster.base.runtime import Runtime
 from cluster.layout.document import SYSTEM, Layout
+from cluster.layout.names import name_of
 from cluster.membership.addresses import AddressBook
 from cluster.node.core import Core
 from cluster.node.join.address import peer_address
+from cluster.node.join.cluster_secret import ClusterSecret
 from cluster.node.join.key_copies import copy_node_key, restore_node_key
 from cluster.node.join.own_entry import keep_own_entry
 from cluster.node.join.peer_identity import (
@@ -34,6 +37,14 @@ from cluster.transport.peer_transport import PeerTransport, open_peer_transport
 from cluster.transport.tls.identity import PeerName, fingerprint, key_fingerprint
 
 
+class NodeAdmitted(msgspec.Struct, frozen=True):
+    """Event: a node has joined a running cluster that has a cluster secret, which takes no action of an operator."""
+
+    node: str
+    address: str
+    advice: str
+
+
 class PeerPort(NamedTuple):
     """A node's open transport, and the identity with which it authenticates."""
 
@@ -44,10 +55,17 @@ class PeerPort(NamedTuple):
 class ClusterMember:
     """This node as a member of the cluster."""
 
-    def __init__(self, port: PeerPort, config: Config, state: StateDirectory, core: Core) -> None:
+    def __init__(
+        self,
+        port: PeerPort,
+        config: Config,
+        state: StateDirectory,
+        core: Core,
+        secret: ClusterSecret | None,
+    ) -> None:
         self.transport, self.identity = port
         self.join_server: JoinServer | None = None  # None until `open` is called
-        self._config, self._state = config, state
+        self._config, self._state, self._secret = config, state, secret
         self._core, self._runtime = core, core.runtime
         self._opened = trio.Event()
 
@@ -58,7 +76,11 @@ class ClusterMember:
         )  # fmt: skip
         if self.join_server is None:
             self.join_server = JoinServer(
-                secrets, self._runtime, self._admit, lambda: self._core.layout.token_salt
+                secrets,
+                self._runtime,
+                self._admit,
+                lambda: self._core.layout.token_salt,
+                shared=self._secret,
             )
             self._opened.set()
         self.join_server.secrets = secrets
@@ -86,7 +108,11 @@ class ClusterMember:
             self.join_server.check_token(joining.token, layout.token_salt)
             return add_node(layout, entry)
 
-        return await core.agreement.propose(core.table, add)
+        layout = await core.agreement.propose(core.table, add)
+        if self._secret is not None:
+            advice = "if you did not expect this node, remove it and change the cluster secret"
+            self._runtime.emit(NodeAdmitted(name_of(layout, entry.node), entry.address, advice))
+        return layout
 
     async def keep_entry(self) -> None:
         """Updates this node's name, address, key and machine in the layout when they differ, until cancelled."""

@@ -12,6 +12,7 @@ from cluster.base.runtime import Runtime
 from cluster.layout.document import Layout, NodeEntry, encode_layout
 from cluster.layout.names import name_of
 from cluster.node.join.address import check_address
+from cluster.node.join.cluster_secret import QUERY_PREFIX, ClusterSecret, SeedState
 from cluster.node.join.messages import (
     JoinAccepted,
     JoinError,
@@ -39,6 +40,8 @@ from cluster.transport.tls.identity import (
     issue_certificate,
     request_fingerprint,
 )
+
+_TOKEN_SECONDS = 120.0  # the lifetime of a token for a node that has the cluster secret
 
 
 class NodeJoins(msgspec.Struct, frozen=True):
@@ -89,14 +92,19 @@ class JoinServer:
         runtime: Runtime,
         admit: Admit,
         token_salt: Callable[[], bytes] = bytes,
+        *,
+        shared: ClusterSecret | None = None,
+        forming: bytes = b"",
     ) -> None:
         """Creates the server.
 
         `admit` returns a layout that contains the joining node, or raises JoinPendingError, JoinError, TokenError or
-        ClusterError. `token_salt` returns the salt of the current layout.
+        ClusterError. `token_salt` returns the salt of the current layout. A node that has the secret `shared` gets a
+        token when it asks. `forming` is the digest of the seeds while the cluster is being formed.
         """
         self.secrets, self.admit = secrets, admit
         self._runtime, self._token_salt = runtime, token_salt
+        self._shared, self._forming = shared, forming
 
     def make_token(self, *, uses: int, seconds: float) -> str:
         """Creates a token that admits `uses` nodes within `seconds`."""
@@ -114,13 +122,27 @@ class JoinServer:
 
     async def handle(self, channel: JoinChannel) -> None:
         """Answers one request. Raises StreamBrokenError."""
+        message = await channel.receive()
+        if message.startswith(QUERY_PREFIX):
+            await channel.send(self._answer_query(message))
+            return
         try:
-            reply = await self._answer(decode_request(await channel.receive()))
+            reply = await self._answer(decode_request(message))
         except (JoinPendingError, UnavailableError) as error:
             reply = JoinPending(str(error))
         except (JoinError, TokenError, IdentityError, ClusterError) as error:
             reply = JoinRefused(str(error))
         await channel.send(encode_join_message(reply))
+
+    def _answer_query(self, query_untrusted: bytes) -> bytes:
+        if self._shared is None:
+            return b""
+        state = SeedState(
+            stage="forming" if self._forming else "member",
+            seeds=self._forming,
+            token=self.make_token(uses=1, seconds=_TOKEN_SECONDS),
+        )
+        return self._shared.make_reply(query_untrusted, state, self._runtime.rng)
 
     async def _answer(self, request: JoinRequest) -> JoinReply:
         secrets, now_ms = self.secrets, self._runtime.wall_ms()
