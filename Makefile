@@ -106,6 +106,11 @@ e2e: $(STAMP) clients debian-packages
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/interop --override-channels --channel conda-forge \
 	  opentofu=1.11 terraform-provider-aws=6.46 minio-client=2025.08
 
+.cache/kubernetes/bin/helm:
+	@micromamba create --quiet --yes --prefix $(CURDIR)/.cache/kubernetes --override-channels --channel conda-forge \
+	  kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose bubblewrap
+
+interop: .cache/kubernetes/bin/helm
 interop: $(STAMP) .cache/interop/bin/tofu .cache/minio/bin/minio
 	@$(BIN)/pytest --quiet -m interop -o faulthandler_timeout=1200
 
