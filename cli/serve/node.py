@@ -1,6 +1,7 @@
 """Runs the storage process of a node: the store, the admin socket, background work, and its gateways."""
 
 import functools
+import importlib
 import json
 import os
 import random
@@ -172,6 +173,7 @@ class _Running:
         config, machine, emit, shared = self._config, self._machine, self._emit, self._shared
         # Load it first, so that a mistake is reported before any drive is formatted.
         self._certificate = load_certificate(config, machine)
+        _import_optional_parts(config)
         options = attrs.evolve(options, bootstrap_admin=self._open_bootstrap_admin)
         with self._starting:
             async with open_node(
@@ -317,6 +319,17 @@ class _Running:
         return HttpServer(
             handler, ServerSettings(max_connections=_MAX_ADMIN_CONNECTIONS), emit=self._emit
         )
+
+
+def _import_optional_parts(config: Config) -> None:
+    """Imports the large modules that these settings need, before peers depend on this node.
+
+    An import blocks the event loop. With little CPU, that can last so long that the peers consider the node down.
+    """
+    if config.apply_file:
+        importlib.import_module("cli.serve.declaration")
+    if config.admin_listen:
+        importlib.import_module("cli.serve.web.site")
 
 
 async def _open_port(address: tuple[str, int], setting: str) -> Sequence[trio.SocketListener]:
