@@ -25,6 +25,7 @@ from tests.e2e.node import NO_RESERVE
 
 ROOT = Path(__file__).parents[2]
 _PROGRAMS = ROOT / ".cache" / "kubernetes" / "bin"
+_SYSTEM_PATHS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache")
 _STAGE = (ROOT / "deploy/Containerfile").read_text().replace("\\\n", "").rpartition("\nFROM ")[2]
 IMAGE = dict(
     re.findall(r"^([A-Z]+) (.*)", _STAGE, re.MULTILINE)
@@ -145,17 +146,8 @@ class Engine:
         for target, source in container.mounts.items():
             line += ["--dir", target, "--ro-bind" if target in container.read_only else "--bind"]
             line += [str(source), target]
-        for path in (
-            "/usr",
-            "/bin",
-            "/lib",
-            "/lib64",
-            "/sys",
-            sys.base_prefix,
-            sys.prefix,
-            str(ROOT),
-        ):
-            line += ["--dir", path, "--ro-bind-try", path, path]
+        for path in *_SYSTEM_PATHS, sys.base_prefix, sys.prefix, str(ROOT):
+            line += ["--dir", str(Path(path).parent), "--ro-bind-try", path, path]
         line += ["--dir", "/opt", "--symlink", sys.prefix, "/opt/storectl"]
         line += ["--ro-bind", str(self._directory / "hosts"), "/etc/hosts", "--remount-ro", "/"]
         image = dict(
