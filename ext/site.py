@@ -58,7 +58,7 @@ class WebCaller:
     def require(self, action: str) -> None:
         """Raises AdminError (403) unless the caller's policies allow the action."""
         if not self.may(action):
-            raise AdminError(403, f"no policy allows {self.admin.name} the action {action}")
+            raise AdminError(403, self._explain(action))
 
     def refusal_of(self, kind: type[AdminRequest[Any]]) -> str:
         """Returns why the caller may not execute an operation, or an empty string if it may."""
@@ -73,7 +73,11 @@ class WebCaller:
                 if self.is_denied(action)
                 else ""
             )
-        return "" if self.may(action) else f"no policy allows {self.admin.name} the action {action}"
+        return "" if self.may(action) else self._explain(action)
+
+    def _explain(self, action: str) -> str:
+        scope = " within the scope of this credential" if self.identity.grants.limits else ""
+        return f"no policy allows {self.admin.name} the action {action}{scope}"
 
 
 class AdminSite(Protocol):

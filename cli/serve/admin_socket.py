@@ -32,7 +32,7 @@ from cluster.base.unix_path import short_path
 from cluster.node.join.server import JoinServer
 from cluster.state.directory import SOCKET
 from ext.identity.oidc.operations import PROVIDER_OPERATIONS
-from ext.identity.session_operations import SELF_SERVICE_OPERATIONS, TokenHandlers
+from ext.identity.session_operations import TokenHandlers, self_service_operations
 from ext.site import ROUTE_ACTIONS, outage_actions
 from s3.authorization.admin_actions import ASSUME_ROLE
 from s3.delegation import DelegatedS3, local_caller
@@ -59,7 +59,7 @@ def node_operations(
 
     built_in = built_in_operations(PolicyHandlers(BUILT_IN, validate_policy))
     tokens = TokenHandlers(actions, lambda: outage_actions(table)).operations()
-    of_identities = [*tokens, *SELF_SERVICE_OPERATIONS, *PROVIDER_OPERATIONS]
+    of_identities = [*tokens, *self_service_operations(), *PROVIDER_OPERATIONS]
     try:
         table = OperationTable(
             [

@@ -1,9 +1,11 @@
 """Handles the admin operations that depend on the caller's credential: admin tokens, and its own password and keys."""
 
+import math
 from collections.abc import Callable, Collection
 from typing import Any
 
 import attrs
+import trio
 
 from cluster.access.records import AccessKey
 from cluster.admin.api import sessions as api
@@ -13,6 +15,7 @@ from cluster.admin.handlers.iam import describe_key
 from cluster.admin.service import AdminContext, AdminOperation
 from cluster.base.errors import ConfigError, NotFoundError
 from cluster.base.ids import principal_id
+from ext.identity.attempts import SignInAttempts
 from ext.identity.authenticator import Authenticator, check_limit
 from ext.identity.credentials import NodeCredential
 from s3.policies.language import allow_everywhere, parse_policy, without_effect
@@ -95,13 +98,6 @@ async def _own_keys(context: AdminContext, credential: NodeCredential) -> list[A
     return [key for key in keys if principal_id(key.user, key.user_id) == credential.holder.user_id]
 
 
-async def _change_password(context: AdminContext, request: api.ChangeOwnPassword) -> None:
-    name, passwords = _own_credential(context).holder.user, context.node.core.passwords
-    if await passwords.verify(name, request.old_password) is None:
-        raise AdminError(403, "the current password is wrong")
-    await passwords.set(name, request.password)
-
-
 async def _list_keys(context: AdminContext, _: api.ListOwnAccessKeys) -> list[AccessKeyInfo]:
     keys = await _own_keys(context, _own_credential(context, to_change=False))
     return [describe_key(context, key) for key in keys]
@@ -125,9 +121,25 @@ async def _remove_key(context: AdminContext, request: api.RemoveOwnAccessKey) ->
     await context.node.directory.access_keys.remove(request.key)
 
 
-SELF_SERVICE_OPERATIONS = (
-    AdminOperation(api.ChangeOwnPassword, _change_password),
-    AdminOperation(api.ListOwnAccessKeys, _list_keys),
-    AdminOperation(api.CreateOwnAccessKey, _create_key),
-    AdminOperation(api.RemoveOwnAccessKey, _remove_key),
-)
+def self_service_operations() -> list[AdminOperation[Any]]:
+    """Returns the operations on the caller's own password and keys."""
+    # Without a limit, a stolen session could guess its password, and any user could keep the others from signing in.
+    attempts = SignInAttempts()
+
+    async def change_password(context: AdminContext, request: api.ChangeOwnPassword) -> None:
+        name, passwords = _own_credential(context).holder.user, context.node.core.passwords
+        if wait := attempts.begin(name, context.caller.remote, trio.current_time()):
+            raise AdminError(
+                429, f"too many attempts have failed: try again in {math.ceil(wait)} seconds"
+            )
+        if await passwords.verify(name, request.old_password) is None:
+            raise AdminError(403, "the current password is wrong")
+        attempts.refund(name, context.caller.remote)
+        await passwords.set(name, request.password)
+
+    return [
+        AdminOperation(api.ChangeOwnPassword, change_password),
+        AdminOperation(api.ListOwnAccessKeys, _list_keys),
+        AdminOperation(api.CreateOwnAccessKey, _create_key),
+        AdminOperation(api.RemoveOwnAccessKey, _remove_key),
+    ]

@@ -15,12 +15,9 @@ def metrics_route(site: AdminSite) -> Route:
     """Returns the route. It needs no quorum, because metrics matter most when that is lost."""
 
     async def scrape(request: Request) -> Response:
-        if site.config.metrics_public:
-            text = await collector_of(site.node).scrape()
-        else:
+        if not site.config.metrics_public:
             caller = await site.authenticate(request, without_quorum=True)
             caller.require(GetMetrics.action())
-            text = await site.service.execute(GetMetrics(), caller.admin)
-        return Response(text, media_type=_MEDIA_TYPE)
+        return Response(await collector_of(site.node).scrape(), media_type=_MEDIA_TYPE)
 
     return Route("/metrics", scrape)

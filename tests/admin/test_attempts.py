@@ -1,6 +1,6 @@
 """The limits on failed attempts to sign in."""
 
-from cli.serve.web.attempts import ADDRESS_BURST, NAME_BURST, SECONDS_PER_ATTEMPT, SignInAttempts
+from ext.identity.attempts import ADDRESS_BURST, NAME_BURST, SECONDS_PER_ATTEMPT, SignInAttempts
 
 
 def test_an_address_gets_a_burst_and_then_a_steady_rate():

@@ -11,7 +11,7 @@ from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
-from cli.serve.web.attempts import ADDRESS_BURST
+from ext.identity.attempts import ADDRESS_BURST
 from tests.admin.callers import (
     CONSOLE,
     Signature,
@@ -114,6 +114,7 @@ def test_a_token_has_its_scope_until_it_is_revoked(node):
     )
     client = with_token(node, made["token"])
     assert (client.get("/drives").status_code, client.get("/users").status_code) == (200, 403)
+    assert "scope" in client.get("/users").json()["error"]
     assert client.post("/key/rotate-root").status_code == 403
     wider = client.post("/token/create", json={"label": "y", "actions": ["admin:*"]})
     assert wider.status_code in {400, 403}
@@ -207,6 +208,29 @@ def test_failed_sign_ins_are_limited_for_each_client(node):
     refused = sign_in(node.secret_key, "10.0.0.1")
     assert (refused.status_code, int(refused.headers["Retry-After"]) > 0) == (429, True)
     assert sign_in(node.secret_key, "10.0.0.2").status_code == 200
+
+
+def test_a_stolen_session_cannot_guess_the_password_of_its_user(node):
+    add_user(node, "bob", {"Action": "s3:*"})
+    change(as_root(node), "/user/password", user="bob", password=PASSWORD)
+    thief = signed_in(node, user="bob", password=PASSWORD)
+
+    def guess(old):
+        return thief.post(
+            "/own/password", json={"old_password": old, "password": "stolen password"}
+        ).status_code
+
+    assert {guess("a guess") for _ in range(ADDRESS_BURST)} == {403}
+    assert guess(PASSWORD) == 429
+
+
+def test_a_scrape_is_recorded_once(node):
+    root = as_root(node)
+    cursor = root.get("/feed?kinds=admin-read").json()["cursor"]
+    assert root.get(f"{node.admin_url}/metrics").status_code == 200
+    root.get("/drives")  # the feed lags by a millisecond
+    records = root.get("/feed", params={"kinds": "admin-read", "cursor": cursor, "text": "metrics"})
+    assert [one["caller"] for one in records.json()["records"]] == ["key:root"]
 
 
 def test_a_new_certificate_is_served_after_a_reload(node, certificates):

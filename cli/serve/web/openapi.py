@@ -24,7 +24,7 @@ _ERRORS = {
     "404": "Something that the request names does not exist.",
     "409": "The request conflicts with something that exists.",
     "413": "The body is too large.",
-    "429": "Too many attempts to sign in have failed.",
+    "429": "Too many attempts with a password or a secret have failed.",
     "503": "A quorum is lost, or a node that the operation needs is down.",
     "507": "The drives are out of space.",
 }

@@ -8,7 +8,6 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from cli.serve.web.application import head_of, json_response, read_limited_body
-from cli.serve.web.attempts import SignInAttempts
 from cli.serve.web.audit import audit_of
 from cli.serve.web.authentication import WebAuthenticator
 from cli.serve.web.cookies import require_same_origin
@@ -16,6 +15,7 @@ from cluster.admin.api.base import API_PREFIX, AdminCaller, AdminError
 from cluster.admin.api.callers import CallerInfo, EndSession, GetCaller, StartSession
 from cluster.admin.encoding import decode_http_request
 from cluster.admin.service import AdminService, supervise_operation
+from ext.identity.attempts import SignInAttempts
 from ext.identity.credentials import NodeCredential
 from ext.site import ROUTE_ACTIONS, WebCaller, outage_actions
 
