@@ -12,7 +12,7 @@ from cluster.base.supervision import Emit
 from cluster.node.coordinator import Coordinator
 from cluster.node.queries import ProcessQuery
 from cluster.node.running import Node
-from ext.site import AdminSite
+from ext.site import AdminSite, S3PathHandler
 from s3.operations import S3Operation
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ class Extension:
 
     Attributes:
         s3_operations: Served by every process. One with the name or address of a built-in operation replaces it.
+        s3_paths: For the beginning of a path on the S3 port, the function that answers all path-style requests to it,
+            in every process. It must authenticate them itself. Such a path no longer reaches a bucket.
         admin_operations: Served by the storage process.
         routes: Returns Starlette routes for the admin listener. It is called only if the node has one, so import
             Starlette inside it. The routes of admin operations take precedence.
@@ -41,6 +43,7 @@ class Extension:
     """
 
     s3_operations: Sequence[S3Operation[Any]] = ()
+    s3_paths: Mapping[bytes, S3PathHandler] = attrs.field(factory=dict)
     admin_operations: Sequence[AdminOperation[Any]] = ()
     routes: Callable[[AdminSite], Sequence["BaseRoute"]] | None = None
     consumers: Mapping[type, Callable[[Any], None]] = attrs.field(factory=dict)

@@ -1,22 +1,27 @@
-"""What the routes of an extension get from the admin listener: the node, and the authentication of callers."""
+"""What the routes of an extension get from the admin listener, and what its paths get from the S3 port."""
 
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import attrs
 
 from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
 from cluster.admin.service import AdminService, OperationTable
 from cluster.base.supervision import Emit
+from cluster.node.coordinator import Coordinator
 from cluster.node.running import Node
 from cluster.state.config import Config
+from s3.answered import RequestTrace
 from s3.delegation import ACT_AS_ACCOUNT, DelegatedS3
-from s3.protocol.messages import RequestHead
-from s3.request import Credential, Identity
+from s3.http.health import Health
+from s3.protocol.messages import RequestBody, RequestHead, Response as S3Response
+from s3.request import Credential, Credentials, Identity
 
 if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.responses import Response
+
+_R = TypeVar("_R")
 
 ROUTE_ACTIONS = (ACT_AS_ACCOUNT,)  # the admin actions that belong to no operation
 
@@ -127,3 +132,28 @@ class AdminSite(Protocol):
     def set_session_cookie(self, response: "Response", request: "Request", bearer: str) -> None:
         """Signs a browser in with a session that the route has issued, given as its `NodeCredential.bearer`."""
         ...
+
+
+class AdminExecutor(Protocol):
+    """Executes an admin operation in the storage process. It does not check permissions, and raises AdminError."""
+
+    def __call__(self, request: AdminRequest[_R], caller: AdminCaller, /) -> Awaitable[_R]:
+        """Returns the response."""
+        ...
+
+
+@attrs.frozen(kw_only=True)
+class S3PortSite:
+    """The S3 port of one process, which may be a gateway. `now` returns seconds since 1970."""
+
+    core: Coordinator
+    health: Health
+    credentials: Credentials
+    execute: AdminExecutor
+    now: Callable[[], float]
+
+
+# Answers a request to a path that an extension has claimed. See s3.service.ClaimedPath.
+S3PathHandler = Callable[
+    [S3PortSite, RequestHead, RequestBody, RequestTrace], Awaitable[S3Response]
+]

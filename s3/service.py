@@ -5,7 +5,7 @@ before routing. A request with a wrong signature never reaches storage. An unsig
 other.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from random import Random
 from typing import Any
@@ -56,7 +56,7 @@ from s3.protocol.router import (
     S3Router,
     host_bucket,
 )
-from s3.protocol.unsupported import refuse_unsupported
+from s3.protocol.unsupported import advice_for_path, refuse_unsupported
 from s3.protocol.xml import DECLARATION, XML_TYPE, element
 from s3.request import ANONYMOUS, Context, Credential, Credentials, Identity, S3Request
 from s3.signatures import sigv2, sigv4
@@ -65,6 +65,8 @@ from s3.signatures.sigv4 import UNSIGNED_PAYLOAD, Verified
 from s3.sts import SessionIssuer, TokenService, is_sts_request
 
 _SECONDS_FOR_CORS = 5
+# Answers a request that is not meant for S3. It fills in the trace, and may raise the errors of an S3 operation.
+ClaimedPath = Callable[[RequestHead, RequestBody, RequestTrace], Awaitable[Response]]
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,7 +90,8 @@ class S3Service:
     """The Handler that implements the S3 API. It answers every request, even after an unexpected exception.
 
     `operations` are served in addition to s3.operations.S3_OPERATIONS. One with the name or the address of a built-in
-    operation replaces it. With `sessions`, STS is served, too.
+    operation replaces it. With `sessions`, STS is served, too. `paths` take over the path-style requests whose paths
+    begin with their keys.
     """
 
     def __init__(
@@ -102,7 +105,9 @@ class S3Service:
         emit: Callable[[object], None],
         operations: Sequence[S3Operation[Any]] = (),
         sessions: SessionIssuer | None = None,
+        paths: Mapping[bytes, ClaimedPath] | None = None,
     ) -> None:
+        self._paths = paths or {}
         self._sts = None if sessions is None else TokenService(credentials, sessions, context.now)
         self._context = context
         self._bucket_lookup = BucketLookup(context.objects)
@@ -203,6 +208,9 @@ class S3Service:
             trace.reason = response.body.decode().strip()
             return response
         self._settings.limits.address.check(address_group(head.remote), trio.current_time())
+        for prefix, answer in self._paths.items():
+            if head.path.startswith(prefix) and host_bucket(head, domains) is None:
+                return await answer(head, body, trace)
         if self._sts and is_sts_request(head) and host_bucket(head, domains) is None:
             return await self._sts.answer(head, body, trace)
         sent, head = head, with_headers_of_query(head)
@@ -372,7 +380,7 @@ def _error_response(head: RequestHead, error: S3Error, request_id: str) -> Respo
     fields = "".join(element(name, value) for name, value in error.fields.items())
     fields += element("Resource", head.path.decode("latin-1"))
     headers.append(XML_TYPE)
-    body = _error_body(error.code, error.message, fields, request_id)
+    body = _error_body(error.code, error.message + advice_for_path(head), fields, request_id)
     return Response(status=error.status, headers=headers, body=body)
 
 

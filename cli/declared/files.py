@@ -1,7 +1,7 @@
 """Reads and writes declaration files, which are YAML or JSON, and reads the secrets that they refer to."""
 
-import os
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -69,10 +69,14 @@ def _convert(content: object) -> Declaration:
     return msgspec.convert(content, Declaration)
 
 
-def resolve_secret(source: SecretSource, directory: Path) -> str:
+def resolve_secret(source: SecretSource, directory: Path, environment: Mapping[str, str]) -> str:
     """Returns a secret. A relative file is in `directory`, and its final line break is ignored. Raises ConfigError."""
     try:
-        secret = (directory / source.file).read_text() if source.file else os.getenv(source.env, "")
+        secret = (
+            (directory / source.file).read_text()
+            if source.file
+            else environment.get(source.env, "")
+        )
     except (OSError, ValueError) as error:
         raise ConfigError(f"the secret in {source.file} cannot be read: {error}") from error
     if not (secret := secret.rstrip("\r\n")):

@@ -4,6 +4,8 @@ Both are clients of the ordinary admin and S3 operations, so each step is author
 block, and raise AdminError, S3Refusal or OSError if a request fails.
 """
 
+import os
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -30,13 +32,18 @@ _PLANNERS: dict[str, Any] = {
 
 
 def plan_declaration(
-    state: Path | None, declaration: Declaration, directory: Path, *, prunes: bool = False
+    state: Path | None,
+    declaration: Declaration,
+    directory: Path,
+    *,
+    prunes: bool = False,
+    environment: Mapping[str, str] = os.environ,
 ) -> list[PlanStep]:
     """Returns the steps that bring a store to the declared state, and changes nothing. Raises ConfigError.
 
     For the arguments, see DeclarationPlan. Sections that the declaration omits are neither read nor pruned.
     """
-    plan = DeclarationPlan(state, directory, prunes)
+    plan = DeclarationPlan(state, directory, prunes, environment)
     for section, planner in _PLANNERS.items():
         if (declared := getattr(declaration, section)) is not UNSET:
             planner(plan, declared)

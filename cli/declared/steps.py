@@ -1,7 +1,7 @@
 """The steps that bring a store to its declared state, and how they are shown."""
 
 import difflib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -46,6 +46,7 @@ class DeclarationPlan:
     Attributes:
         directory: That of the file, in which the relative paths of secrets begin.
         prunes: Whether entries that a section does not list are deleted.
+        environment: The variables that secrets refer to.
         now: The time of the planning.
         changes: The steps that create and change, in an order in which everything exists before it is referred to.
         deletions: The steps that delete, in the same order. They must run last, and in reverse.
@@ -54,6 +55,7 @@ class DeclarationPlan:
     state: Path | None
     directory: Path
     prunes: bool
+    environment: Mapping[str, str] = attrs.field(repr=False)
     now: datetime = attrs.field(factory=lambda: datetime.now(UTC))  # noqa: TID251 - the clock enters here
     changes: list[PlanStep] = attrs.field(factory=list)
     deletions: list[PlanStep] = attrs.field(factory=list)
@@ -79,7 +81,7 @@ class DeclarationPlan:
 
     def secret(self, source: SecretSource) -> str:
         """Returns a secret. Raises ConfigError."""
-        return resolve_secret(source, self.directory)
+        return resolve_secret(source, self.directory, self.environment)
 
     def has_secret(
         self, kind: Literal["key", "password", "provider"], name: str, secret: str

@@ -8,7 +8,7 @@ from typing import Any, TextIO
 import click
 
 from cli import exits
-from cli.commands.options import JSON
+from cli.commands.options import JSON, STATE
 from cli.exits import fail
 from cli.profiles import normalize_url
 from cluster.base.errors import ConfigError
@@ -85,6 +85,12 @@ _WRITTEN = click.File("w", encoding="utf-8", lazy=False)
     type=_WRITTEN,
     help="Write the bucket, key, old id and new id of every version as CSV.",
 )
+@click.option(
+    "--iam-export",
+    type=_READABLE,
+    help="The file of MinIO's `mc admin cluster iam export`. Its users, keys, groups and policies, and the quotas of the buckets, are carried over, too. This needs --state, --endpoint or --profile for TARGET.",
+)
+@STATE
 @JSON
 def migrate_command(
     source: str,
@@ -97,6 +103,8 @@ def migrate_command(
     trust: Sequence[Path],
     findings: TextIO | None,
     version_ids: TextIO | None,
+    iam_export: Path | None,
+    state: Path | None,
     as_json: bool,
     **options: Any,
 ) -> None:
@@ -112,7 +120,7 @@ def migrate_command(
     # Other commands, and the help, need not wait for Trio.
     from cli.migrate.context import Migration  # noqa: PLC0415
     from cli.migrate.report import MigrationReport  # noqa: PLC0415
-    from cli.migrate.run import open_server, run_migration  # noqa: PLC0415
+    from cli.migrate.run import open_export, open_server, run_migration  # noqa: PLC0415
 
     source, target = _url(source), _url(target)
     if source == target:
@@ -127,7 +135,8 @@ def migrate_command(
         report=MigrationReport(findings, version_ids),
         **options,
     )
-    run_migration(run, buckets, as_json=as_json)
+    minio = open_export(iam_export, state) if iam_export else None
+    run_migration(run, buckets, minio, as_json=as_json)
 
 
 def _url(text: str) -> str:

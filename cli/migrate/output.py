@@ -69,6 +69,10 @@ def _summary(counts: MigrationCounts, *, is_dry_run: bool) -> list[str]:
     lines = [
         f"{plural(counts.buckets, 'bucket')}: {copied}; {counts.present_versions} were there already."
     ]
+    if counts.identity_changes:
+        lines.append(
+            f"Changes that {was} made to policies, groups, users and keys: {counts.identity_changes}."
+        )
     if counts.updated_versions:
         lines.append(
             f"The tags or locks of {plural(counts.updated_versions, 'version')} {was} updated."

@@ -51,6 +51,7 @@ class MigrationCounts(msgspec.Struct):
     deleted_versions: int = 0
     compared_bytes: int = 0
     examined_keys: int = 0
+    identity_changes: int = 0  # to policies, groups, users and keys
 
 
 @attrs.define

@@ -7,17 +7,41 @@ from contextlib import aclosing
 from pathlib import Path
 from typing import NoReturn
 
+import attrs
 import trio
 
 from cli import exits
+from cli.client import call_node, describe_silence
 from cli.exits import fail
 from cli.migrate.buckets import list_bucket_names, migrate_bucket
 from cli.migrate.context import Migration
+from cli.migrate.minio.export import IamExport, read_iam_export
+from cli.migrate.minio.importing import import_identities, import_quotas
 from cli.migrate.output import print_report, show_progress
 from cli.output.console import paragraph, print_json
+from cluster.admin.api.iam import ListPolicies
+from cluster.base.errors import ConfigError
 from s3.remote import RemoteError, RemoteS3
 
 _RESUME = "Run the same command again to continue."
+
+
+@attrs.frozen
+class MinioImport:
+    """MinIO's identities, and the state directory of the target, or None for its admin listener."""
+
+    export: IamExport
+    state: Path | None
+
+
+def open_export(path: Path, state: Path | None) -> MinioImport:
+    """Reads MinIO's export. Ends the command if it is unusable, or the target cannot be administered."""
+    try:
+        export = read_iam_export(path)
+    except ConfigError as error:
+        fail(str(error), exits.CONFIG)
+    call_node(state, ListPolicies())
+    return MinioImport(export, state)
 
 
 def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Path]) -> RemoteS3:
@@ -31,9 +55,11 @@ def open_server(url: str, access_key: str, secret: str, authorities: Sequence[Pa
     return RemoteS3(url, access_key, secret, time.time, tls=tls)  # noqa: TID251 - the real clock enters here
 
 
-def run_migration(run: Migration, buckets: Sequence[str], *, as_json: bool) -> NoReturn:
+def run_migration(
+    run: Migration, buckets: Sequence[str], minio: MinioImport | None, *, as_json: bool
+) -> NoReturn:
     """Migrates these buckets, or all if none is named. Then prints the report, and ends the command."""
-    interruption = _run_to_end(run, buckets)
+    interruption = _run_to_end(run, buckets, minio)
     is_complete = run.report.is_complete and interruption is None
     if as_json:
         groups = list(run.report.groups.values())
@@ -47,17 +73,21 @@ def run_migration(run: Migration, buckets: Sequence[str], *, as_json: bool) -> N
     raise SystemExit(exits.OK if is_complete else exits.FAILED)
 
 
-def _run_to_end(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
+def _run_to_end(
+    run: Migration, buckets: Sequence[str], minio: MinioImport | None
+) -> tuple[str, int] | None:
     """Runs a migration. Returns a message and an exit status if it ends early."""
     interruption = None
     try:
-        interruption = trio.run(_migrate, run, buckets)
+        interruption = trio.run(_migrate, run, buckets, minio)
     except* KeyboardInterrupt:
         interruption = f"the migration was interrupted. {_RESUME}", exits.FAILED
     return interruption
 
 
-async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | None:
+async def _migrate(
+    run: Migration, buckets: Sequence[str], minio: MinioImport | None
+) -> tuple[str, int] | None:
     async with aclosing(run.source), aclosing(run.target):
         try:
             await _check_credentials(run.target)
@@ -66,6 +96,11 @@ async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | 
             names = buckets or await list_bucket_names(run.source)
         except RemoteError as error:
             fail(str(error), exits.CONFIG if error.status else exits.UNREACHABLE)
+        if minio is not None:  # first, because the policies of buckets may name users
+            try:
+                import_identities(run, minio.export, minio.state)
+            except OSError as error:
+                return f"{describe_silence(minio.state, error)}. {_RESUME}", exits.UNREACHABLE
         interruption = None
         async with trio.open_nursery() as nursery:
             nursery.start_soon(show_progress, run, names)
@@ -75,6 +110,10 @@ async def _migrate(run: Migration, buckets: Sequence[str]) -> tuple[str, int] | 
             except RemoteError as error:
                 interruption = f"{error}. {_RESUME}", exits.UNREACHABLE
             nursery.cancel_scope.cancel()
+        if (
+            minio is not None and interruption is None
+        ):  # last, because a bucket may exceed its quota
+            await import_quotas(run, names, minio.state)
     return interruption
 
 

@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 
 from cli.serve.log import Log
@@ -17,6 +18,7 @@ from ext.api import Extension
 from ext.identity.authenticator import Authenticator
 from ext.identity.oidc.web_identities import WebIdentities
 from ext.identity.token_service import NodeSessionIssuer
+from ext.site import AdminExecutor, S3PortSite
 from s3.delegation import DelegatedS3
 from s3.http.certificate import Certificate, PemFiles
 from s3.http.health import Health
@@ -42,6 +44,7 @@ class FrontEnd:
         log: Log,
         shared: SharedState,
         extensions: Iterable[Extension],
+        execute: AdminExecutor,
         number: int = 0,
     ) -> None:
         """`refusal` returns why all requests get 503, if they do. `number` identifies the process; see SharedState."""
@@ -58,6 +61,9 @@ class FrontEnd:
             find_id=core.directory.find_id,
         )
         credentials = Authenticator(core, refusal=refusal)
+        site = S3PortSite(
+            core=core, health=health, credentials=credentials, execute=execute, now=machine.now
+        )
         self._service = S3Service(
             context,
             settings=self._service_settings(config),
@@ -67,6 +73,11 @@ class FrontEnd:
             rng=random.Random(machine.rng.getrandbits(64)),  # noqa: S311 - ids, no secrets
             emit=machine.emit,
             operations=[operation for one in extensions for operation in one.s3_operations],
+            paths={
+                path: partial(answer, site)
+                for one in extensions
+                for path, answer in one.s3_paths.items()
+            },
         )
         self._server = HttpServer(
             self._service, self._server_settings(config), emit=machine.emit, certificate=certificate,

@@ -4,6 +4,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 
 import msgspec
 import trio
@@ -16,6 +17,7 @@ from cli.serve.loop_lag import measure_loop_lag
 from cli.serve.machine import Machine, tune_garbage_collector
 from cli.serve.records.recorder import Recorder
 from cli.serve.shared_state import SharedState
+from cluster.admin.service import execute_in_storage
 from cluster.base.supervision import keep_all_running
 from cluster.membership.monitor import PeerChanged
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel, GatewayTransport
@@ -152,6 +154,7 @@ class _Gateway:
                 certificate=load_certificate(config, self._machine, process.s3_certificate),
                 machine=self._machine, log=self._log,
                 shared=shared, extensions=self._extensions.values(), number=self._number,
+                execute=partial(execute_in_storage, self._ask),
             )  # fmt: skip
             tune_garbage_collector()
             await core.wait_for_peers(_PEERS_SECONDS)

@@ -13,6 +13,7 @@ import trio
 from cli.serve.machine import Machine
 from cli.serve.shared_state import SharedState
 from cli.serve.supervisor import GATEWAY_EXIT, START_GATEWAY, describe_exit
+from cluster.admin.service import AdminService
 from cluster.base.errors import UnavailableError
 from cluster.base.meters import CounterMeter
 from cluster.base.supervision import keep_running
@@ -20,6 +21,7 @@ from cluster.drives.drive import ANSWERING
 from cluster.node.gateways.channel import SOCKETS_PER_GATEWAY, GatewayChannel
 from cluster.node.gateways.messages import (
     CheckHealth,
+    ExecuteAdmin,
     GatewayReport,
     GatewayRequest,
     GatewayUpdate,
@@ -28,7 +30,6 @@ from cluster.node.gateways.messages import (
     StorageReply,
 )
 from cluster.node.health import NodeHealth
-from cluster.node.running import Node
 from cluster.state.config import Config
 from s3.http.certificate import Certificate
 
@@ -84,7 +85,7 @@ class GatewayPool:
 
     def __init__(
         self,
-        node: Node,
+        service: AdminService,
         health: NodeHealth,
         config: Config,
         machine: Machine,
@@ -93,7 +94,8 @@ class GatewayPool:
         certificate: Certificate | None,
     ) -> None:
         self._certificate = certificate
-        self._node, self._health, self._machine = node, health, machine
+        self._service, self._node = service, service.node
+        self._health, self._machine = health, machine
         self._shared, self._supervisor = shared, supervisor
         self._config, self._encoded_config = config, msgspec.msgpack.encode(config)
         self._reloads = 0
@@ -226,6 +228,8 @@ class GatewayPool:
     async def _answer(self, request: GatewayRequest) -> StorageReply:
         if isinstance(request, CheckHealth):
             return StorageReply(*await getattr(self._health, request.name)())
+        if isinstance(request, ExecuteAdmin):
+            return await self._service.answer_gateway(request)
         core = self._node.core
         try:
             await core.store.context.use_sets(request.set_ids)

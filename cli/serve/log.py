@@ -43,6 +43,7 @@ _WARNINGS = frozenset({
     "FaultMarksNotStored", "few_connections", "GatewayHangs", "GatewayReplaced", "IndexRenewed", "JumpNotStored",
     "LayoutNotAdopted", "log_lines_lost", "MasterKeyRecovered", "NodeWaits", "OtlpExportFails", "SecretExposed",
     "ShardDamaged", "TwoNodeCluster", "UnequalDrives", "AdminListenerUnencrypted", "NodeAdmitted",
+    "MinioBucketShadowed", "MinioVariablesIgnored",
 })  # fmt: skip
 _GOOD_WITHOUT_REASON = frozenset({"DriveSpaceChanged", "PeerChanged"})  # otherwise warnings
 

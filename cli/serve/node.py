@@ -207,13 +207,13 @@ class _Running:
         """Serves clients and operators until the signal, and then until the requests in flight are answered."""
         listeners = await _open_port(self._config.address, "node.listen")
         self._s3_url = _url(self._config, self._config.address, listeners)
-        front_end = self._front_end = self._make_front_end(node)
         service = AdminService(node, self._operations, self._emit)
+        front_end = self._front_end = self._make_front_end(node, service)
         node.core.server.on_forward = service.answer_peer
         admin = self._admin_server(
             admin_socket.AdminHandler(self._operations, service.execute, front_end.delegated)
         )
-        self._s3_servers = self._make_s3_servers(node, front_end)
+        self._s3_servers = self._make_s3_servers(service, front_end)
         async with trio.open_nursery() as nursery, trio.open_nursery() as applying:
             await nursery.start(admin.serve, [await admin_socket.listen(self._state)])
             await self._start_applier(applying)
@@ -269,22 +269,24 @@ class _Running:
         assert self._front_end is not None  # it is made before any operation can run
         return S3Port(self._config, self._s3_url, self._front_end.delegated)
 
-    def _make_front_end(self, node: Node) -> FrontEnd:
+    def _make_front_end(self, node: Node, service: AdminService) -> FrontEnd:
         """Returns this process's S3 front end, which serves admin callers even if gateways serve the S3 port."""
         return FrontEnd(
             self._config, node.core, health=NodeHealth(node), refusal=node.describe_refusal,
             certificate=self._certificate, machine=self._machine, log=self._log, shared=self._shared,
-            extensions=self._extensions.values(),
+            extensions=self._extensions.values(), execute=service.execute,
         )  # fmt: skip
 
-    def _make_s3_servers(self, node: Node, front_end: FrontEnd) -> list[FrontEnd | GatewayPool]:
+    def _make_s3_servers(
+        self, service: AdminService, front_end: FrontEnd
+    ) -> list[FrontEnd | GatewayPool]:
         config, machine, shared = self._config, self._machine, self._shared
-        health = NodeHealth(node)
+        health = NodeHealth(service.node)
         servers: list[FrontEnd | GatewayPool] = []
         if self._supervisor is not None:
             servers.append(
                 GatewayPool(
-                    node, health, config, machine, shared, self._supervisor, self._certificate
+                    service, health, config, machine, shared, self._supervisor, self._certificate
                 )
             )
         if shared.storage_serves:

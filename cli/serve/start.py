@@ -41,6 +41,7 @@ from cluster.state.directory import StateDirectory
 from cluster.state.secrets import read_private, root_key_files
 from ext.api import Extension
 from ext.loading import load_extensions
+from ext.minio.environment import MinioVariablesIgnored, translate_variables
 
 
 def start_node(
@@ -72,6 +73,9 @@ def start_node(
         open_state_directory(state).lock()
         check_audit_settings(config)
         _warn_of_exposed_secrets(config, state, token_file, secret_file)
+        if "minio" not in extensions and translate_variables(os.environ):
+            with open_log(as_json=config.log_format == "json", requests="none") as log:
+                log(MinioVariablesIgnored())
         if options.join is not None:
             _rejoin_if_wanted(config, state, options.join)
         os.umask(0o077)  # the index holds small objects in plaintext

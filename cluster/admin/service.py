@@ -4,6 +4,7 @@ Every interface, such as the unix socket, authenticates its caller, decodes a re
 passes both to `AdminService.execute`.
 """
 
+import json
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar, cast
@@ -13,7 +14,7 @@ import msgspec
 import trio
 
 from cluster.admin.api.base import AdminCaller, AdminError, AdminRequest
-from cluster.admin.encoding import decode_admin_request
+from cluster.admin.encoding import decode_admin_request, encode_admin_response
 from cluster.base.errors import (
     ClusterError,
     ConfigError,
@@ -29,6 +30,7 @@ from cluster.base.supervision import Emit, TaskFailed
 from cluster.drives.remote import messages as rpc
 from cluster.drives.remote.node import CALL_ERRORS
 from cluster.layout.names import find_node, name_of, node_names
+from cluster.node.gateways.messages import ExecuteAdmin, StorageReply
 from cluster.node.running import Node
 
 _Q = TypeVar("_Q", bound=AdminRequest[Any])
@@ -208,6 +210,19 @@ class AdminService:
                 )  # the operator's next S3 request must see the change
             return cast("_R", response)
 
+    async def answer_gateway(self, message: ExecuteAdmin) -> StorageReply:
+        """Executes a request that a gateway of this node has received. See `execute_in_storage`."""
+        try:
+            request = decode_admin_request(
+                self.operations.find(message.route).request, message.request
+            )
+            response = await self.execute(
+                request, msgspec.json.decode(message.caller, type=AdminCaller)
+            )
+        except AdminError as error:
+            return StorageReply(ok=False, reason=str(error), status=error.status)
+        return StorageReply(ok=True, response=encode_admin_response(response))
+
     async def answer_peer(self, peer: NodeId, message: rpc.Forward) -> rpc.Forwarded:
         """Executes a request that another node has forwarded. That node has authenticated and authorized the caller."""
         core = self.node.core
@@ -223,6 +238,20 @@ class AdminService:
         except AdminError as error:
             status, body = error.status, str(error).encode(errors="replace")
         return rpc.Forwarded(status, body, core.layout.epoch)
+
+
+async def execute_in_storage(
+    ask: Callable[[ExecuteAdmin], Awaitable[StorageReply]],
+    request: AdminRequest[_R],
+    caller: AdminCaller,
+) -> _R:
+    """Makes the storage process execute a request that a gateway has received. Raises only AdminError."""
+    reply = await ask(
+        ExecuteAdmin(request.route, msgspec.json.encode(request), msgspec.json.encode(caller))
+    )
+    if not reply.ok:
+        raise AdminError(reply.status, reply.reason)
+    return cast("_R", msgspec.convert(json.loads(reply.response), request.response_type()))
 
 
 def admin_status_of(error: ClusterError) -> int:

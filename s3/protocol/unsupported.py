@@ -10,6 +10,14 @@ from s3.protocol.checksums import ALGORITHMS
 from s3.protocol.messages import RequestHead
 
 _METADATA = "x-amz-meta-"
+# The beginnings of the paths that MinIO serves in addition to S3.
+MINIO_PATHS = (
+    b"/minio/health/",
+    b"/minio/admin/v",
+    b"/minio/kms/v",
+    b"/minio/metrics/v",
+    b"/minio/v2/metrics/",
+)
 
 
 def _amz(*names: str) -> frozenset[str]:
@@ -142,3 +150,10 @@ def _is_unused_header(name: str, head: RequestHead) -> bool:
     if not name.startswith("x-amz-") or name in _ACCEPTED_EVERYWHERE or name in BODY_CHECKSUMS:
         return False
     return name.encode("utf-8", "surrogateescape") not in head.headers
+
+
+def advice_for_path(head: RequestHead) -> str:
+    """Returns a sentence to append to the error of a request that was probably meant for MinIO, or ""."""
+    if not head.path.startswith(MINIO_PATHS):
+        return ""
+    return ' MinIO\'s health checks and admin API are served only if the setting node.extensions has "minio".'

@@ -9,15 +9,14 @@ from cli.serve.web.application import head_of
 from cli.serve.web.audit import audit_of
 from cli.serve.web.connection import CONNECTION
 from cli.serve.web.cookies import SessionCookie
-from cluster.admin.api.base import AdminCaller, AdminError
+from cluster.admin.api.base import AdminError
 from cluster.admin.service import AdminService
 from cluster.base.errors import OverloadedError, UnavailableError
 from ext.identity.authenticator import Authenticator
+from ext.identity.callers import describe_caller
 from ext.identity.credentials import NodeCredential
 from ext.site import WebCaller, outage_actions
-from s3.authorization.admin_actions import is_denied, may_administer
 from s3.errors import S3Error
-from s3.protocol.messages import RequestHead
 from s3.signatures import sigv4
 
 _RECEIVED = "storectl.received"  # the key in the ASGI scope of when a signature was first checked
@@ -69,7 +68,9 @@ class WebAuthenticator:
         )
         if credential is None:
             raise AdminError(401, "the token or session is invalid, has expired, or was revoked")
-        return self._caller(head_of(request), credential, None, has_quorum=has_quorum)
+        return describe_caller(
+            head_of(request), credential, None, self._now(), has_quorum=has_quorum
+        )
 
     async def _verify_signature(self, request: Request, *, without_quorum: bool) -> WebCaller:
         """Verifies the Authorization header. Presigned URLs are never accepted. Raises S3Error or AdminError."""
@@ -85,7 +86,7 @@ class WebAuthenticator:
         received = request.scope.setdefault(_RECEIVED, self._now())  # a body may take hours
         sigv4.verify(head, signed, secret=secret, region="", now=received)
         assert credential is not None  # `verify` has refused an unknown key
-        return self._caller(head, credential, signed.payload, has_quorum=has_quorum)
+        return describe_caller(head, credential, signed.payload, self._now(), has_quorum=has_quorum)
 
     async def _find(
         self,
@@ -107,32 +108,3 @@ class WebAuthenticator:
         except UnavailableError:
             pass
         raise AdminError(503, f"{problem}. {_WITHOUT_QUORUM}")
-
-    def _caller(
-        self,
-        head: RequestHead,
-        credential: NodeCredential,
-        payload: str | None,
-        *,
-        has_quorum: bool,
-    ) -> WebCaller:
-        identity = credential.identity
-        admin = AdminCaller(
-            credential.kind,
-            f"user/{identity.user}" if identity.user else "root",
-            user=identity.user,
-            access_key=identity.access_key,
-            remote=head.remote,
-        )
-        is_secure, now = head.scheme == "https", self._now()
-        return WebCaller(
-            credential=credential,
-            admin=admin,
-            head=head,
-            signed_payload=payload,
-            has_quorum=has_quorum,
-            may=partial(may_administer, identity, remote=head.remote, is_secure=is_secure, now=now),
-            is_denied=partial(
-                is_denied, identity, remote=head.remote, is_secure=is_secure, now=now
-            ),
-        )

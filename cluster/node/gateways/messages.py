@@ -82,7 +82,15 @@ class CheckHealth(msgspec.Struct, frozen=True, tag=True):
     name: HealthCheckName
 
 
-GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth
+class ExecuteAdmin(msgspec.Struct, frozen=True, tag=True):
+    """A request to execute an admin operation for a caller whom the gateway has authenticated and authorized."""
+
+    route: str
+    request: bytes  # JSON
+    caller: bytes  # an AdminCaller, as JSON
+
+
+GatewayRequest: TypeAlias = MarkSetsUsed | CheckHealth | ExecuteAdmin
 
 
 class StorageReply(msgspec.Struct, frozen=True):
@@ -90,3 +98,5 @@ class StorageReply(msgspec.Struct, frozen=True):
 
     ok: bool
     reason: str = ""
+    status: int = 503  # that of a failed admin operation
+    response: bytes = b""  # that of a successful one, as JSON

@@ -1,0 +1,92 @@
+"""Reads the ZIP file that `mc admin cluster iam export` writes."""
+
+import zipfile
+import zlib
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from cluster.base.errors import ConfigError
+
+_DIRECTORY = "iam-assets/"
+_MAX_FILE_BYTES = 256 << 20
+
+
+class _Exported(msgspec.Struct, frozen=True, rename="camel"):
+    pass
+
+
+class ExportedUser(_Exported, frozen=True):
+    """A user, whose name is its access key."""
+
+    secret_key: str
+    status: str
+
+
+class ExportedGroup(_Exported, frozen=True):
+    """A group."""
+
+    status: str
+    members: list[str] | None = None
+
+
+class ExportedKey(_Exported, frozen=True):
+    """A service account."""
+
+    parent: str
+    secret_key: str
+    status: str
+    claims: dict[str, Any] | None = None
+    session_policy: dict[str, Any] | None = None
+    expiration: datetime | None = None
+
+
+class ExportedMapping(_Exported, frozen=True):
+    """The policies of a user or a group."""
+
+    policy: str
+
+    @property
+    def names(self) -> list[str]:
+        """The names of the policies."""
+        return [name.strip() for name in self.policy.split(",") if name.strip()]
+
+
+class IamExport(msgspec.Struct, frozen=True):
+    """The files of an export, each of which maps names to entries."""
+
+    policies: dict[str, Any]
+    users: dict[str, ExportedUser] = {}
+    groups: dict[str, ExportedGroup] = {}
+    svcaccts: dict[str, ExportedKey] = {}
+    user_mappings: dict[str, ExportedMapping] = {}
+    group_mappings: dict[str, ExportedMapping] = {}
+    stsuser_mappings: dict[str, ExportedMapping] = {}
+    stsgroup_mappings: dict[str, ExportedMapping] = {}
+
+
+def read_iam_export(path: Path) -> IamExport:
+    """Reads a file. Raises ConfigError."""
+    files = {}
+    try:
+        with zipfile.ZipFile(path) as archive:
+            for member in archive.infolist():
+                name = member.filename.removeprefix(_DIRECTORY).removesuffix(".json")
+                if member.file_size > _MAX_FILE_BYTES:
+                    raise ConfigError(f"{path}: {member.filename} is too large")
+                if name in IamExport.__struct_fields__:
+                    files[name] = msgspec.json.decode(archive.read(member)) or {}
+        return msgspec.convert(files, IamExport)
+    except (
+        OSError,
+        RuntimeError,
+        ValueError,
+        zipfile.BadZipFile,
+        zlib.error,
+        msgspec.MsgspecError,
+    ) as error:
+        raise ConfigError(
+            f"{path} is not a file of `mc admin cluster iam export`: {error}"
+        ) from error

@@ -1,0 +1,74 @@
+"""Applies MinIO's identities and quotas to the target, through its admin socket or its admin listener."""
+
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from cli.client import send_request
+from cli.declared.current import read_users
+from cli.declared.planning import plan_declaration
+from cli.declared.steps import given
+from cli.migrate.context import Migration
+from cli.migrate.minio.export import IamExport
+from cli.migrate.minio.identities import convert_export
+from cli.migrate.report import Finding
+from cli.migrate.steps import with_retries
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.buckets import ListAllBuckets, SetBucketQuota
+from cluster.base.errors import ConfigError
+from ext.minio.capacity import MinioQuota
+from s3.remote import RemoteError, RemoteRequest
+
+_NOT_IN_EXPORT = "This exists only in the target. If it was removed from MinIO since an earlier run, remove it here, too."
+
+
+def import_identities(run: Migration, export: IamExport, state: Path | None) -> None:
+    """Brings policies, groups, users and keys to the state of the export. It blocks, and deletes none of them.
+
+    It stops at the first step that fails, so that no key is created for a user who lacks a Deny. Raises OSError.
+    """
+    imported = convert_export(
+        export, source_key=run.source.access_key, now_ms=int(run.source.now() * 1000)
+    )
+    for finding in imported.findings:
+        run.report.add(finding)
+    subject = ""
+    try:
+        for name, user in read_users(state).items():
+            extra = [f"key {key}" for key in given(user.keys, {}) if key not in imported.secrets]
+            for one in extra if name in given(imported.declaration.users, {}) else [f"user {name}"]:
+                run.report.add(Finding(is_loss=False, reason=_NOT_IN_EXPORT, subject=one))
+        for step in plan_declaration(
+            state, imported.declaration, Path(), environment=imported.secrets
+        ):
+            subject = step.subject
+            if not run.is_dry_run:
+                step.run()
+            run.report.counts.identity_changes += 1
+    except (AdminError, ConfigError) as error:
+        reason = f"The import of the identities stopped, and is incomplete: {error}"
+        run.report.add(Finding(is_loss=True, reason=reason, subject=subject or "identities"))
+
+
+async def import_quotas(run: Migration, names: Sequence[str], state: Path | None) -> None:
+    """Copies the quotas of those buckets that have one in MinIO, and reports what fails."""
+    for name in names:
+        request = RemoteRequest("GET", "minio", "admin/v3/get-bucket-quota", {"bucket": name})
+        try:
+            _, body = await with_retries(partial(run.source.call, request))
+            quota = msgspec.json.decode(body, type=MinioQuota)
+            if (size := quota.size or quota.quota) and not run.is_dry_run:
+                _set_quota(state, name, size)
+        except (RemoteError, AdminError, OSError, msgspec.MsgspecError) as error:
+            if not (isinstance(error, RemoteError) and error.status == 404):
+                reason = f"This setting was not copied. {error}"
+                run.report.add(Finding(is_loss=True, reason=reason, bucket=name, subject="quota"))
+
+
+def _set_quota(state: Path | None, name: str, size: int) -> None:
+    """Blocks, which is harmless after all transfers have ended."""
+    for bucket in send_request(state, ListAllBuckets()):
+        if bucket.bucket == name and bucket.quota_bytes != size:
+            send_request(state, SetBucketQuota(name, size, bucket.quota_objects or 0))

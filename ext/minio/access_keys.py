@@ -1,0 +1,164 @@
+"""Handles `mc admin accesskey` and `mc admin user svcacct`.
+
+A service account is any access key of a user, except the one with the user's name. The root has only one key pair here,
+so its service accounts belong to a user that is named after the root access key, and has the policy ROOT_USER_POLICY.
+"""
+
+from datetime import datetime
+from typing import Any, Literal
+
+from cluster.admin.api import iam
+from cluster.admin.api.base import AdminError
+from ext.minio.calls import (
+    MinioBody,
+    MinioCall,
+    MinioError,
+    MinioOperation,
+    minio_expiry_ms,
+    minio_time,
+)
+from ext.minio.policies import accept_policy
+from ext.minio.translation import inherits_policy
+from ext.minio.users import NO_SUCH_USER, ensure_exists
+
+ROOT_USER_POLICY = "consoleAdmin"
+
+
+class _NewKey(MinioBody, frozen=True):
+    target_user: str = ""
+    access_key: str = ""
+    secret_key: str = ""
+    policy: dict[str, Any] | None = None
+    expiration: datetime | None = None
+
+
+class _KeyChange(MinioBody, frozen=True):
+    new_secret_key: str = ""
+    new_status: Literal["", "on", "off", "enabled", "disabled"] = ""
+    new_policy: dict[str, Any] | None = None
+    new_expiration: datetime | None = None
+
+
+async def _add_key(call: MinioCall) -> object:
+    new = call.decode(_NewKey)
+    user, expires_ms = new.target_user or _own_name(call), minio_expiry_ms(new.expiration)
+    request = iam.CreateAccessKey(
+        user, new.access_key, new.secret_key, expires_ms, _limit(new.policy)
+    )
+    if new.access_key == user:
+        raise AdminError(400, "a service account cannot have the name of its user")
+    if user == _own_name(call) and not call.caller.identity.user:
+        await ensure_exists(call, iam.AddUser(user, (ROOT_USER_POLICY,)))
+    try:
+        pair = await call.run(request, if_missing=NO_SUCH_USER)
+    except AdminError as error:
+        if error.status == 409:
+            raise MinioError(
+                400,
+                "XMinioIAMServiceAccountNotAllowed",
+                f"{error}: the access key is already taken",
+            ) from error
+        raise
+    credentials = {
+        "accessKey": pair.access_key,
+        "secretKey": pair.secret_key,
+        "expiration": minio_time(expires_ms),
+    }
+    return {"credentials": credentials}
+
+
+async def _change_key(call: MinioCall) -> None:
+    key, change = await _find_key(call), call.decode(_KeyChange)
+    name, expires_ms, policy = key.access_key, key.expires_ms, key.policy or ""
+    if change.new_expiration is not None:
+        expires_ms = minio_expiry_ms(change.new_expiration)
+    if change.new_policy is not None:
+        policy = _limit(change.new_policy)
+    if (expires_ms, policy) != (key.expires_ms, key.policy or ""):
+        await call.run(iam.LimitAccessKey(name, expires_ms, policy))
+    if change.new_secret_key:
+        await call.run(iam.RotateAccessKey(name, change.new_secret_key))
+    if change.new_status:
+        enables = change.new_status in {"on", "enabled"}
+        await call.run(iam.EnableAccessKey(name) if enables else iam.DisableAccessKey(name))
+
+
+async def _remove_key(call: MinioCall) -> None:
+    await call.run(iam.RemoveAccessKey((await _find_key(call)).access_key))
+
+
+async def _get_key(call: MinioCall) -> object:
+    key = await _find_key(call)
+    about = {"policy": key.policy or "", "userType": "Service Account", "userProvider": "builtin"}
+    return _describe_key(key) | about
+
+
+async def _list_keys(call: MinioCall) -> object:
+    user = call.parameter("user") if call.parameters("user") else _own_name(call)
+    return {
+        "accounts": [
+            _describe_key(key) for key in await _service_accounts(call) if key.user == user
+        ]
+    }
+
+
+async def _list_keys_of_users(call: MinioCall) -> object:
+    """Lists the service accounts by user. Temporary credentials are not stored, so none is listed."""
+    users = [user.user for user in await call.run(iam.ListUsers())]
+    if call.parameters("all") != ["true"]:
+        named = call.parameters("users") or [_own_name(call)]
+        users = [user for user in users if user in named]
+    found: dict[str, list[object]] = {user: [] for user in users}
+    for key in await _service_accounts(call):
+        if key.user in found and call.parameters("listType") not in (["users-only"], ["sts-only"]):
+            found[key.user].append(_describe_key(key))
+    return {user: {"serviceAccounts": keys, "stsKeys": None} for user, keys in found.items()}
+
+
+async def _service_accounts(call: MinioCall) -> list[iam.AccessKeyInfo]:
+    return [key for key in await call.run(iam.ListAccessKeys()) if key.access_key != key.user]
+
+
+async def _find_key(call: MinioCall) -> iam.AccessKeyInfo:
+    name = call.parameter("accessKey")
+    for key in await _service_accounts(call):
+        if key.access_key == name:
+            return key
+    raise MinioError(404, "XMinioInvalidIAMCredentials", f"there is no service account {name}")
+
+
+def _own_name(call: MinioCall) -> str:
+    """Returns the caller's user, or the root access key. It is empty for a session of the root."""
+    caller = call.caller.admin
+    return caller.user or (caller.access_key if caller.kind == "key" else "")
+
+
+def _limit(policy: dict[str, Any] | None) -> str:
+    return "" if inherits_policy(policy) else accept_policy(policy)
+
+
+def _describe_key(key: iam.AccessKeyInfo) -> dict[str, object]:
+    return {
+        "accessKey": key.access_key,
+        "parentUser": key.user,
+        "accountStatus": "off" if key.disabled else "on",
+        "impliedPolicy": key.policy is None,
+        "expiration": minio_time(key.expires_ms),
+    }
+
+
+MINIO_KEY_OPERATIONS = (
+    MinioOperation(
+        "PUT add-service-account", _add_key, iam.CreateAccessKey, decrypts=True, encrypts=True
+    ),
+    MinioOperation(
+        "POST update-service-account", _change_key, iam.ListAccessKeys, decrypts=True, status=204
+    ),
+    MinioOperation("DELETE delete-service-account", _remove_key, iam.RemoveAccessKey, status=204),
+    MinioOperation("GET info-service-account", _get_key, iam.ListAccessKeys, encrypts=True),
+    MinioOperation("GET info-access-key", _get_key, iam.ListAccessKeys, encrypts=True),
+    MinioOperation("GET list-service-accounts", _list_keys, iam.ListAccessKeys, encrypts=True),
+    MinioOperation(
+        "GET list-access-keys-bulk", _list_keys_of_users, iam.ListAccessKeys, encrypts=True
+    ),
+)

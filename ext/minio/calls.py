@@ -1,0 +1,100 @@
+"""What the handlers of MinIO's admin protocol work with: an authenticated call, its errors, and the table's entries."""
+
+from collections.abc import Awaitable, Callable
+from datetime import UTC, datetime
+from typing import Any, TypeVar
+
+import attrs
+import msgspec
+
+from cluster.admin.api.base import AdminError, AdminRequest
+from ext.site import S3PortSite, WebCaller
+
+_T = TypeVar("_T")
+
+
+class MinioError(AdminError):
+    """An error with one of MinIO's codes, on which its clients base decisions."""
+
+    def __init__(self, status: int, code: str, message: str) -> None:
+        super().__init__(status, message)
+        self.code = code
+
+
+class MinioBody(msgspec.Struct, frozen=True, rename="camel"):
+    """Base class of the JSON bodies of requests."""
+
+
+@attrs.frozen
+class MinioCall:
+    """An authenticated request, with its body in plaintext. All methods raise AdminError."""
+
+    _site: S3PortSite
+    caller: WebCaller
+    body: bytes
+    received: datetime
+
+    async def run(self, request: AdminRequest[_T], *, if_missing: str = "") -> _T:
+        """Executes an admin operation if the caller may. `if_missing` is MinIO's code for its status 404."""
+        if refusal := self.caller.refusal_of(type(request)):
+            raise AdminError(403, refusal)
+        try:
+            return await self._site.execute(request, self.caller.admin)
+        except AdminError as error:
+            if error.status == 404 and if_missing:
+                raise MinioError(404, if_missing, str(error)) from error
+            raise
+
+    def parameters(self, name: str) -> list[str]:
+        """Returns the values of a query parameter that are not empty."""
+        values = [value for known, value in self.caller.head.parameters if known == name and value]
+        if not all(value.isprintable() for value in values):
+            raise AdminError(400, f"the parameter {name} is not printable text")
+        return values
+
+    def parameter(self, name: str) -> str:
+        """Returns the value of a required query parameter."""
+        values = self.parameters(name)
+        if len(values) != 1:
+            raise AdminError(400, f"the parameter {name} must be given once")
+        return values[0]
+
+    def decode(self, kind: type[_T]) -> _T:
+        """Decodes the body as JSON."""
+        try:
+            return msgspec.json.decode(self.body, type=kind)
+        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+            raise AdminError(400, f"the request is invalid: {error}") from error
+
+
+@attrs.frozen
+class MinioOperation:
+    """An operation of MinIO's admin protocol.
+
+    Attributes:
+        route: The method, and the path below /minio/admin/v3/.
+        handler: Returns the content of the JSON response, or None for an empty one.
+        needs: A caller who may not run this admin operation is refused before the body is read.
+        decrypts: The body of the request is encrypted.
+        encrypts: The body of the response is encrypted.
+        status: That of a success. MinIO's clients accept only the one that they expect.
+    """
+
+    route: str
+    handler: Callable[[MinioCall], Awaitable[object]]
+    needs: type[AdminRequest[Any]]
+    decrypts: bool = False
+    encrypts: bool = False
+    status: int = 200
+
+
+def minio_time(time_ms: int | None) -> datetime:
+    """Returns a time for a response. MinIO gives the beginning of 1970 for "never"."""
+    return datetime.fromtimestamp((time_ms or 0) / 1000, UTC)
+
+
+def minio_expiry_ms(expiration: datetime | None) -> int | None:
+    """Returns the expiry of a service account, or None if it has none. A time without a zone is in UTC."""
+    if expiration is None or expiration.year <= 1970:
+        return None
+    return round(expiration.replace(tzinfo=expiration.tzinfo or UTC).timestamp() * 1000)

@@ -1,0 +1,112 @@
+"""Handles `mc admin info` and `mc quota`."""
+
+from contextlib import suppress
+from importlib.metadata import version
+from typing import Annotated, Literal
+
+import msgspec
+
+from cluster.admin.api import buckets
+from cluster.admin.api.base import AdminError
+from cluster.admin.api.drives import DriveInfo
+from cluster.admin.api.nodes import NodeInfo
+from cluster.admin.api.status import ClusterStatus, GetClusterStatus
+from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+
+_Size = Annotated[int, msgspec.Meta(ge=0, lt=10**18)]
+
+
+class MinioQuota(MinioBody, frozen=True):
+    """The quota of a bucket. Older clients give its bytes as `quota`, and newer ones as `size`."""
+
+    quota: _Size = 0
+    size: _Size = 0
+    quotatype: Literal["", "hard"] = ""
+
+
+async def _get_info(call: MinioCall) -> object:
+    """Describes the cluster as one pool. The usage is left out if the caller may not read it, or there is no quorum."""
+    status = await call.run(GetClusterStatus())
+    online = sum(drive.state == "active" for drive in status.drives)
+    info: dict[str, object] = {
+        "mode": "online" if status.has_quorum else "offline",
+        "deploymentID": status.cluster,
+        "servers": [_describe_node(node, status) for node in status.nodes],
+        "backend": {
+            "backendType": "Erasure",
+            "onlineDisks": online,
+            "offlineDisks": sum(one.drives for one in status.sets) - online,
+            "standardSCParity": int(status.code.partition("+")[2]),
+            "totalSets": [len(status.sets)],
+            "totalDrivesPerSet": [max((one.drives for one in status.sets), default=0)],
+        },
+    }
+    with suppress(AdminError):
+        usage = await call.run(buckets.ListBucketUsage())
+        info |= {
+            "buckets": {"count": len(usage)},
+            "objects": {"count": sum(one.objects for one in usage)},
+            "versions": {"count": sum(one.versions for one in usage)},
+            "deletemarkers": {"count": sum(one.delete_markers for one in usage)},
+            "usage": {"size": sum(one.bytes for one in usage)},
+        }
+    return info
+
+
+def _describe_node(node: NodeInfo, status: ClusterStatus) -> object:
+    return {
+        "state": "online" if node.is_up else "offline",
+        "endpoint": node.name,
+        "version": f"storectl {version('storectl')}" if node.is_asked else "",
+        "network": {one.name: "online" if one.is_up else "offline" for one in status.nodes},
+        "drives": [
+            _describe_drive(one)
+            for one in status.drives
+            if one.node == node.node and one.set is not None
+        ],
+        "poolNumber": 1,
+        "poolNumbers": [1],
+    }
+
+
+def _describe_drive(drive: DriveInfo) -> object:
+    return {
+        "endpoint": f"{drive.node_name}:{drive.path}",
+        "path": drive.path,
+        "uuid": drive.drive,
+        "state": "ok" if drive.state == "active" else drive.state,
+        "totalspace": drive.total_bytes or 0,
+        "usedspace": drive.used_bytes or 0,
+        "availspace": drive.free_bytes or 0,
+        "pool_index": 0,
+        "set_index": drive.set,
+        "disk_index": drive.position,
+    }
+
+
+async def _find_bucket(call: MinioCall) -> buckets.BucketInfo:
+    name = call.parameter("bucket")
+    for bucket in await call.run(buckets.ListAllBuckets()):
+        if bucket.bucket == name:
+            return bucket
+    raise MinioError(404, "NoSuchBucket", f"there is no bucket {name}")
+
+
+async def _set_quota(call: MinioCall) -> None:
+    """Sets the limit on bytes, and keeps that on objects, which MinIO does not have."""
+    bucket, quota = await _find_bucket(call), call.decode(MinioQuota)
+    await call.run(
+        buckets.SetBucketQuota(bucket.bucket, quota.size or quota.quota, bucket.quota_objects or 0)
+    )
+
+
+async def _get_quota(call: MinioCall) -> object:
+    size = (await _find_bucket(call)).quota_bytes or 0
+    return MinioQuota(size, size, "hard" if size else "")
+
+
+MINIO_CAPACITY_OPERATIONS = (
+    MinioOperation("GET info", _get_info, GetClusterStatus),
+    MinioOperation("PUT set-bucket-quota", _set_quota, buckets.SetBucketQuota),
+    MinioOperation("GET get-bucket-quota", _get_quota, buckets.ListAllBuckets),
+)

@@ -1,0 +1,44 @@
+"""Assembles the extension."""
+
+import os
+
+import msgspec
+import trio
+
+from cluster.base.errors import UnavailableError
+from cluster.base.supervision import Emit
+from cluster.node.running import Node
+from ext.api import Extension
+from ext.minio.environment import root_key_variables
+from ext.minio.server import MINIO_HEALTH_PREFIX, MinioAdminServer, answer_minio_health
+from s3.protocol.unsupported import MINIO_PATHS
+
+_RETRY_SECONDS = 5.0
+
+
+class MinioBucketShadowed(msgspec.Struct, frozen=True):
+    """Event: there is a bucket named minio, some of whose keys cannot be addressed by path."""
+
+    paths: str = " ".join(path.decode() for path in MINIO_PATHS)
+    advice: str = "these paths do not reach the bucket minio: use s3.domains for it, or remove minio from node.extensions"
+
+
+def setup_minio() -> Extension:
+    """Returns the extension, and adopts MinIO's variables for the root key pair. Raises ConfigError."""
+    os.environ.update(root_key_variables(os.environ))
+    admin = dict.fromkeys(MINIO_PATHS, MinioAdminServer().answer)
+    return Extension(
+        s3_paths={**admin, MINIO_HEALTH_PREFIX: answer_minio_health}, task=_warn_of_bucket
+    )
+
+
+async def _warn_of_bucket(node: Node, emit: Emit) -> None:
+    buckets = None
+    while buckets is None:
+        try:
+            buckets = await node.store.list_buckets()
+        except UnavailableError:
+            await trio.sleep(_RETRY_SECONDS)
+    if any(bucket.name == "minio" for bucket in buckets):
+        emit(MinioBucketShadowed())
+    await trio.sleep_forever()

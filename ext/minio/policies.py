@@ -1,0 +1,164 @@
+"""Handles `mc admin policy`."""
+
+import json
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from cluster.admin.api import groups, iam
+from cluster.admin.api.base import AdminError, Name
+from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+from ext.minio.translation import translate_policy
+from ext.minio.users import find_group, find_user
+from s3.policies.conditions import PolicyError
+
+_NO_SUCH_POLICY = "XMinioAdminNoSuchPolicy"
+
+
+class _Association(MinioBody, frozen=True):
+    policies: list[Name]
+    user: str = ""
+    group: str = ""
+
+
+def accept_policy(document: object) -> str:
+    """Returns our form of a policy of MinIO. Raises AdminError (400) unless it can keep its whole meaning."""
+    try:
+        translated = translate_policy(document)
+    except PolicyError as error:
+        raise MinioError(
+            400, "XMinioMalformedIAMPolicy", f"the policy is invalid: {error}"
+        ) from error
+    if translated.losses:
+        advice = "Change the policy, or use `storectl policy set`"
+        raise MinioError(400, "XMinioMalformedIAMPolicy", " ".join([*translated.losses, advice]))
+    return json.dumps(translated.document, separators=(",", ":"))
+
+
+async def _set_policy(call: MinioCall) -> None:
+    document = call.decode(dict[str, Any])
+    if not document.get("Statement"):
+        raise AdminError(400, "the policy has no statement")
+    await call.run(iam.SetPolicy(call.parameter("name"), accept_policy(document)))
+
+
+async def _remove_policy(call: MinioCall) -> None:
+    await call.run(iam.RemovePolicy(call.parameter("name")), if_missing=_NO_SUCH_POLICY)
+
+
+async def _read_policy(call: MinioCall, name: str) -> object:
+    return json.loads((await call.run(iam.GetPolicy(name), if_missing=_NO_SUCH_POLICY)).document)
+
+
+async def _get_policy(call: MinioCall) -> object:
+    name = call.parameter("name")
+    document = await _read_policy(call, name)
+    return {"PolicyName": name, "Policy": document} if call.parameters("v") == ["2"] else document
+
+
+async def _list_policies(call: MinioCall) -> object:
+    names = [one.policy for one in await call.run(iam.ListPolicies())]
+    return {name: await _read_policy(call, name) for name in names}
+
+
+async def _associate(call: MinioCall, *, attaches: bool) -> object:
+    change = call.decode(_Association)
+    held, named = await _held_policies(call, change), set(change.policies)
+    changed = sorted(named - held if attaches else named & held)
+    if not changed:
+        raise MinioError(
+            400, "XMinioAdminPolicyChangeAlreadyApplied", "the change is already in effect"
+        )
+    await _change_policies(call, change, changed if attaches else (), () if attaches else changed)
+    return {"policiesAttached" if attaches else "policiesDetached": changed}
+
+
+async def _replace_policies(call: MinioCall) -> None:
+    """Handles `mc admin policy set`, which older versions of mc have."""
+    name = call.parameter("userOrGroup")
+    named = {one.strip() for text in call.parameters("policyName") for one in text.split(",")}
+    is_group = call.parameter("isGroup").lower() == "true"
+    holder = _Association([], group=name) if is_group else _Association([], user=name)
+    held = await _held_policies(call, holder)
+    await _change_policies(call, holder, sorted(named - held), sorted(held - named))
+
+
+async def _held_policies(call: MinioCall, holder: _Association) -> set[str]:
+    if bool(holder.user) == bool(holder.group):
+        raise AdminError(400, "name either a user or a group")
+    found = (
+        await find_user(call, holder.user) if holder.user else await find_group(call, holder.group)
+    )
+    return set(found.policies)
+
+
+async def _change_policies(
+    call: MinioCall, holder: _Association, attached: Sequence[str], detached: Sequence[str]
+) -> None:
+    """Attaches before it detaches, so that no Deny lapses. If a policy is missing, it changes nothing."""
+    for name in attached:
+        await _read_policy(call, name)
+    attach = iam.AttachPolicy if holder.user else groups.AttachGroupPolicy
+    detach = iam.DetachPolicy if holder.user else groups.DetachGroupPolicy
+    for name in attached:
+        await call.run(attach(holder.user or holder.group, name))
+    for name in detached:
+        await call.run(detach(holder.user or holder.group, name))
+
+
+async def _list_entities(call: MinioCall) -> object:
+    """Returns the policies of the named users and groups, and the holders of the named policies or of all."""
+    users, all_groups = await call.run(iam.ListUsers()), await call.run(groups.ListGroups())
+    of_users, of_groups, policies = (call.parameters(name) for name in ("user", "group", "policy"))
+    if not (of_users or of_groups or policies):
+        policies = [one.policy for one in await call.run(iam.ListPolicies())]
+    held = {
+        one.group: {"group": one.group, "policies": one.policies}
+        for one in all_groups
+        if one.policies
+    }
+    holders = [
+        {
+            "policy": name,
+            "users": [one.user for one in users if name in one.policies] or None,
+            "groups": [one.group for one in all_groups if name in one.policies] or None,
+        }
+        for name in sorted(policies)
+    ]
+    return {
+        "timestamp": call.received,
+        "userMappings": [
+            {
+                "user": one.user,
+                "policies": one.policies or None,
+                "memberOfMappings": [held[name] for name in one.groups if name in held],
+            }
+            for one in users
+            if one.user in of_users
+        ],
+        "groupMappings": [held[name] for name in of_groups if name in held],
+        "policyMappings": [one for one in holders if one["users"] or one["groups"]],
+    }
+
+
+_ENCRYPTED: dict[str, Any] = {"decrypts": True, "encrypts": True}
+MINIO_POLICY_OPERATIONS = (
+    MinioOperation("PUT add-canned-policy", _set_policy, iam.SetPolicy),
+    MinioOperation("DELETE remove-canned-policy", _remove_policy, iam.RemovePolicy),
+    MinioOperation("GET info-canned-policy", _get_policy, iam.GetPolicy),
+    MinioOperation("GET list-canned-policies", _list_policies, iam.ListPolicies),
+    MinioOperation(
+        "POST idp/builtin/policy/attach",
+        partial(_associate, attaches=True),
+        iam.ListUsers,
+        **_ENCRYPTED,
+    ),
+    MinioOperation(
+        "POST idp/builtin/policy/detach",
+        partial(_associate, attaches=False),
+        iam.ListUsers,
+        **_ENCRYPTED,
+    ),
+    MinioOperation("PUT set-user-or-group-policy", _replace_policies, iam.ListUsers),
+    MinioOperation("GET idp/builtin/policy-entities", _list_entities, iam.ListUsers, encrypts=True),
+)

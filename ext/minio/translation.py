@@ -1,0 +1,161 @@
+"""Rewrites a policy of MinIO so that it allows no more here than it did there. Pure.
+
+MinIO reads the same language differently in three ways, which are written out: an action on an object covers its
+versions, the resource BUCKET/* covers the bucket, and aws:userid is the user's name. Its admin actions are others than
+ours. What cannot be expressed is left out of an Allow, and makes a Deny wider.
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+from typing import Any
+
+import attrs
+import msgspec
+
+from s3.policies.conditions import PolicyError
+from s3.policies.language import ADMIN_SERVICE, ARN, parse_policy
+
+_Json = dict[str, Any]
+_VERSION = "2012-10-17"
+_OF_VERSIONS = {
+    "s3:GetObject": "s3:GetObjectVersion",
+    "s3:DeleteObject": "s3:DeleteObjectVersion",
+    "s3:GetObjectTagging": "s3:GetObjectVersionTagging",
+    "s3:PutObjectTagging": "s3:PutObjectVersionTagging",
+    "s3:DeleteObjectTagging": "s3:DeleteObjectVersionTagging",
+}
+_ADMIN_ACTIONS = {
+    "admin:*": "admin:*",
+    "admin:GetPolicy": "admin:GetPolicy",
+    "admin:ListGroups": "admin:ListGroups",
+    "admin:ListUsers": "admin:ListUsers",
+    "admin:Prometheus": "admin:GetMetrics",
+    "admin:ServerInfo": "admin:GetClusterStatus",
+    "admin:SetBucketQuota": "admin:SetBucketQuota",
+}
+_OTHER_SERVICES = ("kms:", "s3tables:")  # there is nothing here that they could allow or deny
+_ALL_OBJECTS = re.compile(re.escape(ARN) + r"[^/]+/\*+")
+_DENY_ALL: _Json = {"Effect": "Deny", "Action": ["*"], "Resource": ["*"]}
+# A policy needs a statement, and this one matches no request.
+_NO_EFFECT: _Json = {"Effect": "Deny", "Action": ["s3:NoAction"], "Resource": ["*"]}
+
+
+class _Statement(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
+    effect: str
+    sid: str = ""
+    action: list[str] | str | None = None
+    not_action: list[str] | str | None = None
+    resource: list[str] | str | None = None
+    not_resource: list[str] | str | None = None
+    condition: _Json | None = None
+
+
+class _Policy(msgspec.Struct, rename="pascal"):
+    statement: list[_Statement] | _Statement | None = None
+
+
+@attrs.frozen
+class TranslatedPolicy:
+    """A valid policy, and a sentence for each way in which it allows less than the original."""
+
+    document: _Json
+    losses: tuple[str, ...]
+
+
+def translate_policy(original: object) -> TranslatedPolicy:
+    """Translates a decoded document. Raises PolicyError if it does not have the form of a policy."""
+    try:
+        text = re.sub(r'(?i)aws:userid(?=\}|":)', "aws:username", json.dumps(original))
+        given = msgspec.json.decode(text, type=_Policy).statement or []
+    except (msgspec.MsgspecError, RecursionError) as error:
+        raise PolicyError(str(error)) from error
+    losses: list[str] = []
+    statements = [
+        kept
+        for statement in (given if isinstance(given, list) else [given])
+        for part in _split(statement, losses)
+        if (kept := _make_valid(part, losses)) is not None
+    ]
+    document = {"Version": _VERSION, "Statement": statements or [_NO_EFFECT]}
+    return TranslatedPolicy(document, tuple(dict.fromkeys(losses)))
+
+
+def inherits_policy(policy: _Json | None) -> bool:
+    """Returns whether MinIO takes this policy of a service account to mean that it has none."""
+    return not policy or not (policy.get("Version") or policy.get("Statement"))
+
+
+def _split(statement: _Statement, losses: list[str]) -> Iterator[_Json]:
+    """Yields a statement for the admin actions, and one for the others."""
+    if statement.effect not in {"Allow", "Deny"}:
+        raise PolicyError('Effect must be "Allow" or "Deny"')
+    if bool(statement.action) == bool(statement.not_action):
+        raise PolicyError("a statement needs either Action or NotAction")
+    head = ({"Sid": statement.sid} if statement.sid else {}) | {"Effect": statement.effect}
+    tail = {"Condition": statement.condition} if statement.condition else {}
+    named = _as_list(statement.action or statement.not_action)
+    admin = [action for action in named if action.startswith(ADMIN_SERVICE)]
+    if statement.action and (ours := _admin_actions(admin, statement.effect, losses)):
+        yield head | {"Action": ours, "Resource": ["*"]} | tail
+    actions = [one for one in named if not one.startswith((ADMIN_SERVICE, *_OTHER_SERVICES))]
+    actions += [
+        of_version
+        for action, of_version in _OF_VERSIONS.items()
+        if _matches(actions, action) and not _matches(actions, of_version)
+    ]
+    if not actions and statement.action:
+        return
+    fields = {"NotAction" if statement.not_action and actions else "Action": actions or ["s3:*"]}
+    for name, given in (("Resource", statement.resource), ("NotResource", statement.not_resource)):
+        if resources := _as_list(given):
+            buckets = [one.rpartition("/")[0] for one in resources if _ALL_OBJECTS.fullmatch(one)]
+            fields[name] = sorted({*resources, *buckets})
+    yield head | fields | tail
+
+
+def _admin_actions(actions: list[str], effect: str, losses: list[str]) -> list[str]:
+    if effect == "Deny" and actions:
+        if "admin:*" not in actions:
+            losses.append("A Deny of some of MinIO's admin actions becomes a Deny of admin:*.")
+        return ["admin:*"]
+    if "admin:*" not in actions and (unknown := sorted({*actions} - _ADMIN_ACTIONS.keys())):
+        losses.append(f"These admin actions of MinIO have no equivalent: {', '.join(unknown)}.")
+    return sorted({_ADMIN_ACTIONS[action] for action in actions if action in _ADMIN_ACTIONS})
+
+
+def _make_valid(statement: _Json, losses: list[str]) -> _Json | None:
+    """Returns the statement if it is valid here. Otherwise returns a wider Deny, or None for an Allow."""
+    problem = _problem_of(statement)
+    if not problem:
+        return statement
+    if statement["Effect"] == "Allow":
+        losses.append(f"An Allow cannot be kept ({problem}).")
+        return None
+    wider = {name: value for name, value in statement.items() if name != "Condition"}
+    for candidate in (
+        wider,
+        {name: wider[name] for name in wider if "Resource" not in name} | {"Resource": ["*"]},
+    ):
+        if not _problem_of(candidate):
+            losses.append(f"A Deny loses the part that restricts it ({problem}).")
+            return candidate
+    losses.append(f"A Deny becomes a Deny of everything ({problem}).")
+    return _DENY_ALL
+
+
+def _problem_of(statement: _Json) -> str:
+    try:
+        parse_policy(json.dumps({"Version": _VERSION, "Statement": [statement]}))
+    except PolicyError as error:
+        return str(error).removeprefix("statement 1: ")
+    return ""
+
+
+def _matches(patterns: list[str], action: str) -> bool:
+    return any(fnmatchcase(action, pattern) for pattern in patterns)
+
+
+def _as_list(value: list[str] | str | None) -> list[str]:
+    return [value] if isinstance(value, str) else sorted(value or ())

@@ -1,0 +1,164 @@
+"""Handles `mc admin user` and `mc admin group`. A user of MinIO is a user with an access key of the same name."""
+
+from contextlib import suppress
+from typing import Literal
+
+from cluster.access.records import check_given_key
+from cluster.admin.api import groups, iam
+from cluster.admin.api.base import AdminError, Name
+from ext.minio.calls import MinioBody, MinioCall, MinioError, MinioOperation
+
+NO_SUCH_USER, NO_SUCH_GROUP = "XMinioAdminNoSuchUser", "XMinioAdminNoSuchGroup"
+
+
+class _NewUser(MinioBody, frozen=True):
+    secret_key: str
+    status: Literal["enabled", "disabled"] = "enabled"
+    policy: Literal[""] = ""
+
+
+class _MemberChange(MinioBody, frozen=True):
+    group: Name
+    members: list[Name] | None = None
+    is_remove: bool = False
+
+
+async def find_user(call: MinioCall, name: str) -> iam.UserInfo:
+    """Returns a user. Raises AdminError."""
+    for user in await call.run(iam.ListUsers()):
+        if user.user == name:
+            return user
+    raise MinioError(404, NO_SUCH_USER, f"there is no user {name}")
+
+
+async def find_group(call: MinioCall, name: str) -> groups.GroupInfo:
+    """Returns a group. Raises AdminError."""
+    for group in await call.run(groups.ListGroups()):
+        if group.group == name:
+            return group
+    raise MinioError(404, NO_SUCH_GROUP, f"there is no group {name}")
+
+
+async def ensure_exists(call: MinioCall, request: iam.AddUser | groups.AddGroup) -> bool:
+    """Creates a user or a group unless it exists, and returns whether it is new. Raises AdminError."""
+    try:
+        await call.run(request)
+    except AdminError as error:
+        if error.status != 409:
+            raise
+        return False
+    return True
+
+
+async def _add_user(call: MinioCall) -> None:
+    """Creates a user, or sets its secret and its status. An unchanged secret keeps its sessions."""
+    name, new = call.parameter("accessKey"), call.decode(_NewUser)
+    check_given_key(name, new.secret_key)
+    owners = {key.access_key: key.user for key in await call.run(iam.ListAccessKeys())}
+    if owners.get(name, name) != name:
+        raise AdminError(400, f"the access key {name} belongs to user {owners[name]}")
+    is_new = await ensure_exists(call, iam.AddUser(name))
+    if new.status == "disabled":
+        await call.run(iam.DisableUser(name))
+    if name not in owners:
+        try:
+            await call.run(iam.CreateAccessKey(name, name, new.secret_key))
+        except AdminError:
+            # Another job may be adding the same user. Otherwise a refusal leaves no user without a key.
+            if all(key.user != name for key in await call.run(iam.ListAccessKeys())):
+                with suppress(AdminError):
+                    if is_new:
+                        await call.run(iam.RemoveUser(name))
+                raise
+            if not await call.run(iam.CompareSecret("key", name, new.secret_key)):
+                raise
+    elif not await call.run(iam.CompareSecret("key", name, new.secret_key)):
+        await call.run(iam.RotateAccessKey(name, new.secret_key))
+    if new.status == "enabled" and not is_new:
+        await call.run(iam.EnableUser(name))
+
+
+async def _remove_user(call: MinioCall) -> None:
+    await call.run(iam.RemoveUser(call.parameter("accessKey")), if_missing=NO_SUCH_USER)
+
+
+async def _switch_user(call: MinioCall) -> None:
+    kind = iam.EnableUser if _enables(call) else iam.DisableUser
+    await call.run(kind(call.parameter("accessKey")), if_missing=NO_SUCH_USER)
+
+
+async def _list_users(call: MinioCall) -> object:
+    return {user.user: _describe_user(user) for user in await call.run(iam.ListUsers())}
+
+
+async def _get_user(call: MinioCall) -> object:
+    return _describe_user(await find_user(call, call.parameter("accessKey")))
+
+
+def _describe_user(user: iam.UserInfo) -> object:
+    return {
+        "status": "disabled" if user.disabled else "enabled",
+        "policyName": ",".join(user.policies),
+        "memberOf": user.groups,
+    }
+
+
+async def _change_members(call: MinioCall) -> None:
+    """Adds members to a group, which it creates, or removes members. Removing no members removes the group."""
+    change = call.decode(_MemberChange)
+    name, members = change.group, set(change.members or ())
+    for missing in sorted(members - {user.user for user in await call.run(iam.ListUsers())}):
+        raise MinioError(404, NO_SUCH_USER, f"there is no user {missing}")
+    if not change.is_remove:
+        await ensure_exists(call, groups.AddGroup(name))
+        for member in sorted(members):
+            await call.run(groups.AddGroupMember(name, member))
+        return
+    group = await find_group(call, name)
+    for member in sorted(members.intersection(group.members)):
+        await call.run(groups.RemoveGroupMember(name, member))
+    if not members:
+        if group.members:
+            raise MinioError(
+                400, "XMinioAdminGroupNotEmpty", f"group {name} has members: remove them first"
+            )
+        await call.run(groups.RemoveGroup(name))
+
+
+async def _switch_group(call: MinioCall) -> None:
+    kind = groups.EnableGroup if _enables(call) else groups.DisableGroup
+    await call.run(kind(call.parameter("group")), if_missing=NO_SUCH_GROUP)
+
+
+async def _list_groups(call: MinioCall) -> object:
+    return [group.group for group in await call.run(groups.ListGroups())]
+
+
+async def _get_group(call: MinioCall) -> object:
+    group = await find_group(call, call.parameter("group"))
+    return {
+        "name": group.group,
+        "status": "disabled" if group.disabled else "enabled",
+        "members": group.members,
+        "policy": ",".join(group.policies),
+    }
+
+
+def _enables(call: MinioCall) -> bool:
+    status = call.parameter("status")
+    if status not in {"enabled", "disabled"}:
+        raise AdminError(400, "the status must be enabled or disabled")
+    return status == "enabled"
+
+
+MINIO_USER_OPERATIONS = (
+    MinioOperation("PUT add-user", _add_user, iam.AddUser, decrypts=True),
+    MinioOperation("DELETE remove-user", _remove_user, iam.RemoveUser),
+    MinioOperation("PUT set-user-status", _switch_user, iam.DisableUser),
+    MinioOperation("GET list-users", _list_users, iam.ListUsers, encrypts=True),
+    MinioOperation("GET user-info", _get_user, iam.ListUsers),
+    MinioOperation("PUT update-group-members", _change_members, iam.ListUsers),
+    MinioOperation("PUT set-group-status", _switch_group, groups.DisableGroup),
+    MinioOperation("GET groups", _list_groups, groups.ListGroups),
+    MinioOperation("GET group", _get_group, groups.ListGroups),
+)

@@ -1,0 +1,126 @@
+"""MinIO's encrypted messages, policies and exports. tests/interop compares the permissions with a real MinIO's."""
+
+import json
+import zipfile
+
+import msgspec
+import pytest
+
+from cli.migrate.minio.export import IamExport, read_iam_export
+from cli.migrate.minio.identities import convert_export
+from cluster.base.errors import ConfigError
+from ext.minio.encryption import decrypt_message, encrypt_message
+from ext.minio.translation import translate_policy
+from s3.policies.decision import Decision, Question, evaluate
+from s3.policies.language import ARN, Statements, grants_of
+from s3.policies.patterns import NO_FACTS
+
+LDAP = {"Condition": {"StringEquals": {"ldap:username": ["ann"]}}}
+EVERYTHING = [{"Effect": "Allow", "Action": ["admin:*", "kms:*", "s3:*"], "Resource": [f"{ARN}*"]}]
+
+
+def statement(effect, action, resource="*", **more):
+    return {"Effect": effect, "Action": [action], "Resource": [ARN + resource], **more}
+
+
+def policy(*statements):
+    return {"Version": "2012-10-17", "Statement": list(statements)}
+
+
+def test_a_message_of_several_fragments_cannot_be_truncated():
+    message = encrypt_message("secret", bytes(32768), bytes(32), bytes(8))
+    assert decrypt_message("secret", message) == bytes(32768)
+    with pytest.raises(ValueError, match="not encrypted with"):
+        decrypt_message("secret", message[: 41 + 16400])
+    with pytest.raises(ValueError, match="not an encrypted message"):
+        decrypt_message("secret", b"{}")
+
+
+@pytest.mark.parametrize(
+    ("statements", "action", "resource", "is_allowed", "loses"),
+    [
+        (EVERYTHING, "admin:AddUser", "", True, False),
+        ([*EVERYTHING, statement("Deny", "admin:CreateUser")], "admin:AddUser", "", False, True),
+        ([statement("Allow", "admin:Get*")], "admin:GetPolicy", "", False, True),
+        ([statement("Allow", "admin:ServerInfo")], "admin:GetClusterStatus", "", True, False),
+        ([statement("Allow", "s3:*", **LDAP)], "s3:GetObject", "b/k", False, True),
+        (
+            [*EVERYTHING, statement("Deny", "s3:*", "b/*", **LDAP)],
+            "s3:GetObject",
+            "b/k",
+            False,
+            True,
+        ),
+        (
+            [*EVERYTHING, statement("Deny", "s3:*", "b/*", **LDAP)],
+            "s3:GetObject",
+            "c/k",
+            True,
+            True,
+        ),
+        ([*EVERYTHING, statement("Deny", "other:Thing")], "s3:GetObject", "c/k", False, True),
+        ([*EVERYTHING, statement("Deny", "s3:*", "b/*")], "s3:PutBucketPolicy", "b", False, False),
+        (
+            [*EVERYTHING, statement("Deny", "s3:Del*Object")],
+            "s3:DeleteObjectVersion",
+            "b/k",
+            False,
+            False,
+        ),
+        ([statement("Allow", "s3:*", "b/*")], "s3:ListBucket", "b", True, False),
+        ([statement("Allow", "s3:*", "b/in/*")], "s3:ListBucket", "b", False, False),
+    ],
+)
+def test_a_translated_policy_allows_no_more(statements, action, resource, is_allowed, loses):
+    translated = translate_policy(policy(*statements))
+    grants = grants_of((json.dumps(translated.document),))
+    decision = evaluate(
+        Question(action, ARN + resource, NO_FACTS), grants, Statements(), is_foreign=False
+    )
+    assert (decision is Decision.ALLOW, bool(translated.losses)) == (is_allowed, loses)
+
+
+def test_whoever_might_gain_permissions_is_left_out_and_reported():
+    secret = {"secretKey": "a-long-secret", "status": "on"}
+    export = {
+        "policies": {
+            "consoleAdmin": policy(*EVERYTHING),
+            "readwrite": policy(statement("Allow", "s3:GetObject")),
+            "odd name": policy(statement("Deny", "s3:*")),
+        },
+        "users": dict.fromkeys(("ann", "bob", "eve"), secret),
+        "groups": {"restricted": {"status": "enabled", "members": ["eve"]}},
+        "user_mappings": {
+            "ann": {"policy": "readwrite,removed"},
+            "bob": {"policy": "consoleAdmin,odd name"},
+        },
+        "group_mappings": {"restricted": {"policy": "odd name"}},
+        "stsuser_mappings": {"uid=x": {"policy": "consoleAdmin"}},
+        "svcaccts": {
+            "of-bob": secret | {"parent": "bob"},
+            "of-former-root": secret | {"parent": "former"},
+            "of-ldap": secret | {"parent": "ann", "claims": {"ldapUser": "ann"}},
+            "expired": secret | {"parent": "ann", "expiration": "2001-01-01T00:00:00Z"},
+            "of-root": secret | {"parent": "root-key"},
+        },
+    }
+    imported = convert_export(
+        msgspec.convert(export, IamExport), source_key="root-key", now_ms=2 * 10**12
+    )
+    users = {
+        name: (user.policies, [*user.keys]) for name, user in imported.declaration.users.items()
+    }
+    assert users == {
+        "ann": (("minio-readwrite",), ["ann"]),
+        "root-key": (("consoleAdmin",), ["of-root"]),
+    }
+    assert {one.subject for one in imported.findings if one.is_loss} == {
+        *("policy odd name", "group restricted", "user bob", "user eve", "user uid=x"),
+        *("key of-bob", "key of-former-root", "key of-ldap"),
+    }
+
+
+def test_another_zip_file_is_refused(tmp_path):
+    zipfile.ZipFile(tmp_path / "empty.zip", "w").close()
+    with pytest.raises(ConfigError, match="not a file of `mc admin cluster iam export`"):
+        read_iam_export(tmp_path / "empty.zip")
