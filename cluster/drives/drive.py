@@ -18,6 +18,7 @@ from cluster.register.remote_bodies import ReferenceCheck
 
 Blob: TypeAlias = bytes | bytearray | memoryview
 UNLIMITED = 1 << 60  # bytes
+SHARD_MISSING = "missing"  # the reason for `report_bad_shard` after a ShardMissingError
 
 
 class DriveState(enum.Enum):
@@ -245,7 +246,10 @@ class Drive(Protocol):
         ...
 
     def report_bad_shard(self, header: ShardHeader, reason: str) -> None:
-        """Queues a shard for repair whose CRCs are valid but whose content is wrong. It does not block."""
+        """Queues a shard for repair whose CRCs are valid but whose content is wrong, or that a read did not find.
+
+        It does not block.
+        """
         ...
 
     async def status(self) -> DriveStatus:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.base.ids import DataId, RowKey
 from cluster.base.meters import CounterMeter
-from cluster.drives.drive import Backlog, DriveError
+from cluster.drives.drive import SHARD_MISSING, Backlog, DriveError
 from cluster.drives.index.group_commit import GroupCommit, KnownEmpty
 from cluster.drives.index.group_read import GroupRead
 from cluster.drives.index.rows import NOT_STAGED, IndexReads, ShardRow
@@ -128,9 +128,14 @@ class ShardRows:
         """Queues a shard for repair in the open batch.
 
         A shard that is being garbage collected is ignored, because its file is expected to disappear before its row.
+        SHARD_MISSING is no damage, because the shard may only be late. The read itself reports a file that is lost.
         """
         shard = header.data_id, header.position
-        if not self._commits.failed and shard not in self._removing:
+        if self._commits.failed or shard in self._removing:
+            return
+        if reason == SHARD_MISSING:
+            self.add_lacking({header.data_id: header.owner}, header.position)
+        else:
             _DAMAGED.add()
             self.on_damage(reason)
             self._commits.batch.heal[shard] = (header.owner, reason)

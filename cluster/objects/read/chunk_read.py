@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from cluster.base.errors import CorruptError, UnavailableError
 from cluster.base.ids import RowKey
 from cluster.drives.distance import order_by_distance, prefer_data_shards
-from cluster.drives.drive import ANSWERING, DriveError, ShardMissingError
+from cluster.drives.drive import ANSWERING, SHARD_MISSING, DriveError, ShardMissingError
 from cluster.erasure.codec import codec_for
 from cluster.erasure.geometry import Geometry
 from cluster.erasure.shard_format import (
@@ -170,7 +170,7 @@ class ChunkRead:
         if plain is None:
             plain = await self._search()
         for position in self._missing:
-            self._drives[position].report_bad_shard(self._headers[position], "missing")
+            self._drives[position].report_bad_shard(self._headers[position], SHARD_MISSING)
         assert self._digests is not None
         return plain, self._digests
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.base.errors import ConfigError
 from cluster.base.ids import DataId, UploadId
 from cluster.drives.drive import (
+    SHARD_MISSING,
     DriveError,
     DriveFullError,
     DriveState,
@@ -25,6 +26,7 @@ from cluster.drives.index.group_commit import MAX_BATCH_OPERATIONS
 from cluster.drives.index.sqlite import INDEX_FILE, PAGE_BYTES
 from cluster.drives.local import reconciler
 from cluster.drives.local.directory import RECONCILED
+from cluster.drives.local.health import ShardDamaged
 from cluster.drives.local.shards.files import list_shards, shard_path
 from cluster.drives.os_errors import ErrorClass, classify_error
 from cluster.drives.rows import chosen_flags, superseded
@@ -813,3 +815,15 @@ def held(owner, method):
         yield is_reached
     finally:
         may_go.set()
+
+
+async def test_a_shard_that_a_reader_missed_because_it_was_late_is_no_damage(bench):
+    async with bench.open() as drive:
+        await stage(drive, header(1), LARGE)  # it arrived before the report of the reader
+        for number in (1, 2):
+            drive.report_bad_shard(header(number), SHARD_MISSING)
+        await drive._commits.drain()
+        lacking = await ask(drive, FindLacking(data=[header(1).data_id], epoch=1))
+        assert not lacking.data
+        assert (await drive.status()).missing_shards == 1
+        assert not [event for event in bench.runtime.events if isinstance(event, ShardDamaged)]
