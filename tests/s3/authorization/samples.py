@@ -195,6 +195,7 @@ class Store:
     async def send(self, sample, *, is_signed=True, make_body=Raw):
         head, body = self._encode(sample, is_signed)
         response = await self.gateway.handle(head, make_body(body))
+        response.end(received=len(body), sent=0, is_complete=True)  # publishes the event
         for event in self.events:
             if isinstance(event, Failure):
                 raise event.error
