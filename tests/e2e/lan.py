@@ -44,8 +44,8 @@ class Wire:
 class Lan:
     """Nodes 0, 1, … have addresses of one subnet. Made by `open_lan`."""
 
-    def __init__(self, subnet: str, count: int) -> None:
-        self._subnet = subnet
+    def __init__(self, subnet: str, count: int, mtu: int) -> None:
+        self._subnet, self._mtu = subnet, mtu
         self._wires: dict[tuple[int, int], Wire] = {}
         self._devices: dict[int, int] = {}  # file descriptors by the last byte of the address
         self._namespaces: list[subprocess.Popen[bytes]] = []
@@ -115,7 +115,7 @@ class Lan:
             inside = self._inside(holder)
             _run(*inside, "ip", "link", "set", "lo", "up")
         _run(*inside, "ip", "address", "add", f"{self._subnet}.{address}/24", "dev", name)
-        _run(*inside, "ip", "link", "set", name, "up")
+        _run(*inside, "ip", "link", "set", name, "mtu", str(self._mtu), "up")
 
     def close(self) -> None:
         """Remove everything: a device goes with its last descriptor, a namespace with its last process."""
@@ -183,9 +183,9 @@ def _write(device: int, packet: bytes) -> None:
 
 
 @contextlib.contextmanager
-def open_lan(count: int) -> Iterator[Lan]:
+def open_lan(count: int, mtu: int = 1500) -> Iterator[Lan]:
     """A network of `count` namespaces, which is gone afterwards. Raises NoNamespacesError."""
-    lan = Lan(_free_subnet(), count)
+    lan = Lan(_free_subnet(), count, mtu)
     try:
         lan.open()
         wire = threading.Thread(target=lan.carry)

@@ -26,6 +26,7 @@ from tests.e2e.node import NO_RESERVE
 ROOT = Path(__file__).parents[2]
 _PROGRAMS = ROOT / ".cache" / "kubernetes" / "bin"
 _SYSTEM_PATHS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/sys", "/etc/ld.so.cache")
+_MTU = 65_000  # a thread forwards each packet, and small ones would delay pings on a busy machine
 _STAGE = (ROOT / "deploy/Containerfile").read_text().replace("\\\n", "").rpartition("\nFROM ")[2]
 IMAGE = dict(
     re.findall(r"^([A-Z]+) (.*)", _STAGE, re.MULTILINE)
@@ -173,7 +174,7 @@ def open_engine(directory: Path, starts: int) -> Iterator[Engine]:
     """Yields an engine with addresses for this many starts, and kills its containers afterwards."""
     with contextlib.ExitStack() as stack:
         try:
-            engine = Engine(directory, stack.enter_context(open_lan(starts)))
+            engine = Engine(directory, stack.enter_context(open_lan(starts, _MTU)))
         except NoNamespacesError as error:
             pytest.skip(f"this user cannot make network namespaces: {error}")
         try:
