@@ -77,7 +77,7 @@ def send_request(state: Path | None, request: AdminRequest[_R]) -> _R:
     method, target = request.route.split()
     fields, body = msgspec.to_builtins(request), ""
     headers = {"content-type": "application/json"}
-    if request.is_change():
+    if request.has_body():
         body = json.dumps(fields)
     elif given := {name: value for name, value in fields.items() if value is not None}:
         target += "?" + urlencode(given, doseq=True, errors="surrogateescape", quote_via=quote)

@@ -15,11 +15,11 @@ MAX_REQUEST_BYTES = 128 * 1024  # enough for a policy document inside a JSON str
 
 
 def decode_http_request(kind: type[_Q], query: Sequence[tuple[str, str]], body: bytes) -> _Q:
-    """Decodes a change from its JSON body, and any other request from its query. Raises AdminError (400)."""
-    if not kind.is_change():
+    """Decodes a POST from its JSON body, and a GET from its query. Raises AdminError (400)."""
+    if not kind.has_body():
         return _decode_query(kind, query)
     if query:
-        raise AdminError(400, "a change takes its fields from a JSON body")
+        raise AdminError(400, "a POST takes its fields from a JSON body")
     return decode_admin_request(kind, body)
 
 

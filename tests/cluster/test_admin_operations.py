@@ -11,6 +11,8 @@ import pytest
 from cli.serve.admin_socket import AdminHandler, node_operations
 from cluster.admin.api.base import AdminError, AdminRequest, AdminResponse
 from cluster.admin.api.drives import ListDrives
+from cluster.admin.api.iam import CompareSecret
+from cluster.admin.api.sharing import ValidatePolicy
 from cluster.admin.encoding import decode_admin_request
 from cluster.admin.service import AdminOperation, AdminService
 from cluster.base.errors import ConfigError, OutcomeUnknownError, QuorumError
@@ -63,7 +65,7 @@ def test_every_operation_is_fully_described():
         assert get_type_hints(operation.handler)["return"] == kind.response_type(), kind
         # So that a policy can allow all reads, and nothing else, with a few wildcards.
         is_read = re.match(r"admin:(Get|List|Find|Plan|Check|Inspect)[A-Z]", kind.action())
-        assert kind.is_change() == (is_read is None), kind
+        assert kind.has_body() == (is_read is None), kind
     kinds = [kind for one in OPERATIONS for kind in (one.request, one.request.response_type())]
     _, schemas = msgspec.json.schema_components(kinds)
     assert schemas["ReplaceDrive"]["required"] == ["old"]
@@ -154,7 +156,7 @@ async def test_users_keys_and_policies_from_end_to_end(world, make):
         assert await call(directory, "GET", path, store=store) == (200, [])
 
 
-CHANGES = [one.request for one in OPERATIONS if one.request.is_change()]
+CHANGES = [one.request for one in OPERATIONS if one.request.has_body()]
 
 
 @pytest.mark.parametrize(
@@ -168,6 +170,11 @@ async def test_requests_that_cannot_be_used_are_400_and_reach_nothing(body):
             continue
         status, content = await call(Untouchable(), *kind.route.split(), body)
         assert (status, bool(content["error"])) == (400, True), kind
+
+
+def test_a_post_that_only_checks_something_is_no_change():
+    for kind in (CompareSecret, ValidatePolicy):
+        assert (kind.has_body(), kind.is_change()) == (True, False)
 
 
 def test_a_whole_number_may_be_written_with_a_fraction():

@@ -37,7 +37,7 @@ async def _execute(
     audit.action, audit.is_change = kind.action(), kind.is_change()
     caller = await _authorize(site, kind, request)
     body = await read_limited_body(request)
-    if kind.is_change():  # the client may have held its body back until after a revocation
+    if kind.has_body():  # the client may have held its body back until after a revocation
         caller = await _authorize(site, kind, request)
     _verify_payload(caller, body)
     decoded = decode_http_request(kind, caller.head.parameters, body)

@@ -22,7 +22,8 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
 
     Attributes:
         route: The HTTP method and path. A GET changes nothing, and has its fields in the query string. A POST has them
-            in a JSON body, and is logged with its caller.
+            in a JSON body, and is logged as a change with its caller.
+        is_read_only: Whether a POST changes nothing, because it only has fields that do not belong in a URL.
         audience: Who may send it to the admin listener. "permitted" callers need the IAM action. For "authenticated"
             ones the handler decides, unless a policy denies the action. "root" is the root key alone, and "local" is
             nobody. The admin socket accepts all.
@@ -33,6 +34,7 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
     """
 
     route: ClassVar[str]
+    is_read_only: ClassVar[bool] = False
     audience: ClassVar[str] = "permitted"
     works_without_quorum: ClassVar[bool] = False
     is_forwardable: ClassVar[bool] = False
@@ -44,9 +46,14 @@ class AdminRequest(msgspec.Struct, Generic[_R], frozen=True, forbid_unknown_fiel
         return f"admin:{cls.__name__}"
 
     @classmethod
+    def has_body(cls) -> bool:
+        """Returns whether the fields travel in a JSON body, and not in the query string."""
+        return not cls.route.startswith("GET ")
+
+    @classmethod
     def is_change(cls) -> bool:
         """Returns whether the operation may change anything."""
-        return not cls.route.startswith("GET ")
+        return cls.has_body() and not cls.is_read_only
 
     @classmethod
     def response_type(cls) -> Any:

@@ -188,6 +188,7 @@ class CompareSecret(AdminRequest[bool], frozen=True):
     """
 
     route = "POST /secret/compare"
+    is_read_only = True
     unlogged = frozenset({"secret"})
     kind: Literal["key", "password", "provider"]
     name: Name

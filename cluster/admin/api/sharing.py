@@ -57,6 +57,7 @@ class ValidatePolicy(AdminRequest[PolicyCheck], frozen=True):
     """
 
     route = "POST /policy/validate"
+    is_read_only = True
     audience = "authenticated"
     unlogged = frozenset({"document"})
     document: Annotated[str, msgspec.Meta(max_length=20 * 1024)]
