@@ -12,6 +12,7 @@ from cli.client import send_request
 from cli.s3_client import S3Refusal, send_s3
 from cluster.admin.api import iam
 from cluster.admin.api.buckets import SetBucketQuota
+from cluster.admin.api.providers import ListProviders, PolicyGrant
 from tests.console.driver import ADMIN_LISTENER, DESKTOP, Console
 from tests.e2e.node import running_node
 
@@ -289,6 +290,68 @@ def test_forms_write_the_settings_of_a_bucket(console, page, node):
     console.visit("/buckets")
     expect(page.get_by_role("link", name="site Public")).to_be_visible()
     console.check("buckets")
+
+
+def test_the_lock_of_an_object_is_edited(console, page, node):
+    send_s3(node.state, "PUT", "vault", headers={"x-amz-bucket-object-lock-enabled": "true"})
+    send_s3(node.state, "PUT", "vault", "deed", body=b"text")
+    console.visit("/objects/vault")
+    page.get_by_role("link", name="deed").click()
+    page.get_by_role("radio", name="Lock").check()
+    console.press("Place a legal hold")
+    expect(page.get_by_role("button", name="Release the legal hold")).to_be_visible()
+    assert b">ON<" in read(node, "vault", "deed", **{"legal-hold": ""}).body
+
+    console.press("Change the retention")
+    page.get_by_label("Governance mode").check()
+    page.get_by_label("Retain until").fill("2099-06-15T12:00")
+    submit(console, "Save")
+    expect(page.get_by_text("(governance mode)")).to_be_visible()
+    assert b"2099-06-1" in read(node, "vault", "deed", retention="").body
+    console.save_picture("object-lock")
+
+    console.press("Change the retention")
+    page.get_by_label("No retention").check()
+    console.press("Save")
+    expect(page.get_by_role("dialog").last.get_by_role("alert")).to_contain_text("object lock")
+    page.get_by_label("Bypass the governance retention").check()
+    submit(console, "Save")
+    with pytest.raises(S3Refusal, match="NoSuchObjectLockConfiguration"):
+        read(node, "vault", "deed", retention="")
+
+
+def test_tokens_and_providers_are_managed(console, page, node):
+    console.visit("/access/tokens")
+    console.press("Create token")
+    page.get_by_label("Label").fill("scraper")
+    submit(console, "Create")
+    headers = {"Authorization": f"Bearer {page.get_by_role('textbox', name='Token').input_value()}"}
+    scrape = urllib.request.Request(f"{node.admin_url}/metrics", headers=headers)
+    urllib.request.urlopen(scrape).close()
+    submit(console, "Done")
+    console.save_picture("tokens")
+    choose(page, "scraper", "Revoke")
+    submit(console, "Revoke")
+    expect(page.get_by_text("There are no tokens yet")).to_be_visible()
+
+    console.visit("/access/providers")
+    console.press("Add provider")
+    page.get_by_label("Name", exact=True).fill("corp")
+    page.get_by_label("Issuer").fill("http://127.0.0.1:1")
+    page.get_by_label("Audiences").fill("store")
+    page.get_by_label("Grants").fill("readonly:groups")
+    console.press("Add provider")
+    expect(page.get_by_role("dialog")).to_contain_text("is not POLICY:CLAIM=PATTERN")
+    page.get_by_label("Grants").fill("readonly:groups=a=b&email=*")
+    submit(console, "Add provider")
+    choose(page, "corp", "Edit")
+    page.get_by_label("Name on the sign-in page").fill("Corp")
+    console.save_picture("provider")
+    submit(console, "Save")
+    [stored] = [one.settings for one in send_request(node.state, ListProviders())]
+    assert stored.label == "Corp"
+    assert stored.grants == (PolicyGrant("readonly", {"groups": "a=b", "email": "*"}),)
+    expect(page.get_by_role("row", name="corp")).to_contain_text("readonly")
 
 
 def test_a_new_user_sees_what_it_may_use_and_manages_its_own_credentials(console, page, node):

@@ -11,7 +11,7 @@ import { filteredTable } from "../../ui/filtered-table.js";
 import { field, select } from "../../ui/form.js";
 import { badge, banner } from "../../ui/layout.js";
 import { timeAgo } from "../../ui/text.js";
-import { addButton, listIfAllowed, nothingYet, switchItem } from "./lists.js";
+import { addButton, listIfAllowed, nothingYet, secretField, switchItem } from "./lists.js";
 import { policyText } from "./policy-editor.js";
 
 const DAY_MS = 86_400_000;
@@ -95,24 +95,13 @@ export async function createKey(path, request, inputs) {
 
 /** Shows a new secret, and resolves when the user has closed the dialog. */
 export function showKeyPair({ access_key: key, secret_key: secret }) {
-  const line = (label, value) =>
-    h(
-      "div.secret",
-      field(label, {
-        value,
-        readonly: true,
-        class: "mono",
-        onfocus: ({ target }) => target.select(),
-      }),
-      copyButton(value, { label: `Copy the ${label.toLowerCase()}`, iconOnly: true }),
-    );
   const exports = `export AWS_ACCESS_KEY_ID=${key}\nexport AWS_SECRET_ACCESS_KEY=${secret}\n`;
   const dialog = openDialog({
     title: "Save the secret key",
     body: [
       banner("warning", h("p", "The secret key is shown only this once.")),
-      line("Access key", key),
-      line("Secret key", secret),
+      secretField("Access key", key),
+      secretField("Secret key", secret),
     ],
     footer: [
       copyButton(exports, { label: "Copy for a shell" }),

@@ -3,9 +3,9 @@
 import { api } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { may } from "../../lib/session.js";
-import { button } from "../../ui/button.js";
+import { button, copyButton } from "../../ui/button.js";
 import { editDialog, report } from "../../ui/edit.js";
-import { checkbox } from "../../ui/form.js";
+import { checkbox, field } from "../../ui/form.js";
 import { badge, card } from "../../ui/layout.js";
 import { emptyState } from "../../ui/states.js";
 
@@ -40,6 +40,16 @@ export function nameList(names) {
   return h(
     "span.names",
     names.map((name) => badge("neutral", name)),
+  );
+}
+
+/** Returns a value that is to be copied, such as a new secret. */
+export function secretField(label, value) {
+  const onfocus = ({ target }) => target.select();
+  return h(
+    "div.secret",
+    field(label, { value, readonly: true, class: "mono", onfocus }),
+    copyButton(value, { label: `Copy the ${label.toLowerCase()}`, iconOnly: true }),
   );
 }
 

@@ -1,4 +1,4 @@
-// Who may do what: users, groups, access keys, policies and accounts, and the caller's own credentials.
+// Who may do what: identities, their credentials and their policies, a tab for each kind.
 
 import { ApiError } from "../../lib/api.js";
 import { href } from "../../lib/router.js";
@@ -10,6 +10,8 @@ import { groupsTab } from "./groups.js";
 import { keysTab } from "./keys.js";
 import { ownTab } from "./own.js";
 import { policiesTab } from "./policies.js";
+import { providersTab } from "./providers.js";
+import { tokensTab } from "./tokens.js";
 import { usersTab } from "./users.js";
 
 // `load(signal)` resolves to a `description`, the `actions` for the heading, and the `content`.
@@ -19,6 +21,8 @@ const TABS = [
   { name: "keys", label: "Access keys", action: "admin:ListAccessKeys", load: keysTab },
   { name: "policies", label: "Policies", action: "admin:ListPolicies", load: policiesTab },
   { name: "accounts", label: "Accounts", action: "admin:ListAccounts", load: accountsTab },
+  { name: "tokens", label: "Admin tokens", action: "admin:ListTokens", load: tokensTab },
+  { name: "providers", label: "OpenID Connect", action: "admin:ListProviders", load: providersTab },
   { name: "own", label: "Your credentials", action: "admin:ListOwnAccessKeys", load: ownTab },
 ];
 

@@ -1,4 +1,4 @@
-// The panel of one object: its preview and properties, its versions, its tags and its shards.
+// The panel of one object: its preview and properties, its versions, its tags, lock and shards.
 
 import { fill, h } from "../../lib/dom.js";
 import { formatBytes, formatCount, formatTime } from "../../lib/format.js";
@@ -10,6 +10,7 @@ import { segmented } from "../../ui/form.js";
 import { facts } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState } from "../../ui/states.js";
 import { downloadObject } from "./download.js";
+import { lock } from "./lock.js";
 import { baseName, keyText } from "./names.js";
 import { preview } from "./preview.js";
 import { confirmRemoval } from "./removal.js";
@@ -18,7 +19,7 @@ import { openShareDialog } from "./share.js";
 import { tags } from "./tags.js";
 import { versions } from "./versions.js";
 
-const SECTIONS = { Overview: overview, Versions: versions, Tags: tags, Shards: shards };
+const SECTIONS = { Overview: overview, Versions: versions, Tags: tags, Lock: lock, Shards: shards };
 const ENCRYPTIONS = {
   AES256: "With the cluster's key (SSE-S3)",
   "aws:kms": "With a named key (SSE-KMS)",
